@@ -114,7 +114,7 @@ pub(crate) fn check_command_lists(path: &str, source: &Source, report: Report<'_
     }
 }
 
-/// Each row of `commands!` is the cluster's own, or has a row on the protocol's page and golden bytes.
+/// Each row of the table of commands is the cluster's own, or has a row on the protocol's page and golden bytes.
 pub(crate) fn check_wire_commands(files: &BTreeMap<String, String>, report: Report<'_>) {
     let text_of = |path: &str| files.get(path).map_or("", String::as_str);
     let described: BTreeSet<&str> = (text_of(PROTOCOL_PAGE).lines())
@@ -127,7 +127,8 @@ pub(crate) fn check_wire_commands(files: &BTreeMap<String, String>, report: Repo
         .collect();
     for (line, number) in text_of(COMMAND_TABLE).lines().zip(1..) {
         let Some((kind, row)) = line.trim().split_once(" = ") else { continue };
-        let Some((file, name)) = row.trim_end_matches(',').split_once("::") else { continue };
+        let Some((command, _)) = row.split_once('(') else { continue };
+        let Some((file, name)) = command.split_once("::") else { continue };
         let rules = text_of(&format!("src/domain/apply/{file}.rs"));
         let is_internal = rules.contains(&format!("impl InternalRules for {name} "))
             || rules.contains("const SENDER: Sender = Sender::Cluster;");

@@ -268,7 +268,7 @@ fn commands_without_a_row_or_golden_bytes_are_found() {
         ("impl InternalRules for PutView {}", "", "", None),
     ] {
         let files = [
-            (COMMAND_TABLE, "commands! {\n    36 = put_view::PutView,\n}"),
+            (COMMAND_TABLE, "$make! {\n    36 = put_view::PutView(views, effects),\n}"),
             ("src/domain/apply/put_view.rs", rules),
             (PROTOCOL_PAGE, page),
             (GOLDEN_COMMANDS, golden),

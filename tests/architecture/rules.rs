@@ -212,8 +212,8 @@ pub(crate) const PLAIN_ENGLISH: &[&str] = &["src/", "storage/", "docs/", "README
 /// The test data has this name.
 pub(crate) const DATA_NAME: [&str; 3] = ["flights", "and", "weather"];
 
-/// The rows of `commands!`.
-pub(crate) const COMMAND_TABLE: &str = "src/domain/command/table.rs";
+/// The table of commands.
+pub(crate) const COMMAND_TABLE: &str = "src/domain/apply/mod.rs";
 /// The page with a row for each command that clients send.
 pub(crate) const PROTOCOL_PAGE: &str = "docs/internals/protocol.md";
 /// The samples from which the golden bytes of these commands are made.

@@ -10,12 +10,13 @@ use crate::domain::command::rules::CommandRules;
 use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::{Access, Target};
 use crate::domain::command::{CommandError, Sender};
+use crate::domain::configuration::Configuration;
 use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Rejection;
 use crate::domain::security::permitted::{Authorizer, Denied};
-use crate::domain::security::rights::Rights;
+use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
@@ -87,7 +88,8 @@ impl EditEvent {
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
-        rights: Option<&Rights>,
+        rights: &mut KnownRights,
+        configuration: &Configuration,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
@@ -101,7 +103,8 @@ impl EditEvent {
         }
         let author = sessions.principal(session);
         // Its host may not have known the event.
-        let rights = rights.ok_or(Rejection::PermissionDenied)?;
+        let roles = sessions.get(session).ok_or(Rejection::PermissionDenied)?.roles();
+        let rights = &*rights.of(configuration.security(), roles);
         let editor = Authorizer { rights, principal: author, topics };
         editor.edits(path, *original).map_err(|_| Rejection::PermissionDenied)?;
         let appending = Appending {

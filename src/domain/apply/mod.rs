@@ -4,9 +4,8 @@
 //! `apply` takes the parts of the state that the command may change. It checks everything before it
 //! changes anything: a rejection leaves no trace but the answer. It cannot panic and cannot fail.
 //!
-//! A new command is a file here with its line below, a row in the table of `command/table.rs`
-//! and an arm in `Machine::dispatch`. It implements `CommandRules`, or the shorter `InternalRules`
-//! if it is the cluster's own and has no target.
+//! A new command is a file here, with its `mod` line and its row of the table below. It implements
+//! `CommandRules`, or the shorter `InternalRules` if it is the cluster's own and has no target.
 
 pub(super) mod acquire_lock;
 pub(super) mod add_member;
@@ -61,3 +60,58 @@ pub(super) mod unregister_handler;
 pub(super) mod update;
 pub(super) mod update_with;
 pub(super) mod withdraw;
+
+/// Passes the table of structured commands to a macro. A row is the stored kind, which is never changed or reused, the
+/// command's file and type, and the arguments of its `apply`. The first line names all that a row may ask for.
+macro_rules! table {
+    ($make:ident) => {
+        $make! {
+            topics, sessions, configuration, rights, views; context, effects;
+            1 = add_topic::AddTopic(topics, sessions, context, effects),
+            2 = open_topic::OpenTopic(topics),
+            3 = set_topic::SetTopic(topics, sessions, context, effects),
+            4 = open_stream::OpenStream(topics, sessions, context, effects),
+            5 = remove_topics::RemoveTopics(topics, sessions, rights, configuration, context, effects),
+            6 = open_session::OpenSession(topics, sessions, configuration, context, effects),
+            7 = move_session::MoveSession(sessions, configuration, effects),
+            8 = detach_session::DetachSession(sessions, context, effects),
+            9 = close_session::CloseSession(sessions, context, effects),
+            10 = expire_sessions::ExpireSessions(sessions, context, effects),
+            11 = node_started::NodeStarted(sessions, configuration, context, effects),
+            12 = node_lost::NodeLost(sessions, context, effects),
+            13 = select::Select(sessions, context, effects),
+            14 = listen::Listen(sessions, context, effects),
+            15 = unlisten::Unlisten(sessions, context, effects),
+            16 = bootstrap_cluster::BootstrapCluster(configuration, context, effects),
+            17 = set_password::SetPassword(configuration, context, effects),
+            18 = set_anonymous::SetAnonymous(configuration, context, effects),
+            19 = begin_lineage::BeginLineage(configuration, effects),
+            20 = add_member::AddMember(configuration, context, effects),
+            21 = set_member_role::SetMemberRole(configuration, context, effects),
+            22 = control_sessions::ControlSessions(topics, sessions, configuration, effects),
+            23 = acquire_lock::AcquireLock(sessions, context),
+            24 = release_lock::ReleaseLock(sessions, context, effects),
+            25 = note_removals::NoteRemovals(topics, context),
+            26 = remove_by_policy::RemoveByPolicy(topics, sessions, rights, configuration, context, effects),
+            27 = set_will::SetWill(sessions, context),
+            28 = publish_will::PublishWill(topics, sessions, rights, configuration, context, effects),
+            29 = change_security::ChangeSecurity(topics, sessions, configuration, context, effects),
+            30 = reauthenticate::Reauthenticate(topics, sessions, configuration, effects),
+            31 = record_audit::RecordAudit(configuration, context),
+            32 = register_handler::RegisterHandler(sessions, context),
+            33 = unregister_handler::UnregisterHandler(sessions, context),
+            36 = put_view::PutView(views, configuration, sessions, context, effects),
+            37 = remove_view::RemoveView(views, effects),
+            38 = derive_topics::DeriveTopics(views, context),
+            40 = append_event::AppendEvent(topics, sessions, context, effects),
+            41 = edit_event::EditEvent(topics, sessions, rights, configuration, context, effects),
+            42 = put_collector::PutCollector(configuration, context, effects),
+            43 = remove_collector::RemoveCollector(configuration, effects),
+            44 = put_branch_mapping::PutBranchMapping(sessions, rights, configuration, context, effects),
+            45 = put_remote::PutRemote(topics, context),
+            46 = remove_remote::RemoveRemote(topics, context, effects),
+            47 = apply_remote::ApplyRemote(topics, sessions, context, effects),
+        }
+    };
+}
+pub(super) use table;

@@ -1,8 +1,7 @@
 //! Put a branch mapping: which topics sessions see at a branch.
 
-use std::sync::Arc;
-
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
@@ -13,7 +12,7 @@ use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::Target;
 use crate::domain::command::{CommandError, Sender};
 use crate::domain::configuration::Configuration;
-use crate::domain::context::{Decision, Effects};
+use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::effect::Effect;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
@@ -21,7 +20,7 @@ use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::audit::{AuditAct, AuditNote};
 use crate::domain::security::permission::PathPermission;
 use crate::domain::security::permitted::{Authorizer, Denied};
-use crate::domain::security::rights::Rights;
+use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::session::trees::{BranchMapping, MappingRow};
 use crate::domain::topic::path::TopicPath;
@@ -103,16 +102,20 @@ impl PutBranchMapping {
     /// Without `rights` the sender may put nothing.
     pub(in crate::domain) fn apply(
         &self,
+        sessions: &SessionTable,
+        rights: &mut KnownRights,
         configuration: &mut Configuration,
-        rights: Option<&Rights>,
+        context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
         let mapping = BranchMapping::new(self.branch.clone(), &self.rows)
             .map_err(|_| Rejection::InvalidBranchMapping)?;
+        let sender = sessions.get(context.origin.session);
+        let rights = sender.map(|session| rights.of(configuration.security(), session.roles()));
         // Its host may not have known the one that is replaced.
         let may_expose = |row: &MappingRow| {
             let target = row.target().as_str();
-            rights.is_some_and(|rights| rights.may(PathPermission::ExposeBranch, target))
+            rights.as_ref().is_some_and(|rights| rights.may(PathPermission::ExposeBranch, target))
         };
         let former = configuration.trees().get(&self.branch);
         if former.is_some_and(|former| !former.rows().iter().all(may_expose)) {

@@ -10,6 +10,7 @@ use crate::domain::command::rules::CommandRules;
 use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::Target;
 use crate::domain::command::{CommandError, Sender};
+use crate::domain::configuration::Configuration;
 use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::effect::Effect;
 use crate::domain::id::{SessionId, TopicId};
@@ -18,7 +19,7 @@ use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::permission::PathPermission;
 use crate::domain::security::permitted::{Authorizer, Denied, may_remove};
-use crate::domain::security::rights::Rights;
+use crate::domain::security::rights::KnownRights;
 use crate::domain::selector::Selector;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::info::TopicInfo;
@@ -93,16 +94,18 @@ impl RemoveTopics {
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
-        rights: Option<&Rights>,
+        rights: &mut KnownRights,
+        configuration: &Configuration,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
         sessions.check_room_for_details(context.origin.session)?;
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
         let (mut matching, mut next) = page(topics, &selector, self.from.as_ref());
-        if let Some(rights) = rights
+        if context.feature_level >= FeatureLevel::SECURITY
             && let Some(session) = sessions.get(context.origin.session)
         {
+            let rights = &*rights.of(configuration.security(), session.roles());
             let removes = |info: &TopicInfo| may_remove(info, rights, session.principal());
             matching.retain(|id| topics.get(*id).is_none_or(|topic| removes(topic.info())));
             let reads =

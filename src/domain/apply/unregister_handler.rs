@@ -78,12 +78,8 @@ impl UnregisterHandler {
         sessions: &mut SessionTable,
         context: &Context,
     ) -> Decision {
-        Ok(
-            match sessions.unregister_handler(context.origin.session, self.kind, self.path.as_str())
-            {
-                true => Outcome::Done,
-                false => Outcome::Unchanged,
-            },
-        )
+        let session = context.origin.session;
+        let was_there = sessions.unregister_handler(session, self.kind, self.path.as_str());
+        Ok(if was_there { Outcome::Done } else { Outcome::Unchanged })
     }
 }

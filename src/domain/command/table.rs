@@ -1,4 +1,4 @@
-//! The table of commands: the kind and the file of each.
+//! [`Command`], made from the table in `apply/mod.rs`: it passes each question on to its variant.
 
 use bytes::Bytes;
 
@@ -12,17 +12,33 @@ pub use crate::domain::apply::refused::Refused;
 pub use crate::domain::apply::set_by_path::SetByPath;
 pub use crate::domain::apply::update::Update;
 pub use crate::domain::apply::update_with::{AnyUpdate, UpdateWith};
+use crate::domain::configuration::Configuration;
+use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::security::audit::AuditNote;
 use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
+use crate::domain::topic::update_options::UpdateOptions;
+use crate::domain::views::ViewTable;
+
+/// The parts of the replicated state. A command is given only those that its row names.
+pub(in crate::domain) struct Parts<'a> {
+    pub(in crate::domain) topics: &'a mut TopicTree,
+    pub(in crate::domain) sessions: &'a mut SessionTable,
+    pub(in crate::domain) configuration: &'a mut Configuration,
+    pub(in crate::domain) rights: &'a mut KnownRights,
+    pub(in crate::domain) views: &'a mut ViewTable,
+}
 
 /// Makes [`Command`], and what all structured commands have in common, from the rows of the table.
-/// What a command does when it is applied is dispatched by the machine.
 macro_rules! commands {
-    ($($kind:literal = $file:ident::$name:ident,)*) => {
+    (
+        $topics:ident, $sessions:ident, $($part:ident),*; $context:ident, $effects:ident;
+        $($kind:literal = $file:ident::$name:ident($($argument:ident),*),)*
+    ) => {
         $(pub use crate::domain::apply::$file::$name;)*
 
         /// Everything that can be proposed.
@@ -56,6 +72,27 @@ macro_rules! commands {
         }
 
         impl Command {
+            /// Changes the state. The machine has checked the command's sender and feature level.
+            pub(in crate::domain) fn apply(
+                self,
+                parts: Parts<'_>,
+                $context: &Context,
+                $effects: &mut Effects<'_>,
+            ) -> Decision {
+                let Parts { $topics, $sessions, $($part),* } = parts;
+                match self {
+                    Self::Update(update) => {
+                        update.apply($topics, $sessions, $context, $effects, &UpdateOptions::default())
+                    }
+                    Self::SetByPath(update) => {
+                        update.apply($topics, $sessions, $context, $effects, &UpdateOptions::default())
+                    }
+                    Self::UpdateWith(update) => update.apply($topics, $sessions, $context, $effects),
+                    Self::Refused(refused) => refused.apply(),
+                    $(Self::$name(command) => command.apply($($argument),*),)*
+                }
+            }
+
             /// Kind and archive of a structured command; none for those of fixed layout.
             pub(super) fn write_archive(&self) -> Option<(u16, Packed)> {
                 match self {
@@ -102,53 +139,7 @@ macro_rules! commands {
 #[cfg(any(test, feature = "fuzzing"))]
 pub(in crate::domain) type Draw = fn(&mut Choices<'_>, SessionId) -> Command;
 
-// The kinds are stored: never reused, never changed.
-commands! {
-    1 = add_topic::AddTopic,
-    2 = open_topic::OpenTopic,
-    3 = set_topic::SetTopic,
-    4 = open_stream::OpenStream,
-    5 = remove_topics::RemoveTopics,
-    6 = open_session::OpenSession,
-    7 = move_session::MoveSession,
-    8 = detach_session::DetachSession,
-    9 = close_session::CloseSession,
-    10 = expire_sessions::ExpireSessions,
-    11 = node_started::NodeStarted,
-    12 = node_lost::NodeLost,
-    13 = select::Select,
-    14 = listen::Listen,
-    15 = unlisten::Unlisten,
-    16 = bootstrap_cluster::BootstrapCluster,
-    17 = set_password::SetPassword,
-    18 = set_anonymous::SetAnonymous,
-    19 = begin_lineage::BeginLineage,
-    20 = add_member::AddMember,
-    21 = set_member_role::SetMemberRole,
-    22 = control_sessions::ControlSessions,
-    23 = acquire_lock::AcquireLock,
-    24 = release_lock::ReleaseLock,
-    25 = note_removals::NoteRemovals,
-    26 = remove_by_policy::RemoveByPolicy,
-    27 = set_will::SetWill,
-    28 = publish_will::PublishWill,
-    29 = change_security::ChangeSecurity,
-    30 = reauthenticate::Reauthenticate,
-    31 = record_audit::RecordAudit,
-    32 = register_handler::RegisterHandler,
-    33 = unregister_handler::UnregisterHandler,
-    36 = put_view::PutView,
-    37 = remove_view::RemoveView,
-    38 = derive_topics::DeriveTopics,
-    40 = append_event::AppendEvent,
-    41 = edit_event::EditEvent,
-    42 = put_collector::PutCollector,
-    43 = remove_collector::RemoveCollector,
-    44 = put_branch_mapping::PutBranchMapping,
-    45 = put_remote::PutRemote,
-    46 = remove_remote::RemoveRemote,
-    47 = apply_remote::ApplyRemote,
-}
+crate::domain::apply::table!(commands);
 
 impl Command {
     /// Who may send it. The host has checked before whether the session's roles allow it.

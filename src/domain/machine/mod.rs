@@ -1,6 +1,6 @@
 //! The replicated state, and the one way to change it.
 //!
-//! [`Machine`] only dispatches: each command is implemented in its file under `apply/`, and each
+//! [`Machine`] does what all commands have in common: each command is implemented in its file under `apply/`, and each
 //! part of the state checks its own invariants. A clone is O(1) and immutable, so readers never
 //! block apply and apply never waits for a reader.
 
@@ -19,9 +19,9 @@ use crate::domain::collectors::{CollectorReading, Countable, count_all};
 use crate::domain::command::authorize::authorize;
 use crate::domain::command::disclosure::authorize_indirect;
 use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{Command, DeriveTopics, Sender, SetWill};
+use crate::domain::command::{Command, DeriveTopics, Parts, Sender, SetWill};
 use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
+use crate::domain::context::{Context, Effects};
 use crate::domain::effect::Event;
 use crate::domain::hash::{ItemKind, item};
 use crate::domain::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
@@ -36,7 +36,6 @@ use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::record::Topic;
 use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::views::{CatchUp, ViewTable, derive};
 
 /// The replicated state at an exact index.
@@ -336,37 +335,40 @@ impl Machine {
         permitted.map_err(|_| Rejection::StaleRoles)
     }
 
-    fn execute(
-        &mut self,
-        context: &Context,
-        proposal: &Proposal,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        let command = match Command::decode(proposal.command.clone()) {
-            Ok(command) => command,
-            Err(error) => return Outcome::Rejected(error.rejection()),
-        };
+    /// The command of a proposal, if the cluster can read it and its sender may send it.
+    fn accept(&mut self, proposal: &Proposal) -> Result<Command, Rejection> {
+        let command =
+            Command::decode(proposal.command.clone()).map_err(|error| error.rejection())?;
         if command.feature_level() > self.configuration.feature_level() {
             // As the members decide that cannot read it. Their hosts have refused it before.
-            return Outcome::Rejected(Rejection::Undecodable);
+            return Err(Rejection::Undecodable);
         }
-        let is_cluster = context.origin.session == SessionId::CLUSTER;
+        let is_cluster = proposal.origin.session == SessionId::CLUSTER;
         let allowed = match command.sender() {
             Sender::Session => !is_cluster,
             Sender::Cluster => is_cluster,
             Sender::Either => true,
         };
         if !allowed {
-            return Outcome::Rejected(Rejection::PermissionDenied);
+            return Err(Rejection::PermissionDenied);
         }
-        if let Err(reason) = check_branch(&command, &self.topics) {
-            return Outcome::Rejected(reason);
+        check_branch(&command, &self.topics)?;
+        if let Some(session) = command.asked_by() {
+            self.check_rights(session, &command)?;
         }
-        if let Some(session) = command.asked_by()
-            && let Err(reason) = self.check_rights(session, &command)
-        {
-            return Outcome::Rejected(reason);
-        }
+        Ok(command)
+    }
+
+    fn execute(
+        &mut self,
+        context: &Context,
+        proposal: &Proposal,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let command = match self.accept(proposal) {
+            Ok(command) => command,
+            Err(reason) => return Outcome::Rejected(reason),
+        };
         let mut effects = Effects::new(events, context);
         let former_level = self.configuration.feature_level();
         let note = match former_level >= FeatureLevel::SECURITY {
@@ -379,7 +381,9 @@ impl Machine {
             _ => CatchUp::Nothing,
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
-        let decision = self.dispatch(context, command, &mut effects);
+        let Self { topics, sessions, configuration, rights, views, clock: _ } = self;
+        let parts = Parts { topics, sessions, configuration, rights, views };
+        let decision = command.apply(parts, context, &mut effects);
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if let Ok(outcome) = &decision
             && !self.views.is_empty()
@@ -406,102 +410,6 @@ impl Machine {
             self.configuration.audit_mut().push(context.index, context.wall_time_ms, note);
         }
         decision.unwrap_or_else(Outcome::Rejected)
-    }
-
-    fn dispatch(
-        &mut self,
-        context: &Context,
-        command: Command,
-        effects: &mut Effects<'_>,
-    ) -> Decision {
-        let Self { topics, sessions, configuration, rights, views, clock: _ } = self;
-        match command {
-            Command::Update(command) => {
-                command.apply(topics, sessions, context, effects, &UpdateOptions::default())
-            }
-            Command::SetByPath(command) => {
-                command.apply(topics, sessions, context, effects, &UpdateOptions::default())
-            }
-            Command::UpdateWith(command) => command.apply(topics, sessions, context, effects),
-            Command::AppendEvent(command) => command.apply(topics, sessions, context, effects),
-            Command::EditEvent(command) => {
-                let session = sessions.get(context.origin.session);
-                let rights =
-                    session.map(|session| rights.of(configuration.security(), session.roles()));
-                command.apply(topics, sessions, rights.as_deref(), context, effects)
-            }
-            Command::Refused(command) => command.apply(),
-            Command::AddTopic(command) => command.apply(topics, sessions, context, effects),
-            Command::OpenTopic(command) => command.apply(topics),
-            Command::SetTopic(command) => command.apply(topics, sessions, context, effects),
-            Command::OpenStream(command) => command.apply(topics, sessions, context, effects),
-            Command::RemoveTopics(command) => {
-                let sender = sessions
-                    .get(context.origin.session)
-                    .filter(|_| configuration.feature_level() >= FeatureLevel::SECURITY);
-                let rights =
-                    sender.map(|session| rights.of(configuration.security(), session.roles()));
-                command.apply(topics, sessions, rights.as_deref(), context, effects)
-            }
-            Command::NoteRemovals(command) => command.apply(topics, context),
-            Command::RemoveByPolicy(command) => {
-                command.apply(topics, sessions, rights, configuration, context, effects)
-            }
-            Command::OpenSession(command) => {
-                command.apply(topics, sessions, configuration, context, effects)
-            }
-            Command::MoveSession(command) => command.apply(sessions, configuration, effects),
-            Command::DetachSession(command) => command.apply(sessions, context, effects),
-            Command::CloseSession(command) => command.apply(sessions, context, effects),
-            Command::ControlSessions(command) => {
-                command.apply(topics, sessions, configuration, effects)
-            }
-            Command::AcquireLock(command) => command.apply(sessions, context),
-            Command::ReleaseLock(command) => command.apply(sessions, context, effects),
-            Command::SetWill(command) => command.apply(sessions, context),
-            Command::RegisterHandler(command) => command.apply(sessions, context),
-            Command::UnregisterHandler(command) => command.apply(sessions, context),
-            Command::PublishWill(command) => {
-                command.apply(topics, sessions, rights, configuration, context, effects)
-            }
-            Command::ExpireSessions(command) => command.apply(sessions, context, effects),
-            Command::NodeStarted(command) => {
-                command.apply(sessions, configuration, context, effects)
-            }
-            Command::NodeLost(command) => command.apply(sessions, context, effects),
-            Command::Select(command) => command.apply(sessions, context, effects),
-            Command::Listen(command) => command.apply(sessions, context, effects),
-            Command::Unlisten(command) => command.apply(sessions, context, effects),
-            Command::BootstrapCluster(command) => command.apply(configuration, context, effects),
-            Command::AddMember(command) => command.apply(configuration, context, effects),
-            Command::SetMemberRole(command) => command.apply(configuration, context, effects),
-            Command::SetPassword(command) => command.apply(configuration, context, effects),
-            Command::SetAnonymous(command) => command.apply(configuration, context, effects),
-            Command::Reauthenticate(command) => {
-                command.apply(topics, sessions, configuration, effects)
-            }
-            Command::ChangeSecurity(command) => {
-                command.apply(topics, sessions, configuration, context, effects)
-            }
-            Command::RecordAudit(command) => command.apply(configuration, context),
-            Command::BeginLineage(command) => command.apply(configuration, effects),
-            Command::PutView(command) => {
-                command.apply(views, configuration, sessions, context, effects)
-            }
-            Command::RemoveView(command) => command.apply(views, effects),
-            Command::PutBranchMapping(command) => {
-                let session = sessions.get(context.origin.session);
-                let rights =
-                    session.map(|session| rights.of(configuration.security(), session.roles()));
-                command.apply(configuration, rights.as_deref(), effects)
-            }
-            Command::DeriveTopics(command) => command.apply(views, context),
-            Command::PutCollector(command) => command.apply(configuration, context, effects),
-            Command::RemoveCollector(command) => command.apply(configuration, effects),
-            Command::PutRemote(command) => command.apply(topics, context),
-            Command::RemoveRemote(command) => command.apply(topics, context, effects),
-            Command::ApplyRemote(command) => command.apply(topics, sessions, context, effects),
-        }
     }
 }
 
