@@ -10,7 +10,7 @@
 //!
 //! | modules | hold |
 //! |---|---|
-//! | `machine` | the whole state, the dispatch of commands, snapshots |
+//! | `machine` | the whole state, the checks of all commands, snapshots |
 //! | `command`, `apply` | the table and the bytes of commands; one file for each |
 //! | `configuration` | cluster identity, members, rules, collectors |
 //! | `collectors` | counts of sessions and topics for metrics |

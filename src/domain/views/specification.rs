@@ -5,7 +5,7 @@ use regex::Regex;
 use super::decimal::{Decimal, Rounding};
 use crate::domain::selector::Selector;
 use crate::domain::topic::json::{Pointer, Tree};
-use crate::domain::topic::specification::{NOT_INHERITED, Specification, TopicType};
+use crate::domain::topic::specification::{Specification, TopicType, is_inherited};
 
 /// A text that is part of a specification, or a number of it: a JSON value that is no container, or an empty one.
 pub(super) type Constant = Tree<'static>;
@@ -229,7 +229,7 @@ impl ViewSpecification {
     /// The specification of the reference topics of such a source.
     pub(super) fn reference(&self, source: &Specification) -> Specification {
         let topic_type = self.type_for(source.topic_type());
-        let inherited = source.property_texts().filter(|(key, _)| !NOT_INHERITED.contains(key));
+        let inherited = source.property_texts().filter(|(key, _)| is_inherited(key));
         let own = self.options.properties.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         // They are legal for every type.
         Specification::new(topic_type, inherited.chain(own))

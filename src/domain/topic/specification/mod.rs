@@ -1,21 +1,6 @@
-//! What kind of topic: its type and its properties.
+//! A topic's type and its properties, which `property.rs` lists.
 //!
-//! | property | default | values |
-//! |---|---|---|
-//! | `CONFLATION` | `conflate` | `off`, `conflate`, `unsubscribe`, `always` |
-//! | `PRIORITY` | `default` | `low`, `default`, `high`: orders initial and bulk values |
-//! | `DONT_RETAIN_VALUE` | `false` | `true`: no last value; every update is published |
-//! | `COMPRESSION` | `low` | `off`, `low`, `medium`, `high`: stored and shown |
-//! | `OWNER` | none | `$Principal is "name"`: who may update and remove the topic, whatever their roles |
-//! | `PERSISTENT` | `true` | stored and shown: every replicated topic is in the log |
-//! | `PUBLISH_VALUES_ONLY` | `false` | subscribers receive every value whole, and never as a delta |
-//! | `REMOVAL` | none | a removal policy: when the topic is removed without a request |
-//! | `TIDY_ON_UNSUBSCRIBE` | `false` | `true`: values that wait for a session when it deselects the topic are not sent |
-//! | `TIME_SERIES` | `false` | `true`: every update is an event, and the newest are kept |
-//! | `TIME_SERIES_RETAINED_RANGE` | `limit 10` | which events are kept: see [`RetainedRange`] |
-//! | `VALIDATE_VALUES` | `false` | stored and shown: values are always checked |
-//!
-//! What is only stored and shown is checked, makes a difference between specifications, and changes
+//! `COMPRESSION`, `PERSISTENT` and `VALIDATE_VALUES` are checked, make a difference between specifications, and change
 //! nothing else. `COMPRESSION` and `PUBLISH_VALUES_ONLY` are ignored for numbers, `CONFLATION` and `PUBLISH_VALUES_ONLY`
 //! for a time series, whose events are all sent, and whole.
 
@@ -29,21 +14,11 @@ use std::sync::Arc;
 use self::owner::parse_owner;
 pub use self::owner::print_owner;
 use self::property::{
-    EVENT_VALUE_TYPE, KEYS_NOT_BUILT, PROPERTIES, REMOVAL, RETAINED_RANGE, TIME_SERIES,
+    EVENT_VALUE_TYPE, KEYS_NOT_BUILT, PROPERTIES, REMOVAL, RETAINED_RANGE, TIME_SERIES, listed_keys,
 };
+pub use self::property::{inherited_keys, is_inherited};
 pub use self::topic_type::{TopicType, TopicTypeError};
 use crate::domain::topic::series::retention::RetainedRange;
-
-/// Properties that a topic does not pass on to its copies and reference topics: who may write it, when it is removed,
-/// and its own events.
-pub const NOT_INHERITED: [&str; 6] = [
-    "OWNER",
-    "PERSISTENT",
-    "REMOVAL",
-    "TIME_SERIES",
-    "TIME_SERIES_RETAINED_RANGE",
-    "VALIDATE_VALUES",
-];
 
 /// What happens to a topic's waiting updates when a session lags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -102,7 +77,6 @@ pub struct Specification {
     priority: Priority,
     dont_retain_value: bool,
     publish_values_only: bool,
-    is_tidy: bool,
     /// Of a time series, which events it keeps.
     time_series: Option<RetainedRange>,
     /// The canonical texts of all properties that differ from their defaults.
@@ -113,7 +87,7 @@ pub struct Specification {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecificationError {
     /// No such property.
-    #[error("{key:?} is not a topic property; the properties are {}", PROPERTIES.map(|property| property.key).join(", "))]
+    #[error("{key:?} is not a topic property; the properties are {}", listed_keys())]
     UnknownKey {
         /// What was given, at most its first 64 characters.
         key: String,
@@ -162,7 +136,6 @@ impl Specification {
             priority: Priority::default(),
             dont_retain_value: false,
             publish_values_only: false,
-            is_tidy: false,
             time_series: None,
             properties: BTreeMap::new(),
         }
@@ -223,7 +196,6 @@ impl Specification {
             "DONT_RETAIN_VALUE" => self.dont_retain_value = canonical == "true",
             "COMPRESSION" | "PUBLISH_VALUES_ONLY" if self.topic_type.is_number() => return Ok(()),
             "PUBLISH_VALUES_ONLY" => self.publish_values_only = canonical == "true",
-            "TIDY_ON_UNSUBSCRIBE" => self.is_tidy = canonical == "true",
             _ => {}
         }
         if property.values.first() == Some(&canonical.as_str()) {
@@ -275,12 +247,6 @@ impl Specification {
     #[must_use]
     pub fn time_series(&self) -> Option<RetainedRange> {
         self.time_series
-    }
-
-    /// Values that wait for a session when it deselects the topic are not sent.
-    #[must_use]
-    pub fn is_tidy(&self) -> bool {
-        self.is_tidy
     }
 
     /// Whether subscribers may receive a value as the difference to the one before. Not if they may lack that: where
@@ -386,12 +352,27 @@ mod tests {
             printed.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect::<Vec<_>>(),
             given
         );
-        let all = PROPERTIES.iter().map(|property| property.key);
-        assert!(all.filter(|key| !key.starts_with(TIME_SERIES)).eq(given.map(|(key, _)| key)));
         assert_eq!(Specification::new(TopicType::Json, printed), Ok(specification.clone()));
         assert_eq!(specification.conflation(), Conflation::Off);
         assert_eq!(specification.priority(), Priority::High);
-        assert!(specification.dont_retain_value());
+        assert!(specification.dont_retain_value() && specification.is_tidy());
+    }
+
+    #[test]
+    fn every_value_of_every_property_is_kept_but_for_the_default() {
+        assert!(PROPERTIES.is_sorted_by_key(|property| property.key));
+        for property in PROPERTIES {
+            for (place, value) in property.values.iter().enumerate() {
+                let kept = new(TopicType::Json, &[(property.key, value)]).unwrap().properties();
+                let expected = (place > 0).then_some(*value);
+                assert_eq!(
+                    kept.get(property.key).map(String::as_str),
+                    expected,
+                    "{}",
+                    property.key
+                );
+            }
+        }
     }
 
     #[test]

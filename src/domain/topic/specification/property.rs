@@ -1,5 +1,6 @@
-//! The properties of topics, and the texts that each can have.
+//! The properties of topics: one row for each, with the texts that it can have. `docs/topics.md` says what they do.
 
+use super::Specification;
 use super::owner::{parse_owner, print_owner};
 use crate::domain::topic::series::retention::RetainedRange;
 
@@ -8,44 +9,37 @@ pub(super) struct Property {
     pub(super) key: &'static str,
     pub(super) values: &'static [&'static str],
     pub(super) legal: &'static str,
+    /// Copies and reference topics take it from their source, and a view can set it.
+    is_inherited: bool,
 }
 
-/// All properties, in the order of their keys. Any text of an owner's form is legal for `OWNER`.
-pub(super) const PROPERTIES: [Property; 12] = [
-    Property {
-        key: "COMPRESSION",
-        values: &["low", "off", "medium", "high"],
-        legal: "off, low, medium or high",
-    },
-    Property {
-        key: "CONFLATION",
-        values: &["conflate", "off", "unsubscribe", "always"],
-        legal: "off, conflate, unsubscribe or always",
-    },
-    switch("DONT_RETAIN_VALUE", &["false", "true"]),
-    Property {
-        key: "OWNER",
-        values: &[],
-        legal: "$Principal is \"name\", the name of 1 to 256 bytes",
-    },
-    switch("PERSISTENT", &["true", "false"]),
-    Property {
-        key: "PRIORITY",
-        values: &["default", "low", "high"],
-        legal: "low, default or high",
-    },
-    switch("PUBLISH_VALUES_ONLY", &["false", "true"]),
-    Property { key: REMOVAL, values: &[], legal: "a removal policy" },
-    switch("TIDY_ON_UNSUBSCRIBE", &["false", "true"]),
-    switch(TIME_SERIES, &["false", "true"]),
-    Property {
-        key: RETAINED_RANGE,
-        values: &["limit 10"],
-        legal: "limit N with N from 1 to 100000, last DURATION such as last 10m, or both",
-    },
-    switch("VALIDATE_VALUES", &["false", "true"]),
+/// All properties, in the order of their keys. A topic does not pass on who may write it, when it is removed, and its
+/// own events.
+pub(super) const PROPERTIES: &[Property] = &[
+    row("COMPRESSION", &["low", "off", "medium", "high"], "off, low, medium or high").inherited(),
+    row(
+        "CONFLATION",
+        &["conflate", "off", "unsubscribe", "always"],
+        "off, conflate, unsubscribe or always",
+    )
+    .inherited(),
+    switch("DONT_RETAIN_VALUE").inherited(),
+    row("OWNER", &[], "$Principal is \"name\", the name of 1 to 256 bytes"),
+    row("PERSISTENT", &["true", "false"], "true or false"),
+    row("PRIORITY", &["default", "low", "high"], "low, default or high").inherited(),
+    switch("PUBLISH_VALUES_ONLY").inherited(),
+    row(REMOVAL, &[], "a removal policy"),
+    switch(TIDY_ON_UNSUBSCRIBE).inherited(),
+    switch(TIME_SERIES),
+    row(
+        RETAINED_RANGE,
+        &["limit 10"],
+        "limit N with N from 1 to 100000, last DURATION such as last 10m, or both",
+    ),
+    switch("VALIDATE_VALUES"),
 ];
 
+const TIDY_ON_UNSUBSCRIBE: &str = "TIDY_ON_UNSUBSCRIBE";
 /// The property with the removal policy.
 pub(super) const REMOVAL: &str = "REMOVAL";
 /// The property of a topic whose updates are events.
@@ -55,8 +49,37 @@ pub(super) const RETAINED_RANGE: &str = "TIME_SERIES_RETAINED_RANGE";
 /// A property of other servers: here the type of the topic says it.
 pub(super) const EVENT_VALUE_TYPE: &str = "TIME_SERIES_EVENT_VALUE_TYPE";
 
-const fn switch(key: &'static str, values: &'static [&'static str]) -> Property {
-    Property { key, values, legal: "true or false" }
+const fn row(key: &'static str, values: &'static [&'static str], legal: &'static str) -> Property {
+    Property { key, values, legal, is_inherited: false }
+}
+
+/// A property that is `false` by default, so a specification has its key only if it is `true`.
+const fn switch(key: &'static str) -> Property {
+    row(key, &["false", "true"], "true or false")
+}
+
+/// Whether copies and reference topics take a property from their source. An unknown key is passed on, to be refused there.
+#[must_use]
+pub fn is_inherited(key: &str) -> bool {
+    PROPERTIES.iter().all(|property| property.key != key || property.is_inherited)
+}
+
+/// The keys of the properties that a view can set.
+pub fn inherited_keys() -> impl Iterator<Item = &'static str> {
+    PROPERTIES.iter().filter(|property| property.is_inherited).map(|property| property.key)
+}
+
+/// All keys, for messages.
+pub(super) fn listed_keys() -> String {
+    PROPERTIES.iter().map(|property| property.key).collect::<Vec<_>>().join(", ")
+}
+
+impl Specification {
+    /// Values that wait for a session when it deselects the topic are not sent.
+    #[must_use]
+    pub fn is_tidy(&self) -> bool {
+        self.properties.contains_key(TIDY_ON_UNSUBSCRIBE)
+    }
 }
 
 /// Keys of properties that this server does not have; they are refused by name, not ignored, since
@@ -64,6 +87,10 @@ const fn switch(key: &'static str, values: &'static [&'static str]) -> Property 
 pub(super) const KEYS_NOT_BUILT: [&str; 2] = ["SCHEMA", "TIME_SERIES_SUBSCRIPTION_RANGE"];
 
 impl Property {
+    const fn inherited(self) -> Self {
+        Self { is_inherited: true, ..self }
+    }
+
     /// The one text for a value that it can have.
     pub(super) fn canonical(&self, value: &str) -> Option<String> {
         let value = match (self.key, value) {

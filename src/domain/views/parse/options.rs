@@ -2,18 +2,9 @@
 
 use super::reader::{Parsed, Reader};
 use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
+use crate::domain::topic::specification::{Specification, TopicType, inherited_keys};
 use crate::domain::views::specification::{Throttle, ViewOptions};
 
-/// Properties that a view can give to its reference topics.
-const PROPERTIES: [&str; 6] = [
-    "COMPRESSION",
-    "CONFLATION",
-    "DONT_RETAIN_VALUE",
-    "PRIORITY",
-    "PUBLISH_VALUES_ONLY",
-    "TIDY_ON_UNSUBSCRIBE",
-];
 /// The longest delay, and the longest period of a throttle.
 const PERIOD_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
@@ -86,8 +77,8 @@ fn properties(reader: &mut Reader<'_>) -> Parsed<Vec<(String, String)>> {
         if key.starts_with("TIME_SERIES") {
             return Err(reader.error(start, "time series are not supported yet"));
         }
-        if !PROPERTIES.contains(&key.as_str()) {
-            let legal = PROPERTIES.join(", ");
+        if !inherited_keys().any(|legal| legal == key) {
+            let legal = inherited_keys().collect::<Vec<_>>().join(", ");
             return Err(reader.error(start, format!("a view can set the properties {legal}")));
         }
         reader.expect_sign(":")?;

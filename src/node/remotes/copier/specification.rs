@@ -1,7 +1,7 @@
 //! The type and the properties of a topic's copy.
 
 use crate::client::Topic;
-use crate::domain::topic::specification::{NOT_INHERITED, Specification};
+use crate::domain::topic::specification::{Specification, is_inherited};
 
 /// The specification of a topic's copy; none if its type is not known here.
 pub(super) fn specification_of(topic: &Topic) -> Option<Specification> {
@@ -10,7 +10,7 @@ pub(super) fn specification_of(topic: &Topic) -> Option<Specification> {
     // No event of a time series is ever left out.
     let is_series = properties().any(|property| property == ("TIME_SERIES", "true"));
     let conflation = is_series.then_some(("CONFLATION", "off"));
-    let copied = properties().filter(|(key, _)| !NOT_INHERITED.contains(key)).chain(conflation);
+    let copied = properties().filter(|(key, _)| is_inherited(key)).chain(conflation);
     let specification = Specification::new(topic_type, copied);
     // A later version may have others.
     Some(specification.unwrap_or_else(|_| Specification::plain(topic_type)))
