@@ -242,6 +242,14 @@ settings! { written;
     }
 }
 
+impl Copy for LimitSettings {}
+
+impl Default for LimitSettings {
+    fn default() -> Self {
+        Self::read(&Written::default()).expect("the defaults are within their ranges")
+    }
+}
+
 /// What must hold before the client port opens. Sessions always wait until the node has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StartWhen {

@@ -9,10 +9,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
-use crate::domain::limits::SESSION_IN_FLIGHT_MAX;
+use crate::config::settings::LimitSettings;
 use crate::domain::machine::Machine;
 use crate::domain::session::record::Session;
-use crate::gateway::delivery::fanout::session_queue::QUEUE_EVENTS_MAX;
 use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::log_delivery::LogDelivery;
 use crate::gateway::delivery::scheduling_delay::SchedulingDelay;
@@ -38,8 +37,8 @@ use crate::supervisor::Supervisor;
 /// Limits for the clients of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GatewayLimits {
-    /// Sessions that the node serves; 20,000.
-    pub sessions_max: usize,
+    /// The section `[limits]` of the node's settings. The other limits have no setting.
+    pub configured: LimitSettings,
     /// Handshakes under way, from the client's first message to the welcome; 1,024. No address has
     /// more than an eighth of those that are free.
     pub handshakes_max: usize,
@@ -59,20 +58,18 @@ pub struct GatewayLimits {
     pub bulk_streams: usize,
     /// Fetches of all sessions whose rows wait to be sent on bulk streams, each of 1 MiB at most; 1,024.
     pub fetches_unsent: usize,
-    /// Commands of one session that may be unanswered, at most [`SESSION_IN_FLIGHT_MAX`].
-    pub session_in_flight: usize,
-    /// Events that wait for one session before it lags; 4,096.
-    pub session_queue_events: usize,
-    /// How long a session outlives its connection unless its client asks for another time; 60 s.
-    pub session_reconnect_timeout: Duration,
-    /// The longest that a client may ask for; 24 h.
-    pub session_reconnect_timeout_max: Duration,
+}
+
+impl From<LimitSettings> for GatewayLimits {
+    fn from(configured: LimitSettings) -> Self {
+        Self { configured, ..Self::default() }
+    }
 }
 
 impl Default for GatewayLimits {
     fn default() -> Self {
         Self {
-            sessions_max: 20_000,
+            configured: LimitSettings::default(),
             handshakes_max: 1_024,
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(20),
@@ -80,10 +77,6 @@ impl Default for GatewayLimits {
             bulk_timeout: Duration::from_secs(30),
             bulk_streams: 64,
             fetches_unsent: 1_024,
-            session_in_flight: SESSION_IN_FLIGHT_MAX,
-            session_queue_events: QUEUE_EVENTS_MAX,
-            session_reconnect_timeout: Duration::from_secs(60),
-            session_reconnect_timeout_max: Duration::from_secs(24 * 3600),
         }
     }
 }
@@ -181,7 +174,7 @@ impl GatewayContext {
         let cluster_delivery = Arc::new(LogDelivery::of_replicated(replication.clone()));
         let node_delivery = local.map(|local| Arc::new(LogDelivery::of_local(local)));
         let node = replication.member().id;
-        let registry = Arc::new(Registry::new(node, limits.sessions_max));
+        let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
         Ok(Self {
             replication,

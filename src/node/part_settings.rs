@@ -1,4 +1,5 @@
-//! Turns a node's settings into those of its parts. A new setting is handed to its part here.
+//! Turns a node's settings into those of its parts. A new setting is handed to its part here, but for one of
+//! `[limits]`: the gateway has that section whole.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,10 +9,9 @@ use quorate_storage::index::{IndexLocation, MemoryStore};
 
 use super::Retention;
 use super::start::Setup;
-use crate::config::settings::{ClusterSettings, LimitSettings, NodeRole, NodeSettings};
+use crate::config::settings::{ClusterSettings, NodeRole, NodeSettings};
 use crate::domain::id::NodeId;
 use crate::domain::node::feature_level::FeatureLevel;
-use crate::gateway::GatewayLimits;
 use crate::local::LocalLogSettings;
 use crate::replication::{Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting};
 use crate::transport::EndpointLimits;
@@ -126,16 +126,5 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
         connections_max: settings.limits.connections as usize,
         proxies: settings.client.proxies.clone(),
         ..EndpointLimits::default()
-    }
-}
-
-pub(super) fn gateway(limits: &LimitSettings) -> GatewayLimits {
-    GatewayLimits {
-        sessions_max: limits.connections as usize,
-        session_in_flight: limits.session_in_flight as usize,
-        session_queue_events: limits.session_queue_events as usize,
-        session_reconnect_timeout: limits.session_reconnect_timeout,
-        session_reconnect_timeout_max: limits.session_reconnect_timeout_max,
-        ..GatewayLimits::default()
     }
 }

@@ -124,7 +124,7 @@ pub(super) async fn build(
         spawn_remote_links(&replication, &settings.dir, supervisor, clock);
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
-    let limits = part_settings::gateway(&settings.limits);
+    let limits = settings.limits.into();
     let mut gateway = Gateway::start_with(endpoint, logs, supervisor, clock, addresses, limits)
         .map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());

@@ -6,8 +6,8 @@ use quorate::client::{
     Client, Event, EventStream, Position, SessionControl, StartFrom, UpdateOptions, Value,
 };
 use quorate::clock::Clock;
+use quorate::config::settings::LimitSettings;
 use quorate::domain::topic::specification::{Specification, TopicType};
-use quorate::gateway::GatewayLimits;
 use quorate::protocol::delivery::{Event as WireEvent, EventMessage};
 use quorate::protocol::handshake::Hello;
 
@@ -51,7 +51,7 @@ async fn values(events: &mut EventStream, last: i64) -> Vec<i64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_chooses_its_rate_and_whether_values_may_be_left_out() {
     const COUNT: i64 = 300;
-    let limits = GatewayLimits { session_queue_events: 8, ..GatewayLimits::default() };
+    let limits = LimitSettings { session_queue_events: 8, ..LimitSettings::default() }.into();
     let node = Node::start_with(limits).await;
     let writer = node.client().await;
     add(&writer, "a", &[]).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate::client::Value;
+use quorate::config::settings::LimitSettings;
 use quorate::domain::id::{Index, Position};
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::gateway::GatewayLimits;
@@ -398,7 +399,7 @@ async fn one_that_does_not_take_its_answer_gives_its_place_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_takes_no_more_sessions_than_it_may() {
-    let limits = GatewayLimits { sessions_max: 2, ..GatewayLimits::default() };
+    let limits = LimitSettings { connections: 2, ..LimitSettings::default() }.into();
     let node = Node::start_with(limits).await;
     let (mut first, mut second) = (Raw::connect(&node).await, Raw::connect(&node).await);
     first.welcome(&node.hello()).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures::future::join_all;
 use quorate::client::{Allowance, ClientConfig, ConnectFailed, RequestError, ScriptOptions, Value};
+use quorate::config::settings::LimitSettings;
 use quorate::domain::command::{
     CloseSession, Command, DetachSession, NodeStarted, OpenSession, SetAnonymous,
 };
@@ -14,7 +15,6 @@ use quorate::domain::limits::PRINCIPAL_DETACHED_SESSIONS_MAX;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
-use quorate::gateway::GatewayLimits;
 use quorate::protocol::command::ClientCommand;
 use quorate::protocol::delivery::{Event, EventMessage, NewValue};
 use quorate::protocol::handshake::{Credentials, Hello, Resume, SessionlessRead, Verdict};
@@ -190,14 +190,14 @@ async fn the_administrator_changes_passwords() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_limits_of_a_session_are_those_of_the_settings() {
     let session_reconnect_timeout = Duration::from_secs(3);
-    let limits = GatewayLimits {
+    let limits = LimitSettings {
         session_in_flight: 4,
         session_queue_events: 4,
         session_reconnect_timeout,
         session_reconnect_timeout_max: Duration::from_secs(7),
-        ..GatewayLimits::default()
+        ..LimitSettings::default()
     };
-    let node = Node::start_with(limits).await;
+    let node = Node::start_with(limits.into()).await;
     let mut raw = Raw::connect(&node).await;
     let told = raw.welcome(&node.hello()).await.limits;
     assert_eq!((told.in_flight_max, told.reconnect_timeout_ms), (4, 7_000));

@@ -127,7 +127,7 @@ impl Subscriber {
                 queue
             }
         };
-        let queue = queue.bounded(context.limits.session_queue_events);
+        let queue = queue.bounded(context.limits.configured.session_queue_events as usize);
         let outbox = Arc::new(Outbox::new(session, queue));
         let unsent = Arc::new(Semaphore::new(BULKS_UNSENT_MAX));
         let (context, delivery) = (Arc::clone(context), Arc::clone(delivery));

@@ -138,8 +138,8 @@ async fn open_new(
         principal,
         reconnect_timeout_ms: hello
             .reconnect_timeout_ms
-            .unwrap_or_else(|| milliseconds(context.limits.session_reconnect_timeout))
-            .min(milliseconds(context.limits.session_reconnect_timeout_max)),
+            .unwrap_or_else(|| milliseconds(context.limits.configured.session_reconnect_timeout))
+            .min(milliseconds(context.limits.configured.session_reconnect_timeout_max)),
         host: member.id,
         incarnation: member.incarnation,
         seen: 0,
@@ -396,7 +396,7 @@ fn attach(
         node: member.name.to_string(),
         nodes: context.node_addresses(),
         limits: SessionLimits {
-            in_flight_max: context.limits.session_in_flight as u32,
+            in_flight_max: context.limits.configured.session_in_flight,
             reads_max: READS_MAX as u32,
             value_bytes_max: VALUE_BYTES_MAX as u32,
             payload_bytes_max: front.message_bytes_max as u32,

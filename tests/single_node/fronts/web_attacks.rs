@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::{SinkExt, StreamExt};
 use quorate::client::Value;
 use quorate::clock::Clock;
+use quorate::config::settings::LimitSettings;
 use quorate::gateway::{GatewayLimits, WebListener};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
@@ -403,7 +404,7 @@ async fn a_ticket_opens_one_session() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ticket_is_not_used_up_by_a_refusal_that_passes() {
-    let limits = GatewayLimits { sessions_max: 1, ..GatewayLimits::default() };
+    let limits = LimitSettings { connections: 1, ..LimitSettings::default() }.into();
     let node = Node::start_with(limits).await;
     let (_gateway, address) = serve_web(&node).await;
     let drawn = Web(address).ask("POST /v1/tickets", "").await.json();
@@ -432,7 +433,7 @@ async fn a_ticket_is_not_used_up_by_a_refusal_that_passes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_event_stream_that_is_not_read_skips_values() {
     const VALUES: usize = 300;
-    let limits = GatewayLimits { session_queue_events: 8, ..GatewayLimits::default() };
+    let limits = LimitSettings { session_queue_events: 8, ..LimitSettings::default() }.into();
     let node = Node::start_with(limits).await;
     let web = Web::of(&node).await;
     assert_eq!(web.ask("PUT /v1/topics/a?type=string", "").await.status, 201);

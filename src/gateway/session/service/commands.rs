@@ -106,7 +106,7 @@ impl Session {
                 return Err(End::Violation(ErrorCode::Gap, text));
             }
         }
-        let in_flight = self.context.limits.session_in_flight;
+        let in_flight = self.context.limits.configured.session_in_flight as usize;
         if self.commands_for(log).requests.is_over(request, in_flight) {
             self.submit(out);
             self.shed(log, request, Refusal::Overloaded { retry_ms: RETRY_MS }, out);

@@ -268,7 +268,8 @@ impl Driver {
 
     /// Another request may be taken: as many commands and reads as a client may have unanswered.
     fn has_room(&self) -> bool {
-        self.commands.len() < self.context.limits.session_in_flight && self.reads.len() < READS_MAX
+        let in_flight_max = self.context.limits.configured.session_in_flight as usize;
+        self.commands.len() < in_flight_max && self.reads.len() < READS_MAX
     }
 
     /// Takes a request and those that have come after it.
