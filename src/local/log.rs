@@ -147,24 +147,15 @@ impl LocalLog {
             let _settled = log.clear_doubts();
         }
         let upkeep = Upkeep {
-            log: log.clone(),
+            at_start: log.next_index(),
+            log,
             health: health.clone(),
-            catalogue: Arc::clone(&catalogue),
+            catalogue,
             retention,
             clock,
             supervisor: group.clone(),
-            at_start: log.next_index(),
         };
-        let history = History::new(
-            replica.journal.clone(),
-            log,
-            catalogue,
-            group.clone(),
-            clock,
-            // No other node has this log to repair it from.
-            DamageHandler::new(|_| Box::pin(std::future::ready(false))),
-            damage_reports,
-        );
+        let history = history_of(&replica, clock, damage_reports);
         let writer = Writer { replica: replica.clone(), rights, clock };
         group.spawn("local writer", writer.run(group.stop_signal()));
         let keeper = Keeper { replica: replica.clone(), history: history.clone(), upkeep };
@@ -368,6 +359,19 @@ impl LocalLog {
         self.replica.log.close();
         self.group.stop(patience).await;
     }
+}
+
+/// The reader of past events. Damage stays: no other node has this log to repair it from.
+fn history_of(replica: &Replica, clock: Clock, damage_reports: DamageReports) -> History {
+    History::new(
+        replica.journal.clone(),
+        replica.log.clone(),
+        Arc::clone(&replica.catalogue),
+        replica.supervisor.clone(),
+        clock,
+        DamageHandler::new(|_| Box::pin(std::future::ready(false))),
+        damage_reports,
+    )
 }
 
 fn random() -> Result<u64, LocalLogError> {

@@ -133,12 +133,6 @@ impl Upkeep {
         self.health.report_space(SpaceCheck { needed, is_full: waits, can_be_shortened });
         let is_worth_it = gain > 0 && (is_full || gain >= snapshot_bytes / GAIN_PART_MIN);
         let presses = (is_full || space.needs_snapshot()) && is_worth_it;
-        let now_ms = self.clock.wall_ms();
-        let oldest_ms = now_ms.saturating_sub(milliseconds(self.retention.retain_age));
-        let is_old = |segment: &SegmentSummary| {
-            let ended = ended_at(&segments, segment, now_ms, |segment| self.wall_ms_of(segment));
-            ended.is_some_and(|ended_ms| ended_ms < oldest_ms)
-        };
         let wanted = match space.missing() {
             _ if is_full => u64::MAX,
             0 => 0,
@@ -146,25 +140,32 @@ impl Upkeep {
             missing => missing.saturating_add(SEGMENTS_AHEAD * segment_bytes),
         };
         let keep = Keep { bytes: self.retention.retain_bytes, after: held, wanted };
-        let upto = newest.and_then(|newest| purge_upto(&segments, newest, keep, is_old));
         let is_short = space.missing() > space.covered;
         // A member that receives the one before the newest would begin anew with another.
         let is_sending = self.catalogue.sent().iter().any(|sent| !sent.is_complete);
+        let keeps_one = is_short && (is_full || !is_sending);
         Plan {
             newest,
             snapshot_is_due: inputs.is_due(presses),
             waits_for_space: waits,
-            purge_upto: upto.filter(|upto| *upto >= self.log.first_index()),
-            snapshots_min: if is_short && (is_full || !is_sending) {
-                1
-            } else {
-                SNAPSHOTS_KEPT_MIN
-            },
+            purge_upto: newest.and_then(|newest| self.last_to_purge(&segments, newest, keep)),
+            snapshots_min: if keeps_one { 1 } else { SNAPSHOTS_KEPT_MIN },
             after: match space.free < space.needed.saturating_mul(2) {
                 true => SHORT_INTERVAL,
                 false => POLL_INTERVAL,
             },
         }
+    }
+
+    /// The last entry that the snapshot at `newest` covers and that neither `keep` nor its age retains.
+    fn last_to_purge(&self, segments: &[SegmentSummary], newest: u64, keep: Keep) -> Option<u64> {
+        let now_ms = self.clock.wall_ms();
+        let oldest_ms = now_ms.saturating_sub(milliseconds(self.retention.retain_age));
+        let is_old = |segment: &SegmentSummary| {
+            let ended = ended_at(segments, segment, now_ms, |segment| self.wall_ms_of(segment));
+            ended.is_some_and(|ended_ms| ended_ms < oldest_ms)
+        };
+        purge_upto(segments, newest, keep, is_old).filter(|upto| *upto >= self.log.first_index())
     }
 
     /// Whether the newest snapshot ends at `newest` and is intact: the log that it covers is removed for good.

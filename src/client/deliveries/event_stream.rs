@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Announced, Replay, SubscriptionState, Taken, Violation};
 use crate::client::event::Event;
-use crate::domain::id::{Index, Position};
+use crate::domain::id::{Index, Lineage, Position};
 use crate::domain::topic::headers::Headers;
 use crate::protocol::delivery::{self, EventMessage, NewValue, NotifiedChange, UnsubscribeReason};
 use crate::protocol::handshake::ResetReason;
@@ -74,40 +74,48 @@ impl SubscriptionState {
                     .push_back(Announced { request, bulk: (bulk != 0).then_some(bulk) });
                 Ok(self.completed())
             }
-            EventMessage::Event { position, last, event } => {
-                let is_reset = matches!(event, delivery::Event::Reset { .. });
-                // A progress event belongs to no command, and never has the flag `last`.
-                let is_whole = last || matches!(event, delivery::Event::Progress);
-                if !is_reset && !self.is_news(position, &event) {
-                    return Ok(Taken::Done);
-                }
-                let listener = match &event {
-                    delivery::Event::Notified { listener, .. } if position >= self.log.newest => {
-                        Some(*listener)
-                    }
-                    _ if position > self.log.newest => None,
-                    _ => self.log.newest_listener,
-                };
-                let taken = match event {
-                    delivery::Event::Value(new) => {
-                        if let Err(new) = self.value(position, new)? {
-                            let event = delivery::Event::Value(new);
-                            return Ok(Taken::Later(EventMessage::Event { position, last, event }));
-                        }
-                        Taken::Done
-                    }
-                    event => self.happened(position, event)?,
-                };
-                self.log.has_events = true;
-                if is_reset {
-                    // It may belong to another lineage.
-                    (self.log.newest, self.log.complete) = (position, Some(position));
-                }
-                self.advance(position, is_whole);
-                self.log.newest_listener = listener;
-                Ok(taken)
-            }
+            EventMessage::Event { position, last, event } => self.event_at(position, last, event),
         }
+    }
+
+    /// Takes an event unless it was received before, and advances the position. `last`: it ends its command.
+    fn event_at(
+        &mut self,
+        position: Position,
+        last: bool,
+        event: delivery::Event,
+    ) -> Result<Taken, Violation> {
+        let is_reset = matches!(event, delivery::Event::Reset { .. });
+        // A progress event belongs to no command, and never has the flag `last`.
+        let is_whole = last || matches!(event, delivery::Event::Progress);
+        if !is_reset && !self.is_news(position, &event) {
+            return Ok(Taken::Done);
+        }
+        let listener = match &event {
+            delivery::Event::Notified { listener, .. } if position >= self.log.newest => {
+                Some(*listener)
+            }
+            _ if position > self.log.newest => None,
+            _ => self.log.newest_listener,
+        };
+        let taken = match event {
+            delivery::Event::Value(new) => {
+                if let Err(new) = self.value(position, new)? {
+                    let event = delivery::Event::Value(new);
+                    return Ok(Taken::Later(EventMessage::Event { position, last, event }));
+                }
+                Taken::Done
+            }
+            event => self.happened(position, event)?,
+        };
+        self.log.has_events = true;
+        if is_reset {
+            // It may belong to another lineage.
+            (self.log.newest, self.log.complete) = (position, Some(position));
+        }
+        self.advance(position, is_whole);
+        self.log.newest_listener = listener;
+        Ok(taken)
     }
 
     /// Events up to this position have been received; `whole`: including all at that position.
@@ -196,29 +204,7 @@ impl SubscriptionState {
                 self.streams.push(&[u64::from(listener)], event);
             }
             delivery::Event::Reset { reason, lineage } => {
-                self.log.lineage = lineage;
-                self.log.first = Some(position);
-                self.log.replay = Replay::Over;
-                self.log.stream = Stream::Flowing;
-                // Every stream gets the refused start as its first event.
-                let is_first = reason == ResetReason::Asked || self.refused_start.is_some();
-                if is_first && !self.log.has_events {
-                    // No earlier event could have become invalid.
-                    return Ok(Taken::Reset(position));
-                }
-                let event = Event::Reset { position, reason, lineage };
-                let is_local = position.index.is_local();
-                if is_local {
-                    // Only streams with a topic of the local log, and listeners, are affected.
-                    self.streams.push_to_listeners_and(&self.log.topics.all_routes(), &event);
-                } else {
-                    self.refused_start = None;
-                    self.streams.push_all(&event);
-                }
-                self.log.topics.clear();
-                self.log.taken_too_slowly.clear();
-                self.forget_bulks();
-                self.streams.list_again(is_local);
+                self.start_over(position, reason, lineage);
                 return Ok(Taken::Reset(position));
             }
             delivery::Event::Progress if self.with_progress && !position.index.is_local() => {
@@ -231,6 +217,33 @@ impl SubscriptionState {
             }
         }
         Ok(Taken::Done)
+    }
+
+    /// Forgets the topics of this log at a reset, and passes the reset on to the streams that it affects.
+    fn start_over(&mut self, position: Position, reason: ResetReason, lineage: Lineage) {
+        self.log.lineage = lineage;
+        self.log.first = Some(position);
+        self.log.replay = Replay::Over;
+        self.log.stream = Stream::Flowing;
+        // Every stream gets the refused start as its first event.
+        let is_first = reason == ResetReason::Asked || self.refused_start.is_some();
+        if is_first && !self.log.has_events {
+            // No earlier event could have become invalid.
+            return;
+        }
+        let event = Event::Reset { position, reason, lineage };
+        let is_local = position.index.is_local();
+        if is_local {
+            // Only streams with a topic of the local log, and listeners, are affected.
+            self.streams.push_to_listeners_and(&self.log.topics.all_routes(), &event);
+        } else {
+            self.refused_start = None;
+            self.streams.push_all(&event);
+        }
+        self.log.topics.clear();
+        self.log.taken_too_slowly.clear();
+        self.forget_bulks();
+        self.streams.list_again(is_local);
     }
 
     /// Returns the value if an announced bulk stream may still introduce its topic.

@@ -101,6 +101,28 @@ impl RepairPlan {
         self.damaged_range.end - self.damaged_range.start
     }
 
+    /// The plan to write a segment's rebuilt `header`. If its whole file is lost, `successor` is the header of the next
+    /// segment, which says what it held.
+    fn of_header(
+        hole: Hole,
+        header: SegmentHeader,
+        successor: Option<SegmentHeader>,
+        next_index: u64,
+    ) -> Self {
+        let after = successor.unwrap_or(header);
+        Self {
+            hole,
+            needed: header.first_index..after.first_index,
+            chain: Some(after.chain),
+            next_index,
+            known: vec![End::before(&header)],
+            header: Some(header),
+            damaged_range: 0..successor.map_or(HEADER_BYTES as u64, |next| next.previous_end),
+            cut_behind: false,
+            is_open_ended: false,
+        }
+    }
+
     /// The log's end before the damage, at `next_index`.
     pub(super) fn end_at(&self, next_index: u64) -> Option<End> {
         self.known.iter().find(|end| end.next_index == next_index).copied()
@@ -159,6 +181,13 @@ impl Opening {
         let log_next = self.last_known_index(&ids)?;
         let mut replay = Replay::new(manifest.purged);
         let mut before: Option<Before> = None;
+        let beyond = |hole| {
+            Diagnosis::Unrepairable(Unrepairable {
+                hole,
+                next_index: log_next,
+                is_open_ended: false,
+            })
+        };
         for id in first..=last {
             let next = if id < last { self.sound_header(id + 1)? } else { None };
             let limit = match next {
@@ -167,50 +196,22 @@ impl Opening {
                 None => Limit::Last,
             };
             let index = replay.index_or_start();
-            let hole = |offset, damage| {
-                let path = self.folder.path_of(&file_name(id));
-                Hole { segment: id, path, offset, index, damage }
-            };
-            let beyond = |hole| {
-                Diagnosis::Unrepairable(Unrepairable {
-                    hole,
-                    next_index: log_next,
-                    is_open_ended: false,
-                })
-            };
+            let hole = |offset, damage| self.hole_in(id, offset, index, damage);
             let file = self.folder.file_if_there(&file_name(id), OpenMode::Read)?;
             let Some(header) = self.sound_header(id)? else {
                 let damage = if file.is_some() { Damage::Header } else { Damage::Missing };
                 let Some(header) = self.lost_header(id, before, file.as_ref())? else {
                     return Ok(beyond(hole(0, damage)));
                 };
-                return Ok(match (file, limit) {
-                    (Some(_), _) => Diagnosis::Repairable(RepairPlan {
-                        hole: hole(0, damage),
-                        needed: header.first_index..header.first_index,
-                        chain: Some(header.chain),
-                        next_index: log_next,
-                        known: vec![End::before(&header)],
-                        header: Some(header),
-                        damaged_range: 0..HEADER_BYTES as u64,
-                        cut_behind: false,
-                        is_open_ended: false,
-                    }),
+                let successor = match (file, limit) {
+                    (Some(_), _) => None,
                     (None, Limit::Sealed(next)) if next.previous_end > HEADER_BYTES as u64 => {
-                        Diagnosis::Repairable(RepairPlan {
-                            hole: hole(0, damage),
-                            needed: header.first_index..next.first_index,
-                            chain: Some(next.chain),
-                            next_index: log_next,
-                            known: vec![End::before(&header)],
-                            header: Some(header),
-                            damaged_range: 0..next.previous_end,
-                            cut_behind: false,
-                            is_open_ended: false,
-                        })
+                        Some(next)
                     }
-                    (None, _) => beyond(hole(0, damage)),
-                });
+                    (None, _) => return Ok(beyond(hole(0, damage))),
+                };
+                let plan = RepairPlan::of_header(hole(0, damage), header, successor, log_next);
+                return Ok(Diagnosis::Repairable(plan));
             };
             let Some(file) = file else { return Ok(beyond(hole(0, Damage::Missing))) };
             if !replay.follows(&header, chain_seed(self.options.cluster_id)) {
@@ -219,11 +220,8 @@ impl Opening {
             match probe(&file, &header, limit, &mut replay)? {
                 Probe::Sound { is_sealed: true, .. } if id == last => {
                     let next_index = replay.end().next_index;
-                    let path = self.folder.path_of(&file_name(id + 1));
-                    let damage = Damage::Missing;
-                    let hole = Hole { segment: id + 1, path, offset: 0, index: next_index, damage };
                     return Ok(Diagnosis::Unrepairable(Unrepairable {
-                        hole,
+                        hole: self.hole_in(id + 1, 0, next_index, Damage::Missing),
                         next_index: next_index.max(log_next),
                         is_open_ended: true,
                     }));
@@ -241,15 +239,8 @@ impl Opening {
         if replay.leads_through_bound() {
             return Ok(Diagnosis::Sound);
         }
-        let path = self.folder.path_of(&file_name(last));
-        let (offset, index) =
-            (before.map_or(0, |before| before.records_end), replay.end().next_index);
-        let hole = Hole { segment: last, path, offset, index, damage: Damage::Missing };
-        Ok(Diagnosis::Unrepairable(Unrepairable {
-            hole,
-            next_index: log_next,
-            is_open_ended: false,
-        }))
+        let offset = before.map_or(0, |before| before.records_end);
+        Ok(beyond(self.hole_in(last, offset, replay.end().next_index, Damage::Missing)))
     }
 
     /// The header of a segment, if it exists and is sound.

@@ -167,8 +167,12 @@ impl Opening {
     }
 
     pub(super) fn hole(&self, segment: u64, offset: u64, index: u64, damage: Damage) -> OpenError {
+        self.hole_in(segment, offset, index, damage).into()
+    }
+
+    pub(super) fn hole_in(&self, segment: u64, offset: u64, index: u64, damage: Damage) -> Hole {
         let path = self.folder.path_of(&file_name(segment));
-        Hole { segment, path, offset, index, damage }.into()
+        Hole { segment, path, offset, index, damage }
     }
 
     /// Reads and checks a header.
@@ -249,14 +253,7 @@ impl Opening {
             manifest.hard_state_unproven = true;
             self.manifest.save(manifest)?;
         }
-        match &newest {
-            // Written again, since it may not have been flushed.
-            Some(newest) if found_state.sound && found_state.newest.as_ref() == Some(newest) => {
-                hard_state_file.save(newest)?;
-            }
-            None if found_state.sound => {}
-            _ => hard_state_file.repair(newest.as_ref())?,
-        }
+        save_again(&hard_state_file, &found_state, newest.as_ref())?;
         self.segments.push(segment_of(&active));
         if let Some(segment) = self.segments.last_mut() {
             segment.summary.next_index = end.next_index;
@@ -293,4 +290,20 @@ impl Opening {
         let writer = Writer::new(Arc::clone(&shared), start);
         Ok((Log { shared }, writer, report))
     }
+}
+
+/// Makes the file of the hard state hold `newest`, durably: what was found there may not have been flushed.
+fn save_again(
+    file: &HardStateFile,
+    found: &FoundState,
+    newest: Option<&NumberedState>,
+) -> Result<(), OpenError> {
+    match newest {
+        Some(newest) if found.sound && found.newest.as_ref() == Some(newest) => {
+            file.save(newest)?
+        }
+        None if found.sound => {}
+        _ => file.repair(newest)?,
+    }
+    Ok(())
 }

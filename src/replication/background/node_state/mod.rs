@@ -24,7 +24,7 @@ use crate::replication::repair::divergence::Comparison;
 use crate::replication::status::{NodeState, Quorum};
 use crate::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
 use crate::telemetry::event;
-use peer_admission::{Notice, is_of_others};
+use peer_admission::{Notice, RejectedByPeer, is_of_others};
 
 /// Interval at which the parts are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -170,32 +170,41 @@ impl NodeStateWatch {
                     self.transfer_leadership_if_unfit(&mut handed_over);
                 }
                 () = &mut gate, if !gate_done => gate_done = true,
-                event = events.recv() => match event {
-                    event if self.is_dismissed(&event) => {}
-                    Ok(MeshEvent::Connected { hello, .. } | MeshEvent::HelloChanged { hello, .. }) => {
-                        self.admit(&hello);
-                        self.on_peer_connected(&hello);
-                    }
-                    Ok(MeshEvent::Refused { remote, refusal, by_us: false, .. })
-                        if is_of_others(refusal) =>
-                    {
-                        self.on_rejected(Some(remote), &mut rejected_by_peer);
-                    }
-                    Ok(MeshEvent::Disconnected { peer, refusal: Some(refusal) })
-                        if is_of_others(refusal) =>
-                    {
-                        let peers = self.core.peers.mesh().peers();
-                        let remote = peers.get(&peer).map(|info| info.remote);
-                        self.on_rejected(remote, &mut rejected_by_peer);
-                    }
-                    Ok(MeshEvent::Disconnected { peer, .. }) => {
-                        self.share_log_ends(&mut notice, true);
-                        self.on_peer_disconnected(&peer);
-                    }
-                    Err(broadcast::error::RecvError::Lagged(_)) => self.admit_all(),
-                    Ok(_) | Err(broadcast::error::RecvError::Closed) => {}
-                }
+                event = events.recv() => self.on_mesh_event(event, &mut rejected_by_peer, &mut notice),
             }
+        }
+    }
+
+    fn on_mesh_event(
+        &self,
+        event: Result<MeshEvent, broadcast::error::RecvError>,
+        rejected_by_peer: &mut Option<RejectedByPeer>,
+        notice: &mut Notice,
+    ) {
+        match event {
+            event if self.is_dismissed(&event) => {}
+            Ok(MeshEvent::Connected { hello, .. } | MeshEvent::HelloChanged { hello, .. }) => {
+                self.admit(&hello);
+                self.on_peer_connected(&hello);
+            }
+            Ok(MeshEvent::Refused { remote, refusal, by_us: false, .. })
+                if is_of_others(refusal) =>
+            {
+                self.on_rejected(Some(remote), rejected_by_peer);
+            }
+            Ok(MeshEvent::Disconnected { peer, refusal: Some(refusal) })
+                if is_of_others(refusal) =>
+            {
+                let peers = self.core.peers.mesh().peers();
+                let remote = peers.get(&peer).map(|info| info.remote);
+                self.on_rejected(remote, rejected_by_peer);
+            }
+            Ok(MeshEvent::Disconnected { peer, .. }) => {
+                self.share_log_ends(notice, true);
+                self.on_peer_disconnected(&peer);
+            }
+            Err(broadcast::error::RecvError::Lagged(_)) => self.admit_all(),
+            Ok(_) | Err(broadcast::error::RecvError::Closed) => {}
         }
     }
 
