@@ -122,9 +122,6 @@ pub(crate) fn check_wire_commands(files: &BTreeMap<String, String>, report: Repo
         .filter(|(variant, _)| variant.parse::<u16>().is_ok())
         .map(|(_, words)| words)
         .collect();
-    let samples: BTreeSet<&str> = (text_of(GOLDEN_COMMANDS).split("ClientCommand::").skip(1))
-        .filter_map(|rest| rest.split(|letter: char| !letter.is_alphanumeric()).next())
-        .collect();
     for (line, number) in text_of(COMMAND_TABLE).lines().zip(1..) {
         let Some((kind, row)) = line.trim().split_once(" = ") else { continue };
         let Some((command, _)) = row.split_once('(') else { continue };
@@ -138,7 +135,7 @@ pub(crate) fn check_wire_commands(files: &BTreeMap<String, String>, report: Repo
         if !described.contains(file.replace('_', " ").as_str()) {
             report(number, format!("{name} has no row in {PROTOCOL_PAGE}"));
         }
-        if !samples.contains(name) {
+        if !text_of(GOLDEN_COMMANDS).contains(&format!(r#""command":{{"{file}":"#)) {
             report(number, format!("{name} has no sample in {GOLDEN_COMMANDS}"));
         }
     }

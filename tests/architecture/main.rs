@@ -49,7 +49,7 @@ fn the_source_tree_keeps_to_the_design() {
     assert!(report.is_empty(), "{} offences:\n{}", report.len(), report.join("\n"));
 }
 
-/// All files below `folder` by their path from `root`; the text of Rust files and pages only. Build output,
+/// All files below `folder` by their path from `root`; the text of Rust files, pages and JSON samples only. Build output,
 /// hidden files and fuzz corpora are not source.
 fn read_tree(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
     let Ok(entries) = fs::read_dir(folder) else { return };
@@ -64,7 +64,7 @@ fn read_tree(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
             read_tree(root, &path, files);
             continue;
         }
-        let text = if name.ends_with(".rs") || name.ends_with(".md") {
+        let text = if [".rs", ".md", ".json.txt"].iter().any(|end| name.ends_with(end)) {
             fs::read_to_string(&path).expect("a source file is UTF-8 and can be read")
         } else {
             String::new()

@@ -259,11 +259,11 @@ fn lists_of_commands_are_found() {
 #[test]
 fn commands_without_a_row_or_golden_bytes_are_found() {
     let session = "const SENDER: Sender = Sender::Session;";
-    let (row, sample) = ("| 3 put view | `{0 name}` |", "ClientCommand::PutView { name }");
+    let (row, sample) = ("| 3 put view | `{0 name}` |", r#"{"command":{"put_view":{}}}"#);
     for (rules, page, golden, expected) in [
         (session, row, sample, None),
         (session, "Clients put views.", sample, Some("PutView has no row")),
-        (session, row, "ClientCommand::PutViews(all)", Some("PutView has no sample")),
+        (session, row, r#"{"command":{"put_views":{}}}"#, Some("PutView has no sample")),
         ("const SENDER: Sender = Sender::Cluster;", "", "", None),
         ("impl InternalRules for PutView {}", "", "", None),
     ] {

@@ -216,7 +216,7 @@ pub(crate) const DATA_NAME: [&str; 3] = ["flights", "and", "weather"];
 pub(crate) const COMMAND_TABLE: &str = "src/domain/apply/mod.rs";
 /// The page with a row for each command that clients send.
 pub(crate) const PROTOCOL_PAGE: &str = "docs/internals/protocol.md";
-/// The samples from which the golden bytes of these commands are made.
-pub(crate) const GOLDEN_COMMANDS: &str = "src/protocol/codec/golden/commands.rs";
+/// The samples of these commands; each has golden bytes too.
+pub(crate) const GOLDEN_COMMANDS: &str = "tests/fixtures/protocol/messages.json.txt";
 /// Commands that sessions may send and that are no variant of `ClientCommand`: the host proposes them.
 pub(crate) const NOT_ON_THE_WIRE: &[&str] = &["CloseSession"];

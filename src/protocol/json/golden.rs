@@ -99,6 +99,18 @@ fn every_message_has_its_golden_line() {
     }
 }
 
+/// A new sample of a client begins as its line: the failure shows its bytes.
+#[test]
+fn every_golden_line_has_its_bytes() {
+    for (name, json) in JSON.lines().filter_map(|line| line.split_once(' ')) {
+        if native_messages().all(|(known, ..)| known != name) {
+            let mut frame = BytesMut::new();
+            native_of(json).put(&mut frame);
+            panic!("messages.txt lacks the line: {name} {frame:x}");
+        }
+    }
+}
+
 /// Every single-byte change of every line is a message, or fails with an error.
 #[test]
 fn changed_lines_never_panic() {

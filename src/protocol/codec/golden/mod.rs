@@ -1,16 +1,15 @@
 //! One sample of every message: its bytes must never change, and every cut of them must fail.
 //!
 //! `tests/fixtures/protocol/messages.txt` holds a line `name hex` for each sample; the bytes of a
-//! released message never change.
+//! released message never change. Commands, reads and their answers have no sample here: theirs are decoded from
+//! these lines, and `json/golden.rs` holds each field to its name.
 
 mod client_messages;
-mod commands;
 mod events;
 mod later_values;
-mod read_replies;
 mod server_messages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write as _};
 
 use bytes::{Bytes, BytesMut};
@@ -18,16 +17,14 @@ use bytes::{Bytes, BytesMut};
 use self::client_messages::{client_messages, resume};
 use self::events::{bulk_messages, event_messages};
 use self::server_messages::server_messages;
-use crate::domain::id::{Index, Position, SessionId, TopicId};
+use crate::domain::id::{Index, Position, TopicId};
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
 use crate::protocol::command::ClientCommand;
 use crate::protocol::delivery::{BulkMessage, EventMessage};
 use crate::protocol::handshake::Credentials;
+use crate::protocol::json::golden::native_messages;
 use crate::protocol::read::Row;
-use crate::protocol::read::remotes::WireRemote;
-use crate::protocol::read::requests::{HandlerKey, HandlerPurpose};
-use crate::protocol::read::session_trees::MappingRow;
 use crate::protocol::server_message::{Acknowledged, Acknowledgement};
 use crate::protocol::topic::{WireSpecification, WireValue};
 use crate::protocol::{ClientMessage, DecodeError, ServerMessage, frame, kind};
@@ -67,24 +64,10 @@ fn row() -> Row {
     }
 }
 
-fn handler_key() -> HandlerKey {
-    let (purpose, path) = (HandlerPurpose::MissingTopics, "a/b".into());
-    HandlerKey { purpose, path, session: SessionId(0x1122) }
-}
-
-fn mapping_row() -> MappingRow {
-    MappingRow { filter: "all".into(), target: "c".into() }
-}
-
-fn remote() -> WireRemote {
-    WireRemote {
-        name: "paris".into(),
-        addresses: vec!["10.0.0.1:7400".into()],
-        selector: "?prices//".into(),
-        branch: "remote/paris".into(),
-        principal: "link".into(),
-        credentials: "paris".into(),
-    }
+/// The messages of these kinds in the golden file, with their names.
+fn recorded<M>(kinds: &[u8], decode: fn(u8, Bytes) -> Result<M, DecodeError>) -> Vec<(String, M)> {
+    let wanted = native_messages().filter(|(_, kind, _)| kinds.contains(kind));
+    wanted.map(|(name, kind, body)| (name.to_owned(), decode(kind, body).expect(name))).collect()
 }
 
 /// Encodes, decodes and cuts one message; returns its line of the golden file.
@@ -132,8 +115,10 @@ fn every_message_has_its_golden_bytes_and_no_cut_is_taken_for_it() {
     for (name, message) in bulk_messages() {
         lines.push(check(&name, &message, BulkMessage::put, BulkMessage::decode));
     }
-    let written = lines.join("\n") + "\n";
-    assert_eq!(written, GOLDEN, "the bytes as they are now:\n{written}");
+    let written: BTreeSet<&str> = lines.iter().map(String::as_str).collect();
+    let golden: BTreeSet<&str> = GOLDEN.lines().collect();
+    let differing: Vec<_> = written.symmetric_difference(&golden).collect();
+    assert!(differing.is_empty(), "only written, or only in the file: {differing:#?}");
 }
 
 /// Bodies whose last part has an explicit length fail at every cut.

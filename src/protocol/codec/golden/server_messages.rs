@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::read_replies::read_replies;
-use super::{path, position, value};
+use super::{path, position, recorded, value};
 use crate::domain::id::{ClusterId, Index, Lineage, SessionId, StreamId, TopicId};
 use crate::domain::topic::replicated::ReplicatedTopics;
 use crate::protocol::handshake::{
@@ -11,7 +10,7 @@ use crate::protocol::handshake::{
 };
 use crate::protocol::read::requests::{MissingTopics, RequestCall, SessionCall};
 use crate::protocol::server_message::{Acknowledged, Acknowledgement, Reply};
-use crate::protocol::{ErrorCode, ServerMessage};
+use crate::protocol::{ErrorCode, ServerMessage, kind};
 
 pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
     let reply = |reply| ServerMessage::Reply { request: 259, index: Index(6), reply };
@@ -40,7 +39,7 @@ pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
         ..refused.clone()
     };
     let reset = Verdict::Reset { reason: ResetReason::Purged, position: position() };
-    let mut found = vec![
+    let found = vec![
         ("welcome", welcome(Verdict::Fresh)),
         ("welcome-local", {
             let topics = ReplicatedTopics::all_but(vec![path()]);
@@ -96,8 +95,8 @@ pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
             ServerMessage::Call { call: 7, asked }
         }),
     ];
-    found.extend(read_replies());
-    found.into_iter().map(|(name, message)| (name.to_owned(), message)).collect()
+    let named = found.into_iter().map(|(name, message)| (name.to_owned(), message));
+    named.chain(recorded(&[kind::READ_REPLY], ServerMessage::decode)).collect()
 }
 
 fn welcome(verdict: Verdict) -> ServerMessage {
