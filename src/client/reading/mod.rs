@@ -31,6 +31,9 @@ use crate::protocol::read::{
 /// Longest pause before a refused read is sent again.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// The items of a page, and the key of the next one.
+type Page<T> = (Vec<T>, Option<String>);
+
 /// How current an answer must be, and how long to wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReadOptions {
@@ -258,6 +261,24 @@ impl Client {
         match self.read(query, ReadOptions::default()).await?.answer {
             Answer::Configured => Ok(()),
             _ => Err(RequestError::Mismatched),
+        }
+    }
+
+    /// Reads a list page by page. `query` asks for the page after a key; `page` is `None` for an answer of another kind.
+    async fn all_pages<T>(
+        &self,
+        query: fn(Option<String>) -> Query,
+        page: fn(Answer) -> Option<Page<T>>,
+    ) -> Result<Vec<T>, RequestError> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let answer = self.read(query(after), ReadOptions::default()).await?.answer;
+            let (items, next) = page(answer).ok_or(RequestError::Mismatched)?;
+            all.extend(items);
+            if next.is_none() {
+                return Ok(all);
+            }
+            after = next;
         }
     }
 

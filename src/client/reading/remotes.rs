@@ -1,6 +1,5 @@
 //! Remote servers: other clusters whose topics are copied into this one.
 
-use super::ReadOptions;
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
@@ -53,17 +52,10 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn remotes(&self) -> Result<Vec<ListedRemote>, RequestError> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let answer = self.read(Query::Remotes(after), ReadOptions::default()).await?.answer;
-            let Answer::Remotes { remotes, next } = answer else {
-                return Err(RequestError::Mismatched);
-            };
-            all.extend(remotes);
-            if next.is_none() {
-                return Ok(all);
-            }
-            after = next;
-        }
+        self.all_pages(Query::Remotes, |answer| match answer {
+            Answer::Remotes { remotes, next } => Some((remotes, next)),
+            _ => None,
+        })
+        .await
     }
 }

@@ -1,6 +1,5 @@
 //! Branch mappings: which topics sessions see at a branch.
 
-use super::ReadOptions;
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
@@ -54,18 +53,10 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn branch_mappings(&self) -> Result<Vec<ListedMapping>, RequestError> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let query = Query::BranchMappings(after);
-            let answer = self.read(query, ReadOptions::default()).await?.answer;
-            let Answer::BranchMappings { mappings, next } = answer else {
-                return Err(RequestError::Mismatched);
-            };
-            all.extend(mappings);
-            if next.is_none() {
-                return Ok(all);
-            }
-            after = next;
-        }
+        self.all_pages(Query::BranchMappings, |answer| match answer {
+            Answer::BranchMappings { mappings, next } => Some((mappings, next)),
+            _ => None,
+        })
+        .await
     }
 }

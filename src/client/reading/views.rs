@@ -45,18 +45,11 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn views(&self) -> Result<Vec<ListedView>, RequestError> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let answer = self.read(Query::Views(after), ReadOptions::default()).await?.answer;
-            let Answer::Views { views, next } = answer else {
-                return Err(RequestError::Mismatched);
-            };
-            all.extend(views);
-            if next.is_none() {
-                return Ok(all);
-            }
-            after = next;
-        }
+        self.all_pages(Query::Views, |answer| match answer {
+            Answer::Views { views, next } => Some((views, next)),
+            _ => None,
+        })
+        .await
     }
 
     /// Explains a path: which views map a source to it, and which reference topics views derive from
