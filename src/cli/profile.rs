@@ -206,7 +206,7 @@ fn failed(error: ConnectFailed) -> anyhow::Error {
     };
     // Mostly the profile has the certificate authority of another cluster, or of a former one.
     let fix = match matches!(error, ConnectFailed::Unreachable { .. }) {
-        true => "; is the file `ca` of the profile that of this cluster's authority?",
+        true => "; are `addresses`, `ca` and `certificate` of the profile those for this cluster?",
         false => "",
     };
     Failure::with(code, format!("{error}{fix}"))

@@ -9,8 +9,8 @@ use rustls::pki_types::CertificateDer;
 use super::error::TlsError;
 use super::tls::{certificates, parse_certificates};
 
-/// The trusted certificate authorities. Clones share them, and so do the TLS settings of peers: after
-/// [`renew`](Self::renew) every new handshake between nodes is judged by the new ones.
+/// The trusted certificate authorities. Clones share them, and so do the TLS settings of a node: after
+/// [`renew`](Self::renew) it judges every new handshake by the new ones, of peers and of clients.
 #[derive(Debug, Clone)]
 pub struct Authority {
     roots: Arc<RwLock<Arc<RootCertStore>>>,
@@ -54,10 +54,10 @@ impl Authority {
 }
 
 #[cfg(feature = "server")]
-pub(super) use of_peers::PeerVerifier;
+pub(super) use verifier::Verifier;
 
 #[cfg(feature = "server")]
-mod of_peers {
+mod verifier {
     use rustls::client::WebPkiServerVerifier;
     use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
     use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -67,18 +67,23 @@ mod of_peers {
     use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
     use super::Authority;
+    use crate::transport::profile::EndpointRole;
     use crate::transport::tls::provider;
 
-    /// Verifies the certificates of peers, at both ends of a connection, against the authorities that
-    /// are trusted at that time. The library's own verifiers do the work; they never change theirs.
+    /// Verifies the certificates that a node is shown against the authorities that are trusted at that time. The
+    /// library's own verifiers do the work; they never change theirs.
     #[derive(Debug)]
-    pub(in crate::transport) struct PeerVerifier(pub(in crate::transport) Authority);
+    pub(in crate::transport) struct Verifier {
+        pub(in crate::transport) authority: Authority,
+        /// A peer must show a certificate; a client may have other credentials.
+        pub(in crate::transport) role: EndpointRole,
+    }
 
     fn unusable(error: VerifierBuilderError) -> Error {
         Error::General(error.to_string())
     }
 
-    impl ServerCertVerifier for PeerVerifier {
+    impl ServerCertVerifier for Verifier {
         fn verify_server_cert(
             &self,
             end_entity: &CertificateDer<'_>,
@@ -87,7 +92,7 @@ mod of_peers {
             ocsp_response: &[u8],
             now: UnixTime,
         ) -> Result<ServerCertVerified, Error> {
-            WebPkiServerVerifier::builder_with_provider(self.0.roots(), provider())
+            WebPkiServerVerifier::builder_with_provider(self.authority.roots(), provider())
                 .build()
                 .map_err(unusable)?
                 .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
@@ -118,8 +123,12 @@ mod of_peers {
         }
     }
 
-    impl ClientCertVerifier for PeerVerifier {
-        /// No hints: a node has one certificate.
+    impl ClientCertVerifier for Verifier {
+        fn client_auth_mandatory(&self) -> bool {
+            self.role == EndpointRole::Peer
+        }
+
+        /// No hints: a node or a client has one certificate.
         fn root_hint_subjects(&self) -> &[DistinguishedName] {
             &[]
         }
@@ -130,7 +139,7 @@ mod of_peers {
             intermediates: &[CertificateDer<'_>],
             now: UnixTime,
         ) -> Result<ClientCertVerified, Error> {
-            WebPkiClientVerifier::builder_with_provider(self.0.roots(), provider())
+            WebPkiClientVerifier::builder_with_provider(self.authority.roots(), provider())
                 .build()
                 .map_err(unusable)?
                 .verify_client_cert(end_entity, intermediates, now)

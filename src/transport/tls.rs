@@ -27,7 +27,7 @@ use rustls::{ClientConfig, SignatureScheme};
 
 pub use super::authority::Authority;
 #[cfg(feature = "server")]
-use super::authority::PeerVerifier;
+use super::authority::Verifier;
 use super::error::TlsError;
 #[cfg(feature = "server")]
 pub use super::listening::ServerTls;
@@ -268,9 +268,12 @@ impl ClientTls {
         let builder = match role {
             EndpointRole::Client => builder.with_root_certificates(authority.roots()),
             #[cfg(feature = "server")]
-            EndpointRole::Peer => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(PeerVerifier(authority.clone()))),
+            EndpointRole::Peer => {
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier {
+                    authority: authority.clone(),
+                    role,
+                }))
+            }
             #[cfg(not(feature = "server"))]
             EndpointRole::Peer => builder.with_root_certificates(authority.roots()),
         };

@@ -206,6 +206,12 @@ impl Node {
         Self { replication, gateway, disk, authority, ca, _supervisor, _nodes: nodes, _dir: dir }
     }
 
+    /// Trusts these authorities beside its own, as after a change of the file `tls.ca`.
+    pub(crate) fn trust(&self, others: &[&Pem]) {
+        let all = others.iter().fold(self.ca.certificate.clone(), |all, ca| all + &ca.certificate);
+        self.authority.renew(&Authority::from_pem(&all).unwrap());
+    }
+
     /// The certificate of a client.
     pub(crate) fn client_identity(&self, principal: &str) -> Identity {
         let pem = make_client(&self.ca, principal).unwrap();

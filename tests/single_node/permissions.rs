@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use quorate::client::{
-    Client, ClientConfig, ConstraintNode, Credentials, ErrorCode, Fetch, HandlerOptions, History,
-    LockScope, MetricCollector, MetricsQuestion, NodeDetail, PermissionQuestion, ReadLevel,
-    RequestError, RequestOptions, ScriptOptions, SeriesQuery, SeriesRange, SessionControl,
-    SessionPage, TopicGrouping, TopicId, Value,
+    Client, ClientConfig, ConnectFailed, ConstraintNode, Credentials, ErrorCode, Fetch,
+    HandlerOptions, History, LockScope, MetricCollector, MetricsQuestion, NodeDetail,
+    PermissionQuestion, ReadLevel, RequestError, RequestOptions, ScriptOptions, SeriesQuery,
+    SeriesRange, SessionControl, SessionPage, TopicGrouping, TopicId, Value,
 };
 use quorate::client::{SetTopic, Target, TopicPath};
 use quorate::domain::topic::specification::{Specification, TopicType};
+use quorate::transport::certificate::{make_ca, make_client};
+use quorate::transport::tls::Identity;
 
 use crate::harness::Node;
 
@@ -305,4 +307,30 @@ async fn a_certificate_is_a_credential_where_the_node_asks_for_one() {
     assert!(node.try_client(posing).await.is_err());
     apply(&admin, "remove principal \"ann\"").await;
     assert!(node.try_client(show("ann")).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_of_clients_are_judged_by_the_authorities_of_now() {
+    let node = Node::start().await;
+    let rescue = make_ca("rescue").unwrap();
+    let pem = make_client(&rescue, "admin").unwrap();
+    let showing = |mut config: ClientConfig| {
+        config.credentials = Credentials::Certificate;
+        config.identity(Identity::from_pem(&pem.certificate, &pem.key).unwrap())
+    };
+    for is_trusted in [false, true, false] {
+        let others = [&rescue];
+        node.trust(if is_trusted { &others } else { &[] });
+        match node.try_client(showing).await {
+            Ok(client) if is_trusted => {
+                assert_eq!(client.session_info().await.unwrap().principal, "admin");
+                client.close().await;
+            }
+            Err(failed @ ConnectFailed::Unreachable { .. }) if !is_trusted => {
+                let text = failed.to_string();
+                assert!(text.contains("refuses the certificate of this client"), "{text}");
+            }
+            other => panic!("trusted: {is_trusted}: {:?}", other.map(drop)),
+        }
+    }
 }

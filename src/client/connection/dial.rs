@@ -25,6 +25,8 @@ use crate::transport::{
 
 /// Addresses of one name that are tried.
 const ADDRESSES_PER_NAME_MAX: usize = 16;
+/// The TLS alert of a port that serves another protocol, such as that for nodes.
+const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// A connection over which a node serves the session.
 #[derive(Debug)]
@@ -223,6 +225,10 @@ fn is_final(error: &ConnectError) -> bool {
 /// The transport's explanation, without the address.
 fn reason(error: &ConnectError) -> String {
     match error {
+        ConnectError::Handshake {
+            source: Closed::Tls { alert: NO_APPLICATION_PROTOCOL, .. },
+            ..
+        } => "this port is not for clients, whose default is 7400 (TLS alert 120)".to_owned(),
         ConnectError::Handshake { source, .. } => source.to_string(),
         ConnectError::TimedOut { .. } => "no answer in time".to_owned(),
         ConnectError::Address { .. } => "it cannot be reached from this machine".to_owned(),
@@ -244,14 +250,13 @@ impl Reached {
             Ok(result) => result,
             Err(_) => Err(AttemptFailed::NoWelcome { address }),
         };
-        if result.is_err() {
+        result.map_err(|failure| {
+            let failure = or_refused_certificate(failure, &connection);
             connection.close(CloseCode(0), "no session");
-        }
-        result
+            failure
+        })
     }
-}
 
-impl Reached {
     /// Sends one frame that is answered by a read's reply, and closes the connection.
     pub(in crate::client) async fn read_once(
         self,
@@ -272,8 +277,22 @@ impl Reached {
             }
         };
         let result = tokio::time::timeout(patience, asking).await;
+        let result = result.unwrap_or_else(|_| Err(no_welcome()));
+        let result = result.map_err(|failure| or_refused_certificate(failure, &connection));
         connection.close(CloseCode(0), "looked");
-        result.unwrap_or_else(|_| Err(no_welcome()))
+        result
+    }
+}
+
+/// The cause of a missing answer, if it is the client's certificate: a node checks that after the client's side of the
+/// handshake is complete.
+fn or_refused_certificate(failure: AttemptFailed, connection: &Connection) -> AttemptFailed {
+    match (failure, connection.close_reason()) {
+        (AttemptFailed::NoWelcome { address }, Some(closed @ Closed::Tls { .. })) => {
+            let reason = format!("the node refuses the certificate of this client: {closed}");
+            AttemptFailed::NoConnection { address, reason, is_final: true }
+        }
+        (failure, _) => failure,
     }
 }
 

@@ -21,6 +21,17 @@ async fn wrong_credentials_and_unknown_authorities_fail_at_once() {
     assert!(refused && matches!(failed, Err(ConnectFailed::Unreachable { .. })), "{failed:?}");
 }
 
+#[tokio::test]
+async fn the_port_for_nodes_is_named_as_such() {
+    let certificates = TestCertificates::new();
+    let node = certificates.port_for_nodes();
+    let accepting = async { node.endpoint.accept().await.unwrap().complete().await.is_err() };
+    let connecting = Client::connect(certificates.config(&[&node]));
+    let (failed, refused) = tokio::join!(soon(connecting), soon(accepting));
+    let text = failed.unwrap_err().to_string();
+    assert!(refused && text.contains("this port is not for clients"), "{text}");
+}
+
 /// `localhost` is `::1` first on most machines, and a node listens at 127.0.0.1.
 #[tokio::test]
 async fn all_addresses_of_a_name_are_tried_and_named() {

@@ -53,11 +53,11 @@ impl TestCertificates {
     }
 
     pub(super) fn node(&self, name: &'static str) -> Node {
-        let tls = ServerTls::for_clients(&self.identity, None).unwrap();
-        let key = ResetKey::from_bytes([7; 32]);
-        let loopback = "127.0.0.1:0".parse().unwrap();
-        let endpoint = Endpoint::listen(loopback, &tls, &key, EndpointLimits::default()).unwrap();
-        Node { name, endpoint }
+        Node::listen(name, &ServerTls::for_clients(&self.identity, None).unwrap())
+    }
+
+    pub(super) fn port_for_nodes(&self) -> Node {
+        Node::listen("n1", &ServerTls::for_peers(&self.identity, &self.authority).unwrap())
     }
 
     pub(super) fn config(&self, nodes: &[&Node]) -> ClientConfig {
@@ -78,6 +78,13 @@ pub(super) struct Node {
 }
 
 impl Node {
+    fn listen(name: &'static str, tls: &ServerTls) -> Self {
+        let key = ResetKey::from_bytes([7; 32]);
+        let loopback = "127.0.0.1:0".parse().unwrap();
+        let endpoint = Endpoint::listen(loopback, tls, &key, EndpointLimits::default()).unwrap();
+        Self { name, endpoint }
+    }
+
     pub(super) fn address(&self) -> String {
         self.endpoint.local_address().to_string()
     }

@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use quinn::crypto::rustls::QuicServerConfig;
 use rustls::ServerConfig;
-use rustls::server::{
-    ClientHello, NoServerSessionStorage, ResolvesServerCert, VerifierBuilderError,
-    WebPkiClientVerifier,
-};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 
-use crate::transport::authority::PeerVerifier;
+use crate::transport::authority::Verifier;
 use crate::transport::error::TlsError;
 use crate::transport::profile::{
     EndpointRole, INITIAL_PACKETS_MAX, UNACCEPTED_BYTES_MAX, UNACCEPTED_TOTAL_BYTES_MAX,
@@ -53,18 +50,10 @@ impl ServerTls {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(|source| TlsError::Versions { source })?;
-        let builder = match (authority, role) {
-            (None, _) => builder.with_no_client_auth(),
-            (Some(authority), EndpointRole::Peer) => {
-                builder.with_client_cert_verifier(Arc::new(PeerVerifier(authority.clone())))
-            }
-            (Some(authority), EndpointRole::Client) => {
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(authority.roots(), provider());
-                let unusable =
-                    |error: VerifierBuilderError| TlsError::Verifier { reason: error.to_string() };
-                let verifier = verifier.allow_unauthenticated().build().map_err(unusable)?;
-                builder.with_client_cert_verifier(verifier)
+        let builder = match authority.cloned() {
+            None => builder.with_no_client_auth(),
+            Some(authority) => {
+                builder.with_client_cert_verifier(Arc::new(Verifier { authority, role }))
             }
         };
         let mut tls = builder.with_cert_resolver(Arc::new(identity.clone()));
