@@ -20,7 +20,7 @@ use crate::gateway::metrics::NodeFigures;
 use crate::gateway::permits::Permits;
 use crate::gateway::session::calls::pending::PendingCalls;
 use crate::gateway::session::credentials::password::Passwords;
-use crate::gateway::session::credentials::refusals::Refusals;
+use crate::gateway::session::credentials::refusal_audit::Refusals;
 use crate::gateway::session::credentials::rights_cache::RightsCache;
 use crate::gateway::session::credentials::secret::NoEntropy;
 use crate::gateway::session::refusal::OpenRefused;

@@ -133,8 +133,10 @@ impl Gateway {
         }
         supervisor
             .spawn("orphan reaper", session::orphan_reaper::run(Arc::clone(&context), stop()));
-        supervisor
-            .spawn("refusals", session::credentials::refusals::run(Arc::clone(&context), stop()));
+        supervisor.spawn(
+            "refusals",
+            session::credentials::refusal_audit::run(Arc::clone(&context), stop()),
+        );
         let listener = native::listener::run(Arc::clone(&context), endpoint.clone(), stop());
         supervisor.spawn("client listener", listener);
         tracing::info!(

@@ -33,9 +33,9 @@ use crate::replica::pending::{AdmissionState, Pending};
 use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
 use crate::replica::replay::indexing::{self, IndexSources};
 use crate::replica::replay::journal_reader::History;
+use crate::replica::snapshot_and_purge_plan::Upkeep;
 use crate::replica::state::{EntryId, ReplicaState};
 use crate::replica::storage::{ReplicaStorage, StorageOptions, continue_from, when_there_is_space};
-use crate::replica::upkeep::Upkeep;
 use crate::replica::{
     Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth, Ordered,
     ProposeError, Refusal, Replica, Retention, SessionProposer,

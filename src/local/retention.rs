@@ -11,7 +11,7 @@ use quorate_storage::snapshot::Kept;
 use crate::replica::Replica;
 use crate::replica::pending::AdmissionState;
 use crate::replica::replay::journal_reader::History;
-use crate::replica::upkeep::{PurgeLog, Upkeep};
+use crate::replica::snapshot_and_purge_plan::{PurgeLog, Upkeep};
 use crate::supervisor::StopSignal;
 use crate::telemetry::event;
 use crate::telemetry::repeated::Repeated;

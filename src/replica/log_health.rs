@@ -1,6 +1,6 @@
 //! Whether a log can be written now.
 //!
-//! A log that has no space is not reported as full while [`Upkeep`](super::upkeep::Upkeep) makes some: its changes wait
+//! A log that has no space is not reported as full while [`Upkeep`](super::snapshot_and_purge_plan::Upkeep) makes some: its changes wait
 //! instead of being refused. The replicated and the local log of a node usually share a disk, so the upkeep of both counts.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

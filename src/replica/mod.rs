@@ -18,10 +18,10 @@ mod log_health;
 pub(crate) mod pending;
 pub(crate) mod replay;
 pub(crate) mod retention;
+pub(crate) mod snapshot_and_purge_plan;
 pub(crate) mod snapshots;
 pub(crate) mod state;
 pub(crate) mod storage;
-pub(crate) mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;

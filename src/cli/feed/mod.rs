@@ -1,12 +1,12 @@
 //! A stream of updates into a cluster: read from a file, sent at a pace, their answers counted.
 
 mod cell;
+mod csv;
 mod documents;
 pub(super) mod feeder;
 mod input;
 mod line;
 pub(super) mod pace;
-mod rows;
 mod table;
 pub(super) mod tally;
 mod template;

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::LINE_BYTES_MAX;
 use super::cell::{self, Ambiguous, DecimalMark, Reading};
-use super::rows::{self, Row, RowProblem, Rows};
+use super::csv::{self, Row, RowProblem, Rows};
 use super::template::{PathProblem, Template};
 use crate::domain::topic::path::TopicPath;
 
@@ -208,7 +208,7 @@ impl Head {
                 continue;
             }
             let heads = delimiters.iter().filter_map(|delimiter| {
-                let cells = rows::cells(&row, *delimiter)?;
+                let cells = csv::cells(&row, *delimiter)?;
                 let columns: Vec<_> = cells.iter().map(|cell| cell.trim().to_owned()).collect();
                 let is_blank = columns.iter().all(String::is_empty);
                 (!is_blank).then_some(Self { line, columns, delimiter: *delimiter, read })

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 
 use super::LINE_BYTES_MAX;
+use super::csv::RowProblem;
 use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
-use super::rows::RowProblem;
 use super::table::{Table, TableOptions, TableProblem};
 use crate::config::text_file::{NotText, not_utf8};
 use crate::domain::id::Position;

@@ -10,7 +10,7 @@ use crate::client::{
     TimeSeriesEvent, TimeSeriesRead, Value,
 };
 use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::series::retention::duration_ms;
+use crate::domain::topic::series::retained_range::duration_ms;
 use crate::domain::topic::specification::TopicType;
 use crate::supervisor::ExitCode;
 

@@ -4,12 +4,12 @@
 //! that the connection sends. Sent frames are kept, in whole batches, until they are answered, so that
 //! they can be sent again under the same numbers over the next connection.
 
-mod commands;
 mod reads;
 mod resend;
 mod selects;
 #[cfg(test)]
 mod tests;
+mod unanswered_commands;
 mod window;
 
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
-use commands::Commands;
 use reads::Reads;
 pub(super) use reads::read_refusal;
 use selects::Selects;
+use unanswered_commands::Commands;
 pub(super) use window::Window;
 
 use super::completion::{Answered, Completions, Detail, Waiter};

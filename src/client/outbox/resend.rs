@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::commands::Commands;
+use super::unanswered_commands::Commands;
 use super::{Goodbye, Outbox};
 use crate::client::completion::Completions;
 use crate::client::error::RequestError;

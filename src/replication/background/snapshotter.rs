@@ -21,7 +21,7 @@ use crate::domain::id::NodeId;
 use crate::replica::Replica;
 use crate::replica::replay::journal_reader::History;
 use crate::replica::retention::log_bytes_after;
-use crate::replica::upkeep::{Plan, PurgeLog, Upkeep};
+use crate::replica::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
 use crate::replication::consensus::raft_types::{LogId, Types};
 use crate::replication::consensus::state_store::Raft;
 use crate::replication::status::NodeState;

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 use super::assembly::{Assembly, Voting};
 use crate::cluster::Lanes;
 use crate::peer::IncomingStream;
-use crate::replica::upkeep::Upkeep;
+use crate::replica::snapshot_and_purge_plan::Upkeep;
 use crate::replication::background::node_state::NodeStateWatch;
 use crate::replication::background::pace_keeper::PaceKeeper;
 use crate::replication::background::quorum_gate::QuorumGate;

@@ -2,7 +2,7 @@
 
 mod handlers;
 mod interests;
-mod locks;
+mod lock_usage;
 mod usage;
 mod wills;
 

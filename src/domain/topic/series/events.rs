@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::Vector;
 
-use super::retention::RetainedRange;
+use super::retained_range::RetainedRange;
 use crate::domain::hash::{ItemKind, ItemSum, digest, item};
 use crate::domain::id::TopicId;
 use crate::domain::limits::{PRINCIPAL_BYTES_MAX, SERIES_BYTES_MAX, VALUE_BYTES_MAX};

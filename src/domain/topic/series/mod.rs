@@ -8,4 +8,4 @@ pub mod events;
 #[cfg(feature = "machine")]
 pub mod query;
 pub mod range;
-pub mod retention;
+pub mod retained_range;

@@ -18,7 +18,7 @@ use self::property::{
 };
 pub use self::property::{inherited_keys, is_inherited};
 pub use self::topic_type::{TopicType, TopicTypeError};
-use crate::domain::topic::series::retention::RetainedRange;
+use crate::domain::topic::series::retained_range::RetainedRange;
 
 /// What happens to a topic's waiting updates when a session lags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

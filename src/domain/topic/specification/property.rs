@@ -2,7 +2,7 @@
 
 use super::Specification;
 use super::owner::{parse_owner, print_owner};
-use crate::domain::topic::series::retention::RetainedRange;
+use crate::domain::topic::series::retained_range::RetainedRange;
 
 /// A property and the texts that it can have, the default first.
 pub(super) struct Property {

@@ -3,7 +3,7 @@
 pub(in crate::gateway) mod authenticate;
 pub(in crate::gateway) mod control_handler;
 pub(in crate::gateway) mod password;
-pub(in crate::gateway) mod refusals;
+pub(in crate::gateway) mod refusal_audit;
 pub(in crate::gateway) mod rights_cache;
 pub(in crate::gateway) mod secret;
 
