@@ -1,6 +1,7 @@
 //! Filters blocks of the journal for a session that catches up: its interest, without values that a newer
 //! one follows where the topic's conflation policy allows that.
 
+mod conflation;
 pub(in crate::gateway) mod past_edits;
 
 use std::collections::BTreeSet;
@@ -9,13 +10,12 @@ use std::sync::Arc;
 use crate::domain::effect::{Effect, Event};
 use crate::domain::id::{Position, TopicId};
 use crate::domain::machine::Machine;
-use crate::domain::session::delivery_settings::SessionConflation;
 use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::specification::Conflation;
 use crate::entropy::HashMap;
 use crate::gateway::delivery::fanout::session_queue::ReadOrder;
 use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::item::{Item, notified_listeners, topic_of};
+use crate::gateway::delivery::journal_cursor::conflation::{Conflated, conflate};
 use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
 use crate::gateway::delivery::write_buffer::WriteBuffer;
 use crate::protocol::delivery::UnsubscribeReason;
@@ -126,35 +126,18 @@ impl JournalCursor {
             if topic.specification.is_tidy() && order.later.as_ref().is_some_and(leaves) {
                 return;
             }
-            let is_slow = event.position > order.conflate_after;
-            let may_skip = match order.conflation {
-                SessionConflation::ByTopic => is_slow,
-                SessionConflation::Always => true,
-                SessionConflation::Off => false,
-            };
-            if may_skip {
-                let unsubscribed = order.interest.except().len() + progress.unsubscribed.len();
-                match topic.specification.conflation() {
-                    Conflation::Off => {}
-                    Conflation::Unsubscribe if !is_slow => {}
-                    Conflation::Unsubscribe if unsubscribed < UNSUBSCRIBED_TOPICS_MAX => {
-                        progress.unsubscribed.insert(topic.id);
-                        let (position, reason) = (event.position, UnsubscribeReason::BackPressure);
-                        let topic = topic.id;
-                        let end = Item::Unsubscribed { position, last: false, topic, reason };
-                        write_buffer.put(&end);
-                        return;
-                    }
-                    Conflation::Unsubscribe | Conflation::Conflate | Conflation::Always => {
-                        // What overtook it, a newer value or the removal, is still to be read.
-                        let overtaken = view
-                            .topic(topic.id)
-                            .is_none_or(|now| now.version() > event.position.index);
-                        if overtaken {
-                            progress.skipped += 1;
-                            return;
-                        }
-                    }
+            match conflate(order, event, topic, view, progress.unsubscribed.len()) {
+                Conflated::Sent => {}
+                Conflated::Skipped => {
+                    progress.skipped += 1;
+                    return;
+                }
+                Conflated::Unsubscribed => {
+                    progress.unsubscribed.insert(topic.id);
+                    let (position, reason) = (event.position, UnsubscribeReason::BackPressure);
+                    let topic = topic.id;
+                    write_buffer.put(&Item::Unsubscribed { position, last: false, topic, reason });
+                    return;
                 }
             }
             self.announce(event, topic, view, write_buffer);

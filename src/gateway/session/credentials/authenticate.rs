@@ -199,7 +199,7 @@ impl Attempt<'_> {
     fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
         let passwords = &self.context.passwords;
         if self.password.is_some()
-            && let Some(wait) = self.client.network.and_then(|from| passwords.waits(from))
+            && let Some(wait) = self.client.network.and_then(|from| passwords.throttle.waits(from))
         {
             return Err(too_often(wait));
         }
@@ -241,7 +241,7 @@ impl Attempt<'_> {
         let has_handlers = self.store.handlers().iter().any(|handler| *handler != SYSTEM_HANDLER);
         if verdict != Verdict::Wrong && has_handlers {
             // They have tried it, however many came at once.
-            self.context.passwords.count_wrong(self.client.network);
+            self.context.passwords.throttle.count_wrong(self.client.network);
         }
         Err(self.refusal_of(verdict, handler, reason).await)
     }

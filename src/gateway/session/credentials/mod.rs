@@ -8,3 +8,4 @@ pub(in crate::gateway) mod rights_cache;
 pub(in crate::gateway) mod secret;
 
 pub use secret::NoEntropy;
+mod password_throttle;

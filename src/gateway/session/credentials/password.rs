@@ -18,11 +18,10 @@ use argon2::password_hash::{self, Output, PasswordHash};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use ring::hmac;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
 
 use crate::clock::Clock;
+use crate::gateway::session::credentials::password_throttle::PasswordThrottle;
 use crate::gateway::session::credentials::secret::NoEntropy;
-use crate::rate_limit::{AddressRateLimiters, Quota};
 use crate::replication::hash_password;
 use crate::supervisor::Supervisor;
 
@@ -30,15 +29,7 @@ use crate::supervisor::Supervisor;
 const RUNNING_MAX: usize = 1;
 /// Checks that run or wait; one more is refused as overload.
 const WAITING_MAX: usize = 128;
-/// Wrong passwords of one address; one more password is not checked, unless it was correct before.
-const WRONG: Quota = Quota { count: 8, per_s: 1 };
-/// The longest that an address waits for its next try, however many wrong passwords came at once.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Wrong passwords of one address that are remembered; one is forgotten each minute.
-const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
-/// After how many of them an address waits with others that guess.
-const GUESSING: f64 = 1.5;
-/// Checks for such addresses that run or wait; one more is refused as overload.
+/// Checks for addresses that guess which run or wait; one more is refused as overload.
 const GUESSES_WAITING_MAX: usize = 16;
 /// The pause after each of these checks, in multiples of the time that it took.
 const GUESS_PAUSE: u32 = 9;
@@ -62,10 +53,7 @@ pub(in crate::gateway) struct Passwords {
     guesses: Semaphore,
     guesses_waiting: Semaphore,
     proven: Mutex<HashSet<[u8; 32]>>,
-    wrong: Mutex<AddressRateLimiters>,
-    started: Instant,
-    /// With the time of [`Self::in_minutes`].
-    guessing: Mutex<AddressRateLimiters>,
+    pub(super) throttle: PasswordThrottle,
     /// What the check that runs works in.
     memory: Arc<Mutex<Vec<Block>>>,
 }
@@ -118,15 +106,13 @@ impl Passwords {
         crate::entropy::fill(&mut key).map_err(|_| NoEntropy)?;
         Ok(Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
-            started: clock.now(),
             clock,
             running: Semaphore::new(RUNNING_MAX),
             waiting: Semaphore::new(WAITING_MAX),
             guesses: Semaphore::new(1),
             guesses_waiting: Semaphore::new(GUESSES_WAITING_MAX),
             proven: Mutex::new(HashSet::new()),
-            wrong: Mutex::new(AddressRateLimiters::new(WRONG)),
-            guessing: Mutex::new(AddressRateLimiters::new(REMEMBERED)),
+            throttle: PasswordThrottle::new(clock),
             memory: Arc::default(),
         })
     }
@@ -177,7 +163,7 @@ impl Passwords {
             // Another session has shown it meanwhile.
             return Verdict::Right;
         }
-        if let Some(wait) = from.and_then(|from| self.waits(from)) {
+        if let Some(wait) = from.and_then(|from| self.throttle.waits(from)) {
             return Verdict::TooOften(wait);
         }
         let (is_known, stored) = (hash.is_some(), hash.unwrap_or_else(|| NOBODY.to_owned()));
@@ -194,29 +180,15 @@ impl Passwords {
                 }
                 proven.insert(tag);
             }
-            Verdict::Wrong => self.count_wrong(from),
+            Verdict::Wrong => self.throttle.count_wrong(from),
             Verdict::Busy | Verdict::TooOften(_) => {}
         }
         verdict
     }
 
-    /// Counts a wrong password of an address.
-    pub(super) fn count_wrong(&self, from: Option<IpAddr>) {
-        if let Some(from) = from {
-            self.wrong().record_at_most(from, WAIT_MAX, self.clock.now());
-            self.guessing().record_up_to_burst(from, self.in_minutes());
-        }
-    }
-
-    /// A clock that advances a second each minute.
-    fn in_minutes(&self) -> Instant {
-        self.started + self.clock.since(self.started) / 60
-    }
-
     /// Waits for the own turn; none: too many wait.
     async fn turn(&self, from: Option<IpAddr>) -> Option<Turn<'_>> {
-        let is_guess =
-            from.is_some_and(|from| self.guessing().used(from, self.in_minutes()) > GUESSING);
+        let is_guess = from.is_some_and(|from| self.throttle.is_guessing(from));
         let guess = match is_guess {
             true => {
                 let place = self.guesses_waiting.try_acquire().ok()?;
@@ -270,19 +242,6 @@ impl Passwords {
             .blocking_low_priority("password hash", move || hash_password(&password))
             .await;
         hash.ok().flatten().ok_or(NotHashed::Busy)
-    }
-
-    /// How long passwords of this address are not checked.
-    pub(super) fn waits(&self, from: IpAddr) -> Option<Duration> {
-        self.wrong().waits(from, self.clock.now())
-    }
-
-    fn guessing(&self) -> MutexGuard<'_, AddressRateLimiters> {
-        self.guessing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wrong(&self) -> MutexGuard<'_, AddressRateLimiters> {
-        self.wrong.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn tag(&self, hash: &str, password: &str) -> [u8; 32] {
@@ -349,6 +308,7 @@ mod tests {
     use argon2::password_hash::{PasswordHasher, SaltString};
 
     use super::*;
+    use crate::gateway::session::credentials::password_throttle::{WAIT_MAX, WRONG};
 
     fn hash(password: &str) -> String {
         let salt = SaltString::encode_b64(&[3; 16]).unwrap();
@@ -415,7 +375,7 @@ mod tests {
         let stored = hash("open sesame");
         let address = |number: u32| Some(IpAddr::from(std::net::Ipv4Addr::from_bits(number)));
         for from in 1..=100 {
-            (0..WRONG.count).for_each(|_| passwords.count_wrong(address(from)));
+            (0..WRONG.count).for_each(|_| passwords.throttle.count_wrong(address(from)));
         }
         let (checked, busy) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let guesses = (1..=100).map(async |from| {
@@ -450,7 +410,7 @@ mod tests {
         while supervisor.running() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(passwords.guessing().used(from, passwords.in_minutes()) > GUESSING);
+        assert!(passwords.throttle.is_guessing(from));
     }
 
     #[tokio::test(start_paused = true)]
@@ -469,8 +429,8 @@ mod tests {
     fn an_address_waits_for_a_minute_at_most() {
         let passwords = checker();
         let from: IpAddr = [10, 0, 0, 1].into();
-        (0..1_000).for_each(|_| passwords.count_wrong(Some(from)));
-        let wait = passwords.waits(from).unwrap();
+        (0..1_000).for_each(|_| passwords.throttle.count_wrong(Some(from)));
+        let wait = passwords.throttle.waits(from).unwrap();
         assert!(wait > Duration::from_secs(50) && wait <= WAIT_MAX, "{wait:?}");
     }
 
