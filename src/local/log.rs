@@ -16,6 +16,7 @@ use quorate_storage::{Disk, Identity};
 use tokio::sync::{RwLock, mpsc, oneshot};
 
 use super::error::LocalLogError;
+use super::reserve::Reserve;
 use super::retention::Keeper;
 use super::writer::{SessionRights, Writer};
 use crate::clock::Clock;
@@ -158,7 +159,8 @@ impl LocalLog {
         let history = history_of(&replica, clock, damage_reports);
         let writer = Writer { replica: replica.clone(), rights, clock };
         group.spawn("local writer", writer.run(group.stop_signal()));
-        let keeper = Keeper { replica: replica.clone(), history: history.clone(), upkeep };
+        let reserve = Reserve::of(&disk, &dir, retention.segment_bytes);
+        let keeper = Keeper { replica: replica.clone(), history: history.clone(), upkeep, reserve };
         group.spawn("local snapshots", keeper.run(group.stop_signal()));
         let replicated = Arc::new(replicated);
         let forgetting = Arc::default();
@@ -434,7 +436,7 @@ impl LocalStart {
         Ok(start)
     }
 
-    /// Opens the log and its snapshots; if the disk is full, once there is space.
+    /// Opens the log and its snapshots; on a full disk in the space of the reserve, or once there is more.
     async fn open_storage(
         &self,
         disk: &Arc<dyn Disk>,
@@ -451,7 +453,13 @@ impl LocalStart {
             has_begun: self.has_begun(),
         };
         let open = || ReplicaStorage::open(&options, group);
-        let storage = when_there_is_space(StorageError::is_disk_full, open).await;
+        let storage = match open().await {
+            Err(error) if error.is_disk_full() => {
+                Reserve::of(disk, dir, segment_bytes).release();
+                when_there_is_space(StorageError::is_disk_full, open).await
+            }
+            opened => opened,
+        };
         storage.map_err(|error| LocalLogError::storage(dir, error))
     }
 

@@ -9,10 +9,12 @@
 //! DIR/local/log/         segments; the first entry follows entry 2^47
 //! DIR/local/snapshots/   snapshots; the first one has no topics
 //! DIR/local/index/       the index of the log
+//! DIR/local/reserve      space for a start on a full disk
 //! ```
 
 mod error;
 mod log;
+mod reserve;
 mod retention;
 mod writer;
 

@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, Fuse, FusedFuture};
 use quorate_storage::LogError;
 use quorate_storage::snapshot::Kept;
 
+use super::reserve::Reserve;
 use crate::replica::Replica;
 use crate::replica::pending::AdmissionState;
 use crate::replica::replay::journal_reader::History;
@@ -24,11 +25,12 @@ pub(super) struct Keeper {
     pub(super) replica: Replica,
     pub(super) history: History,
     pub(super) upkeep: Upkeep,
+    pub(super) reserve: Reserve,
 }
 
 impl Keeper {
     /// Runs until `stop`.
-    pub(super) async fn run(self, mut stop: StopSignal) {
+    pub(super) async fn run(mut self, mut stop: StopSignal) {
         let mut logged = Repeated::default();
         let mut purged = PurgeLog::new("the local log", &self.replica.log);
         // It waits for space, and the log may be purged meanwhile.
@@ -55,6 +57,7 @@ impl Keeper {
                 continue;
             }
             self.history.free_idle();
+            self.reserve.keep();
             let plan = self.upkeep.plan(self.replica.state.last().map(|last| last.index), None);
             pause = plan.after;
             purged.update(&self.replica.log, plan.newest);

@@ -26,6 +26,18 @@ pub(super) async fn publish_waiting(
     }
 }
 
+/// Publishes that a starting node waits for its local log.
+pub(super) async fn publish_local_log_opening(
+    health: &Health,
+    clock: Clock,
+) -> std::convert::Infallible {
+    let reason = "starting: the local log is read, or waits for space on its disk (Q-104)";
+    loop {
+        health.set(clock.now(), |facts| facts.ready = Verdict::no(reason));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 fn not_ready(state: &str, waiting: &Waiting, clock: Clock) -> Verdict {
     match waiting.now(clock) {
         Some((reason, seconds)) => Verdict::No {

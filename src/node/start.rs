@@ -11,7 +11,9 @@ use super::addresses::{client_addresses, spawn_addresses, web_addresses};
 use super::certificate::Certificate;
 use super::directory::LockedDirectory;
 use super::error::NodeError;
-use super::health::{publish_waiting, spawn_health, why_clients_are_kept_out};
+use super::health::{
+    publish_local_log_opening, publish_waiting, spawn_health, why_clients_are_kept_out,
+};
 use super::part_settings::{self, Disks};
 use super::remotes::spawn_remote_links;
 use super::shutdown::spawn_quorum_duty;
@@ -107,7 +109,11 @@ pub(super) async fn build(
         never = publish_waiting(&health, &waiting, clock) => match never {},
     };
     slot.send_replace(Some(replication.clone()));
-    let local = open_local_log(&settings, &disks, &replication, supervisor, clock).await?;
+    let local = tokio::select! {
+        biased;
+        opened = open_local_log(&settings, &disks, &replication, supervisor, clock) => opened?,
+        never = publish_local_log_opening(&health, clock) => match never {},
+    };
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);

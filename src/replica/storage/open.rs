@@ -58,6 +58,22 @@ impl StorageOptions {
         options.segment_bytes = self.segment_bytes;
         options
     }
+
+    /// Purges what a snapshot covers if the start may not find the space that it needs: otherwise only a running node
+    /// purges. Reads the whole log.
+    pub(crate) fn make_room(&self) {
+        let (log_dir, snapshot_dir) = (self.dir.join("log"), self.dir.join("snapshots"));
+        let needed = SEGMENTS_FREE_MIN * self.segment_bytes;
+        if self.disk.free_bytes(&log_dir).is_ok_and(|free| free < needed)
+            && let Some(upto) = shorten(&self.disk, &log_dir, &snapshot_dir, self.log_options())
+        {
+            tracing::info!(
+                event = event::LOG_PURGED,
+                upto,
+                "the log is purged to have space to start"
+            );
+        }
+    }
 }
 
 /// The open files of a replica.
@@ -105,13 +121,11 @@ impl ReplicaStorage {
         // Reads the log and flushes the carried-over tail: too slow for a runtime thread.
         let flushes = Flushes::default();
         let log_disk = MeasuredDisk::new(Arc::clone(&disk), flushes.clone());
-        let log_dir = dir.join("log");
-        let log_options = options.log_options();
-        let snapshot_dir = dir.join("snapshots");
+        let measured = StorageOptions { disk: Arc::new(log_disk), ..options.clone() };
         let open_log = move || {
-            let log_disk: Arc<dyn Disk> = Arc::new(log_disk);
-            make_room(&log_disk, &log_dir, &snapshot_dir, &log_options);
-            Log::open(log_disk, &log_dir, log_options)
+            measured.make_room();
+            let (log_dir, log_options) = (measured.dir.join("log"), measured.log_options());
+            Log::open(measured.disk, &log_dir, log_options)
         };
         let opened = supervisor.blocking("log open", open_log).await;
         let (log, writer, report) = opened.map_err(|_| StorageError::Stopped)??;
@@ -135,17 +149,6 @@ impl ReplicaStorage {
         let cut = matches!(report.tail, Tail::Cut(_));
         let catalogue = Arc::new(catalogue);
         Ok(Self { log, catalogue, owner: *owner, cut, is_vote_unproven, is_empty, flushes })
-    }
-}
-
-/// Purges what a snapshot covers if the log may not find the space that it needs once it is open: it is purged by a
-/// running node only.
-fn make_room(disk: &Arc<dyn Disk>, log_dir: &Path, snapshot_dir: &Path, options: &LogOptions) {
-    let needed = SEGMENTS_FREE_MIN * options.segment_bytes;
-    if disk.free_bytes(log_dir).is_ok_and(|free| free < needed)
-        && let Some(upto) = shorten(disk, log_dir, snapshot_dir, options.clone())
-    {
-        tracing::info!(event = event::LOG_PURGED, upto, "the log is purged to have space to start");
     }
 }
 

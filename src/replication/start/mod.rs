@@ -33,6 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_storage::Disk;
+use quorate_storage::identity::IdentityFile;
+use quorate_storage::snapshot::Owner;
 use tokio::sync::watch;
 
 use self::assembly::Assembly;
@@ -42,7 +44,7 @@ use crate::cluster::{Peers, Roster, RosterView};
 use crate::domain::node::name::NodeName;
 use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
 use crate::protocol::peer_message::Hello;
-use crate::replica::storage::{ReplicaStorage, when_there_is_space};
+use crate::replica::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
 use crate::replication::bootstrap::data_dir::Directory;
 use crate::replication::bootstrap::former_member::FormerMember;
 use crate::replication::bootstrap::phase::BootstrapPhase;
@@ -145,7 +147,8 @@ impl Replication {
         let ReplicationSettings { retention, bootstrap, permits, index, waiting, .. } = settings;
         let (feature_level, switches) = (settings.feature_level, settings.switches);
         let state = watch::Sender::new(NodeState::Starting);
-        let mut directory = open_directory(&disk, dir).await?;
+        let mut directory =
+            open_directory(&disk, dir, retention.segment_bytes, &groups.storage).await?;
         switches_note::check(&directory, &switches)?;
         let known = KnownPeers::open(&disk, &directory.dir);
         // A node that has known a cluster must not create another one.
@@ -207,8 +210,25 @@ impl Replication {
     }
 }
 
-/// Opens the directory; if the disk is full, once there is space.
-async fn open_directory(disk: &Arc<dyn Disk>, dir: PathBuf) -> Result<Directory, StartError> {
+/// Opens the directory. On a full disk the log is shortened first, since the identity grows with each start; if that
+/// frees nothing, it waits for space.
+async fn open_directory(
+    disk: &Arc<dyn Disk>,
+    dir: PathBuf,
+    segment_bytes: u64,
+    threads: &Supervisor,
+) -> Result<Directory, StartError> {
+    match Directory::open(Arc::clone(disk), dir.clone()) {
+        Err(error) if error.is_disk_full() => {}
+        opened => return opened,
+    }
+    if let Ok((_, Some(identity))) = IdentityFile::open(Arc::clone(disk), &dir) {
+        let owner = Owner { cluster_id: identity.cluster_id, lineage: identity.lineage };
+        let (disk, dir) = (Arc::clone(disk), dir.clone());
+        let storage = StorageOptions { disk, dir, owner, segment_bytes, has_begun: false };
+        let shortening = threads.blocking("log open", move || storage.make_room());
+        shortening.await.map_err(|_| StartError::Stopped)?;
+    }
     let open = || std::future::ready(Directory::open(Arc::clone(disk), dir.clone()));
     when_there_is_space(StartError::is_disk_full, open).await
 }
@@ -296,9 +316,10 @@ mod tests {
     async fn a_start_waits_for_space_and_its_incarnation_still_rises() {
         let faulty = FaultyDisk::new(Arc::new(SimulatedDisk::new()));
         let disk: Arc<dyn Disk> = Arc::new(faulty.clone());
-        let before = open_directory(&disk, "n1".into()).await.unwrap();
+        let threads = Supervisor::new("test");
+        let before = open_directory(&disk, "n1".into(), 4 << 20, &threads).await.unwrap();
         faulty.set_full(true);
-        let open = open_directory(&disk, "n1".into());
+        let open = open_directory(&disk, "n1".into(), 4 << 20, &threads);
         tokio::pin!(open);
         let waited = tokio::time::timeout(Duration::from_secs(10), &mut open).await;
         assert!(waited.is_err(), "the disk is full");

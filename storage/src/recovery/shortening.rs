@@ -13,10 +13,10 @@ use crate::log::append_log::Log;
 use crate::log::log_state::SegmentSummary;
 use crate::log::manifest::{Manifest, ManifestFile};
 use crate::log::options::LogOptions;
-use crate::segment::id_of;
+use crate::segment::{file_name, id_of};
 use crate::snapshot::{Catalogue, Owner, remove_unfinished};
 
-/// Purges all segments that the newest intact snapshot covers; opening the log removes their files. Returns the
+/// Purges all segments that the newest intact snapshot covers, and removes their files. Returns the
 /// last entry that is purged, `None` if there is nothing to purge, or if log or snapshots cannot be read:
 /// opening them says why.
 pub fn shorten(
@@ -54,5 +54,9 @@ pub fn shorten(
         return None;
     }
     manifest.save(current.with_purged(first_segment, bound)).ok()?;
+    for id in on_disk.into_iter().filter(|id| *id < first_segment) {
+        // Opening the log removes what is left.
+        let _left = folder.remove(&file_name(id));
+    }
     Some(bound.index)
 }

@@ -2,6 +2,8 @@
 //! with clusters.
 
 use std::collections::VecDeque;
+use std::io::Write as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,6 +21,15 @@ const VALUE_BYTES: usize = 60_000;
 const TOPICS: usize = 40;
 /// Updates in flight.
 const WINDOW: usize = 32;
+
+/// Takes all that is free with a file.
+fn fill(disk: &SmallDisk) -> PathBuf {
+    let filler = disk.0.join("filler");
+    let mut file = std::fs::File::options().create(true).append(true).open(&filler).unwrap();
+    let filled = file.write_all(&vec![1; DISK_BYTES]).unwrap_err();
+    assert_eq!(filled.kind(), std::io::ErrorKind::StorageFull);
+    filler
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end() {
@@ -65,10 +76,7 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
     let refused = watching.join().unwrap();
     assert!(refused.is_empty(), "{refused:?}\n{}", running.log());
     // Another file takes all that is free.
-    let filler = disk.0.join("filler");
-    let filled = std::fs::write(&filler, vec![1; DISK_BYTES]).unwrap_err();
-    assert_eq!(filled.kind(), std::io::ErrorKind::StorageFull);
-    std::fs::remove_file(&filler).unwrap();
+    std::fs::remove_file(fill(&disk)).unwrap();
     for topic in &topics[..2] {
         client.update(topic, Value::Binary(b"after")).await.unwrap().await.unwrap();
     }
@@ -80,4 +88,59 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
     running.stop();
     node.start(&[]).serves().stop();
     say(&format!("{times} times 64 MiB were written to a disk of 64 MiB"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_stopped_purges_its_log_to_start_on_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "64m") else { return };
+    let sections = "[log]\nsegment_bytes = \"4MiB\"\nsnapshot_bytes = \"4MiB\"\n";
+    let node = LoneNode::with(dir.path(), &disk.0, sections);
+    let running = node.start(&[]).serves();
+    let client = running.client(Patience::default()).await;
+    let topic = add(&client, "a", TopicType::Binary).await;
+    for number in 0..400 {
+        let value = vec![number as u8; VALUE_BYTES];
+        client.update(&topic, Value::Binary(&value)).await.unwrap().await.unwrap();
+    }
+    // The node looks twice a second whether a snapshot is due.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    client.close().await;
+    running.stop();
+    fill(&disk);
+    let running = node.start(&[]).serves();
+    let client = running.client(Patience::default()).await;
+    client.set("a", Value::Binary(b"after")).await.unwrap();
+    client.close().await;
+    running.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_killed_with_a_full_local_log_serves_replicated_topics() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "32m") else { return };
+    let sections = "[replication]\ntopics = { exclude = [\"local\"] }\n";
+    let node = LoneNode::with(dir.path(), dir.path(), sections);
+    std::fs::create_dir(&node.dir).unwrap();
+    std::os::unix::fs::symlink(&disk.0, node.dir.join("local")).unwrap();
+    let mut running = node.start(&[]).serves();
+    let patience = Patience { request: Duration::from_secs(3), ..Patience::default() };
+    let client = running.client(patience).await;
+    add(&client, "local/a", TopicType::Binary).await;
+    assert!(
+        wait(Duration::from_secs(10), || disk.0.join("reserve").exists().then_some(())).is_some()
+    );
+    fill(&disk);
+    for number in 0..DISK_BYTES / VALUE_BYTES {
+        if client.set("local/a", Value::Binary(&[number as u8; VALUE_BYTES])).await.is_err() {
+            break;
+        }
+    }
+    running.signal("-KILL");
+    running.ends();
+    fill(&disk);
+    let running = node.start(&[]).serves();
+    let client = running.client(Patience::default()).await;
+    add(&client, "shared", TopicType::Binary).await;
+    client.set("shared", Value::Binary(b"after")).await.unwrap();
 }

@@ -1,0 +1,46 @@
+//! Space that is set aside so that the local log can be opened on a full disk.
+//!
+//! After a kill, opening copies the newest records into a new segment. The node serves nothing before that, not even
+//! replicated topics.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_storage::Disk;
+use quorate_storage::disk::{Folder, OpenMode};
+
+const NAME: &str = "reserve";
+/// Twice the records of one flush.
+const BYTES_MAX: u64 = 2 << 20;
+/// It is made only while so many times its size is free.
+const FREE_TIMES_MIN: u64 = 8;
+
+/// An allocated file without content.
+pub(super) struct Reserve {
+    folder: Folder,
+    bytes: u64,
+    is_kept: bool,
+}
+
+impl Reserve {
+    pub(super) fn of(disk: &Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> Self {
+        let folder = Folder::existing(Arc::clone(disk), dir);
+        Self { folder, bytes: BYTES_MAX.min(segment_bytes / 2), is_kept: false }
+    }
+
+    /// Makes the file unless this run has done so, or space is short. The next call repeats a failed attempt.
+    pub(super) fn keep(&mut self) {
+        let has_room = |free| free >= FREE_TIMES_MIN * self.bytes;
+        if self.is_kept || !self.folder.disk().free_bytes(self.folder.path()).is_ok_and(has_room) {
+            return;
+        }
+        let file = self.folder.file(NAME, OpenMode::Replace);
+        self.is_kept = file.and_then(|file| file.allocate(self.bytes)).is_ok();
+    }
+
+    /// Gives the space back.
+    pub(super) fn release(&self) {
+        // Without it the start waits for space.
+        let _left = self.folder.remove(NAME);
+    }
+}
