@@ -69,6 +69,21 @@ async fn a_session_that_begins_in_the_past_receives_no_edited_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_view_shows_no_edited_events_either() {
+    for (principal, expected) in [("ann", &CURRENT[..]), ("bob", &ALL)] {
+        let node = Node::start().await;
+        let (admin, web) = (node.client().await, Web::of(&node).await);
+        soon(admin.put_view("v", "map s to v with properties CONFLATION:off")).await.unwrap();
+        let from = fill(&node, &admin).await;
+        let from = json!({ "from": { "position": from } });
+        let (mut page, _) = connect_as(principal, web, from).await;
+        let select = json!({ "selector": ">v", "select": true });
+        page.send(&[json!({ "n": 1, "command": { "select": select } })]).await;
+        assert_eq!(values(&mut page, &admin).await, expected, "{principal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_that_resumes_before_it_was_opened_receives_no_edited_events() {
     for (principal, expected) in [("ann", &CURRENT[..]), ("bob", &ALL)] {
         // With initial values that are missing, a client may start over.

@@ -144,7 +144,10 @@ impl PastEdits {
 impl SeriesEvent {
     fn of(event: &Event) -> Option<Self> {
         let Effect::Value { topic, headers, .. } = &event.effect else { return None };
-        topic.specification.time_series()?;
+        // A reference topic has the values of its source's events, with their headers.
+        if topic.specification.time_series().is_none() && !topic.is_reference() {
+            return None;
+        }
         let number = |name| headers.get(name)?.parse().ok();
         let (sequence, original) = (number("$sequence")?, number("$original"));
         Some(Self { topic: topic.id, sequence, original })
