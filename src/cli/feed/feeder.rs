@@ -147,7 +147,8 @@ impl Feeder {
         Ok(())
     }
 
-    /// The next update of the input. While a producer pauses, answers are counted as they arrive.
+    /// The next update of the input. While a producer pauses, answers are counted as they arrive, and a
+    /// refusal ends the input.
     async fn next_of<T>(&mut self, input: &mut mpsc::Receiver<T>) -> Option<T> {
         loop {
             // The input is nearly always ahead.
@@ -159,6 +160,9 @@ impl Feeder {
                 () = self.answers.next_into(&mut self.taken), if self.answers.outstanding() > 0 => {}
             }
             self.count_answers();
+            if self.refused.is_some() {
+                return None;
+            }
         }
     }
 

@@ -199,7 +199,7 @@ impl Head {
             if row.is_empty() {
                 break;
             }
-            if row.trim_ascii().contains(&b'\r') && !row.contains(&b'"') {
+            if has_return_outside_of_quotes(row.trim_ascii()) {
                 return Err((line, TableProblem::LineEnds));
             }
             // A line for the spreadsheet, which does not show it.
@@ -267,6 +267,10 @@ fn head_row(text: &mut dyn BufRead, lines: &mut u64) -> io::Result<Vec<u8>> {
             return Ok(row);
         }
     }
+}
+
+fn has_return_outside_of_quotes(row: &[u8]) -> bool {
+    row.split(|byte| *byte == b'"').step_by(2).any(|outside| outside.contains(&b'\r'))
 }
 
 #[cfg(test)]
@@ -338,6 +342,8 @@ mod tests {
             ("\n\nTown,price\nBerlin,5\n", "line 3: the table has no column \"city\""),
             ("Town,price\nBerlin,5\n", "its columns are [\"Town\", \"price\"]"),
             ("city,price\rBerlin,5\r", "line 1: the lines end with a carriage return"),
+            ("city,price\r\"Bad, Ems\",5\r", "line 1: the lines end with a carriage return"),
+            ("\"city\",\"price\"\rBonn,5\r", "line 1: the lines end with a carriage return"),
             ("city,price,price\nBerlin,5,6\n", "line 1: two columns have the name \"price\""),
             ("city,price\nBerlin\n", "line 2: the row has 1 cells, and the table has 2 columns"),
             ("city,price\nBerlin,1,5\n", "line 2: the row has 3 cells"),

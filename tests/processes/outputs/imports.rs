@@ -154,3 +154,19 @@ fn values_in_files_are_exact() {
     let shown = run(&cluster, &format!("command -v script >/dev/null || exit 0\n{terminal}"));
     assert!(!shown.contains('\u{200f}') && !shown.contains("\u{1b}[31m"), "{shown}");
 }
+
+#[test]
+fn a_refusal_ends_the_load_while_its_producer_pauses() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    // The shell keeps the pipe open, so only the refusal can end the load.
+    let script = r#"
+quorate topics set n 1 --add int64
+mkfifo $DIR/pipe
+exec 3<>$DIR/pipe
+echo '{"topic":"n","value":1}' >&3
+timeout 30 quorate topics load $DIR/pipe || echo "exit code $?"
+"#;
+    let output = run(&cluster, script);
+    assert!(output.contains("exit code 1\n"), "{output}");
+}
