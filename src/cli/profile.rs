@@ -129,7 +129,7 @@ impl ProfileArguments {
 
 /// Waits for an operation of the cluster; prints that it waits if it takes a while.
 pub(super) async fn watched<F: Future>(client: &Client, future: F) -> F::Output {
-    with_waiting_notes(|| waits_for(&client.states().borrow()), future).await
+    with_waiting_notes(|| waits_for(client), future).await
 }
 
 /// As [`watched`], but no longer than `patience`.
@@ -142,7 +142,7 @@ pub(super) async fn attended<F: Future>(
     future: F,
 ) -> anyhow::Result<F::Output> {
     tokio::time::timeout(patience, watched(client, future)).await.map_err(|_| {
-        let (seconds, wanted) = (patience.as_secs(), waits_for(&client.states().borrow()));
+        let (seconds, wanted) = (patience.as_secs(), waits_for(client));
         Failure::with(ExitCode::TIMED_OUT, format!("given up after {seconds} s: {wanted}"))
     })
 }
@@ -158,9 +158,13 @@ fn searched_for(search: &Search, addresses: &str) -> String {
     if found.is_empty() { format!("a node at {addresses}") } else { format!("a node: {found}") }
 }
 
-fn waits_for(state: &ConnectionState) -> String {
+fn waits_for(client: &Client) -> String {
+    let state = client.states().borrow().clone();
     match state {
-        ConnectionState::Connected { node } => format!("the answer of {node}"),
+        ConnectionState::Connected { node } => match client.obstacle() {
+            Some(code) => format!("{node}, which takes no commands: {code}"),
+            None => format!("the answer of {node}"),
+        },
         ConnectionState::Suspended { node, code } => {
             format!("{node}, which takes no commands: {code}")
         }

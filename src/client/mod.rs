@@ -214,17 +214,21 @@ impl Client {
         &self.handle.shared
     }
 
+    /// Why the node accepts no commands, if it has said so.
+    pub(crate) fn obstacle(&self) -> Option<ErrorCode> {
+        let state = self.shared().state.borrow().clone();
+        match state {
+            ConnectionState::Suspended { code, .. } => Some(code),
+            _ => self.shared().outbox().throttled_by(),
+        }
+    }
+
     /// Waits for a command's answer. After the time limit the error says why the node accepts no
     /// commands, if the node has said so.
     async fn answer_of(&self, pending: Pending) -> Result<Answered, RequestError> {
         match pending.within(self.shared().config.patience.request).await {
             Err(RequestError::OutcomeUnknown { request, .. }) => {
-                let state = self.shared().state.borrow().clone();
-                let suspended = match state {
-                    ConnectionState::Suspended { code, .. } => Some(code),
-                    _ => None,
-                };
-                Err(RequestError::OutcomeUnknown { request, suspended })
+                Err(RequestError::OutcomeUnknown { request, suspended: self.obstacle() })
             }
             answer => answer,
         }

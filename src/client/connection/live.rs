@@ -176,9 +176,9 @@ impl Reader<'_> {
             ServerMessage::ReadReply { correlation, reply } => {
                 outbox.read_replied(correlation, reply);
             }
-            ServerMessage::Throttled { first, retry_ms, .. } => {
+            ServerMessage::Throttled { first, code, retry_ms } => {
                 let retry = Duration::from_millis(retry_ms.into());
-                outbox.throttled(first, retry, self.shared.clock.now());
+                outbox.throttled(first, code, retry, self.shared.clock.now());
                 self.shared.counters.throttles.fetch_add(1, Ordering::Relaxed);
                 self.shared.to_send.notify_one();
             }

@@ -9,7 +9,7 @@ use super::{Goodbye, Outbox};
 use crate::client::completion::Completions;
 use crate::client::error::RequestError;
 use crate::domain::id::LOCAL;
-use crate::protocol::ClientMessage;
+use crate::protocol::{ClientMessage, ErrorCode};
 
 impl Outbox {
     /// A new connection of the session: everything unanswered is sent again.
@@ -63,9 +63,20 @@ impl Outbox {
     }
 
     /// The node rejected this request and all higher ones for now.
-    pub(in crate::client) fn throttled(&mut self, first: u64, retry: Duration, now: Instant) {
+    pub(in crate::client) fn throttled(
+        &mut self,
+        first: u64,
+        code: ErrorCode,
+        retry: Duration,
+        now: Instant,
+    ) {
         let commands = if first & LOCAL == 0 { &mut self.commands } else { &mut self.local };
-        commands.throttled(first, retry, now);
+        commands.throttled(first, code, retry, now);
+    }
+
+    /// Why the node rejects commands for now, if it does.
+    pub(in crate::client) fn throttled_by(&self) -> Option<ErrorCode> {
+        self.commands.throttled_by.or(self.local.throttled_by)
     }
 
     /// The node accepts commands again, before the end of a pause that it asked for.

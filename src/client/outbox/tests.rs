@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::client::deliveries::SelectionMark;
 use crate::domain::id::Position;
+use crate::protocol::ErrorCode;
 use crate::protocol::delivery::BulkMessage;
 use crate::protocol::frame::{put_frame, take_payload};
 use crate::protocol::kind;
@@ -111,21 +112,23 @@ async fn throttled_commands_wait_and_go_again_from_the_first() {
     let _answers: Vec<Answers> = (0..4).map(|_| send(&mut outbox)).collect();
     outbox.take(now().await);
     let retry = Duration::from_millis(20);
-    outbox.throttled(3, retry, now().await);
-    outbox.throttled(2, retry, now().await);
+    assert_eq!(outbox.throttled_by(), None);
+    outbox.throttled(3, ErrorCode::DiskFull, retry, now().await);
+    assert_eq!(outbox.throttled_by(), Some(ErrorCode::DiskFull));
+    outbox.throttled(2, ErrorCode::DiskFull, retry, now().await);
     let _more = send(&mut outbox);
     assert_eq!(outbox.take(now().await), None);
     assert_eq!(outbox.waiting_since(), None);
     tokio::time::sleep(retry).await;
     assert_eq!(numbers(outbox.take(now().await)), [2, 3, 4]);
     assert_eq!(numbers(outbox.take(now().await)), [5]);
-    outbox.throttled(5, Duration::from_secs(60), now().await);
+    outbox.throttled(5, ErrorCode::DiskFull, Duration::from_secs(60), now().await);
     assert_eq!(outbox.take(now().await), None);
     outbox.resumed();
     assert_eq!(numbers(outbox.take(now().await)), [5]);
     // A late message about a number that was answered meanwhile changes nothing.
     acknowledge(&mut outbox, &run(1, 5));
-    outbox.throttled(5, retry, now().await);
+    outbox.throttled(5, ErrorCode::DiskFull, retry, now().await);
     assert_eq!(outbox.paused_until(), None);
 }
 

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use crate::client::completion::Waiter;
 use crate::domain::id::LOCAL;
-use crate::protocol::ClientMessage;
 use crate::protocol::frame::LENGTH_BYTES;
+use crate::protocol::{ClientMessage, ErrorCode};
 
 /// Number of answers after which the node is informed that it may discard them.
 const ACK_STEP: u64 = 256;
@@ -28,6 +28,8 @@ pub(super) struct Commands {
     again: Option<u64>,
     /// No command is sent before this time: the node throttled the client.
     paused: Option<Instant>,
+    /// Why the node has throttled the client, until it answers a command again.
+    pub(super) throttled_by: Option<ErrorCode>,
     acked_below: u64,
 }
 
@@ -56,6 +58,7 @@ impl Commands {
             sent: VecDeque::new(),
             again: None,
             paused: None,
+            throttled_by: None,
             acked_below: next - 1,
         }
     }
@@ -128,6 +131,7 @@ impl Commands {
             return None;
         }
         let found = (slot.weight, slot.waiter.take());
+        self.throttled_by = None;
         while self.slots.front().is_some_and(|slot| slot.answered) {
             self.slots.pop_front();
         }
@@ -155,18 +159,20 @@ impl Commands {
     /// A new connection of the session: everything unanswered is sent again.
     pub(super) fn reconnected(&mut self) {
         self.paused = None;
+        self.throttled_by = None;
         // The next node has not been informed.
         self.acked_below &= LOCAL;
         self.again = (!self.sent.is_empty()).then(|| self.first());
     }
 
     /// The node rejected this command and all higher ones for now.
-    pub(super) fn throttled(&mut self, first: u64, retry: Duration, now: Instant) {
+    pub(super) fn throttled(&mut self, first: u64, code: ErrorCode, retry: Duration, now: Instant) {
         // An answered number cannot be throttled; a late message about one changes nothing.
         let first = first.max(self.first());
         if first < self.next {
             self.again = Some(self.again.map_or(first, |again| again.min(first)));
             self.paused = Some(now + retry);
+            self.throttled_by = Some(code);
         }
     }
 
