@@ -294,11 +294,47 @@ nothing
     let all = web.ask_with("GET /v1/topics?select=?a//", &[ADMIN, accept], "").await;
     assert_eq!(all.body.lines().count(), 3, "{}", all.body);
 
+    let conditional =
+        web.ask_with("DELETE /v1/topics?select=?a//", &[ADMIN, "If-Match: \"1.0\""], "");
+    assert_eq!(conditional.await.status, 400);
     let removed = web.ask("DELETE /v1/topics?select=?a//&select=b", "").await.json();
     assert_eq!(removed, json!({ "removed": 3 }));
     let none = web.ask("GET /v1/topics?select=?a//", "").await.json();
     assert_eq!(none, json!({ "topics": [], "more": false }));
     assert_eq!(web.ask("GET /v1/topics", "").await.status, 400);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn other_formats_of_updates_are_read_or_refused_by_name() {
+    let node = Node::start().await;
+    let web = Web::of(&node).await;
+    let history = r#"{"topic":"h","position":"9.0","value":2}
+{"topic":"h","position":"8.0","value":1}"#;
+    for (body, expected) in [
+        ("\u{feff}{\"path\":\"a\",\"value\":1}", "index"),
+        (r#"[{"path":"a","value":1}]"#, "is a JSON array"),
+        (r#"{"topics":[{"path":"a","value":1}],"more":false}"#, "is a page of topics"),
+        ("{\0\"\0", "is UTF-16"),
+        (history, "--oldest-first"),
+    ] {
+        let answer = web.ask("POST /v1/updates", body).await;
+        assert!(answer.body.contains(expected), "{body}: {answer:?}");
+    }
+    assert_eq!(web.ask("GET /v1/topics/h", "").await.body, "2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_may_only_write_repeats_a_value() {
+    let node = Node::start().await;
+    let (admin, web) = (node.client().await, Web::of(&node).await);
+    assert_eq!(web.put("s", "", "1").await.status, 201);
+    let rules =
+        "add principal \"ann\" \"secret\"\nset \"CLIENT\" path \"s\" permissions [UPDATE_TOPIC]";
+    soon(admin.change_security(rules, ScriptOptions::default())).await.unwrap();
+    for value in ["2", "2"] {
+        let answer = web.ask_with("PUT /v1/topics/s", &[super::operations::ANN], value).await;
+        assert_eq!(answer.status, 200, "{answer:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -23,6 +23,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::domain::id::Position;
 use crate::domain::topic::headers::{Headers, HeadersError};
 use crate::domain::topic::path::{PathError, TopicPath};
 use crate::domain::topic::specification::{TopicType, TopicTypeError};
@@ -104,6 +105,7 @@ struct Fields<'a> {
     properties: Option<&'a RawValue>,
     headers: Option<&'a RawValue>,
     version: Option<&'a RawValue>,
+    position: Option<&'a RawValue>,
     unknown: Option<String>,
 }
 
@@ -178,6 +180,13 @@ impl<'a> TopicLine<'a> {
         self.json().map_or(Ok(None), |json| value_of(topic_type, json))
     }
 
+    /// The place of the value in the log, if the line is of a history.
+    #[must_use]
+    pub fn position(&self) -> Option<Position> {
+        let text: Cow<'_, str> = read_field("position", self.fields.position).ok()??;
+        text.parse().ok()
+    }
+
     /// The first field that no line has; none: all are known.
     #[must_use]
     pub fn unknown(&self) -> Option<&str> {
@@ -245,6 +254,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
                 "properties" => fields.properties = Some(written),
                 "headers" => fields.headers = Some(written),
                 "version" => fields.version = Some(written),
+                "position" => fields.position = Some(written),
                 reported if REPORTED.contains(&reported) => {}
                 other => {
                     fields.unknown.get_or_insert_with(|| other.to_owned());

@@ -29,6 +29,9 @@ pub(super) struct Decompressed;
 
 /// Has handlers read a compressed body as if it had come plain.
 pub(super) async fn decompress(mut request: Request, next: Next) -> Response {
+    if let Err(problem) = check_transfer_coding(request.headers()) {
+        return problem.into_response();
+    }
     match is_compressed(request.headers()) {
         Ok(false) => {}
         Ok(true) => {
@@ -46,6 +49,22 @@ pub(super) async fn decompress(mut request: Request, next: Next) -> Response {
         }
     }
     next.run(request).await
+}
+
+/// Refuses a transfer coding beside `chunked` (RFC 9112 §6.1): the HTTP library passes such a body on undecoded.
+fn check_transfer_coding(headers: &HeaderMap) -> Result<(), Problem> {
+    let given = headers.get_all(header::TRANSFER_ENCODING).iter();
+    let mut codings =
+        given.flat_map(|value| value.to_str().unwrap_or("?").split(',')).map(str::trim);
+    match codings.find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("chunked")) {
+        None => Ok(()),
+        Some(coding) => {
+            let text = format!(
+                "a body with the Transfer-Encoding {coding:?} cannot be read: use Content-Encoding for {GZIP}"
+            );
+            Err(Problem::new(ErrorCode::Malformed, text).with_status(StatusCode::NOT_IMPLEMENTED))
+        }
+    }
 }
 
 /// Whether the body is compressed.
@@ -247,6 +266,10 @@ mod tests {
             assert_eq!(found.ok(), expected, "{value}");
         }
         assert_eq!(is_compressed(&HeaderMap::new()), Ok(false));
+        for (value, status) in [("Chunked", None), ("gzip, chunked", Some(501))] {
+            let refusal = check_transfer_coding(&headers(header::TRANSFER_ENCODING, value)).err();
+            assert_eq!(refusal.map(|problem| problem.status.as_u16()), status, "{value}");
+        }
         for (value, ascii, other) in [
             ("text/plain", true, true),
             ("text/plain; charset=UTF-8", true, true),

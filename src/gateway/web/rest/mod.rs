@@ -14,6 +14,7 @@ mod conditions;
 mod content;
 mod lines;
 mod log_in;
+mod other_formats;
 pub(in crate::gateway::web) mod target;
 mod topic;
 mod topics;

@@ -121,9 +121,9 @@ pub(super) async fn set(
         _ if !is_exact || decompressed.is_some() => None,
         Some(_) => Some(index),
         // It had this value already, and keeps its version. A newer version is that of a value which the client has not
-        // read, and would allow it to replace that.
+        // read, and would allow it to replace that. A client that may not read the topic gets no tag.
         None => {
-            let row = visitor.fetch(&one(&path)).await?.rows.pop();
+            let row = visitor.fetch(&one(&path)).await.ok().and_then(|mut page| page.rows.pop());
             row.and_then(|row| row.version).filter(|version| *version <= index)
         }
     };
@@ -203,15 +203,21 @@ pub(super) async fn remove(
 ) -> Result<Response, Problem> {
     let path = topic_path(uri.path(), TOPICS)?;
     Parameters::read(uri.query(), &[])?;
-    if condition(&headers)? != Condition::default() {
-        let text = "a topic cannot be removed under a condition";
-        return Err(Problem::new(ErrorCode::InvalidConstraint, text));
-    }
+    refuse_conditions_of_removal(&headers)?;
     let command = ClientCommand::RemoveTopics { selector: format!(">{path}"), from: None };
     match removed(visitor.command(&command, None).await?) {
         (0, _) => Err(missing(&path)),
         (count, _) => Ok(json(&Removed { removed: count.into() })),
     }
+}
+
+/// A removal that ignored its condition would remove what its client has not seen.
+pub(super) fn refuse_conditions_of_removal(headers: &HeaderMap) -> Result<(), Problem> {
+    if condition(headers)? != Condition::default() {
+        let text = "a topic cannot be removed under a condition";
+        return Err(Problem::new(ErrorCode::InvalidConstraint, text));
+    }
+    Ok(())
 }
 
 /// The outcome of a removal.

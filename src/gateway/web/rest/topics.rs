@@ -12,7 +12,7 @@ use crate::gateway::web::caller::{Page, Visitor};
 use crate::gateway::web::problem::Problem;
 use crate::gateway::web::rest::accept::prefers_lines;
 use crate::gateway::web::rest::target::Parameters;
-use crate::gateway::web::rest::topic::{Removed, removed};
+use crate::gateway::web::rest::topic::{Removed, refuse_conditions_of_removal, removed};
 use crate::gateway::web::rest::{json, json_text, paced};
 use crate::gateway::web::unread;
 use crate::protocol::ErrorCode;
@@ -166,8 +166,13 @@ pub(super) fn put_error(buffer: &mut BytesMut, problem: &Problem) {
 }
 
 /// Removes all topics that are selected.
-pub(super) async fn remove(visitor: Visitor, uri: Uri) -> Result<Response, Problem> {
+pub(super) async fn remove(
+    visitor: Visitor,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
     let selector = Parameters::read(uri.query(), &["select"])?.selector()?;
+    refuse_conditions_of_removal(&headers)?;
     let (mut total, mut from) = (0_u64, None);
     loop {
         let command = ClientCommand::RemoveTopics { selector: selector.clone(), from };

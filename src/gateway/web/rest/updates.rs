@@ -27,6 +27,7 @@ use crate::gateway::web::rest::PART_BYTES;
 use crate::gateway::web::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::gateway::web::rest::content::check_charset;
 use crate::gateway::web::rest::lines::{Lines, RawLine};
+use crate::gateway::web::rest::other_formats::{HistoryOrder, named_refusal};
 use crate::gateway::web::rest::target::Parameters;
 use crate::gateway::web::rest::topics::NDJSON;
 use crate::gateway::web::rest::value::Claim;
@@ -151,6 +152,7 @@ async fn submit_all(
     submitted: mpsc::Sender<Result<Submitted, Problem>>,
 ) {
     let (mut next, mut added) = (first, Added::default());
+    let mut order = HistoryOrder::default();
     while let Some(line) = next {
         // Before the line is carried out: its answer must not be lost.
         let Ok(place) = submitted.reserve().await else {
@@ -160,7 +162,7 @@ async fn submit_all(
         let (opened, is_unread) = (visitor.open().await, line.is_err());
         let sent = match opened.and(line) {
             Ok(line) => {
-                let sent = submit(visitor, &mut added, &line).await;
+                let sent = submit(visitor, &mut added, &mut order, &line).await;
                 // Not before there was room for the value.
                 drop(line.place);
                 sent
@@ -254,13 +256,18 @@ async fn put_answer(answers: &mut Answers, submitted: Result<Submitted, Problem>
 async fn submit(
     visitor: &mut Visitor,
     added: &mut Added,
+    history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
 ) -> Result<Submitted, Problem> {
-    let line = TopicLine::read(text).map_err(refused)?;
+    // Editors on Windows begin a file with a byte order mark.
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let line = TopicLine::read(text);
+    let line = line.map_err(|error| named_refusal(text).unwrap_or_else(|| refused(error)))?;
     if let Some(name) = line.unknown() {
         let text = format!("a line has no field {name:?}: see /openapi.json");
         return Err(Problem::new(ErrorCode::Malformed, text));
     }
+    history.check(&line)?;
     let path = &line.path;
     let earlier = added.at(path).map(|topic| topic.topic_type);
     // Once for all lines that have come together: thousands may add topics.
