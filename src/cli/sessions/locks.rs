@@ -50,7 +50,8 @@ enum Subcommands {
 QUORATE_LOCK_SEQUENCE: later holders have higher ones. `quorate topics set --locked` uses both.
 
 The program has ended before another session gets the lock: if no node answers for most of the reconnect timeout, it \
-receives SIGTERM, and SIGKILL if it has not ended up to 10 s later. It is killed if this command is. Programs that it \
+receives SIGTERM, and SIGKILL if it has not ended up to 10 s later. It is killed if this command is, but not while this command is \
+suspended. Programs that it \
 has started itself are its own affair: let a shell script end with `exec`.
 
 A lock writer:PATH protects topics: while it is held, only updates under the lock are accepted at PATH and below.
