@@ -345,15 +345,18 @@ fn a_file_that_is_not_there_is_named() {
 /// Every setting has an effect: the node hands it to the part that it belongs to.
 #[test]
 fn every_setting_has_a_reader() {
-    let source = |folder: &str| -> String {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(folder);
-        let files = std::fs::read_dir(root).unwrap().map(|file| file.unwrap().path());
-        files
-            .filter(|path| path.is_file())
-            .map(|path| std::fs::read_to_string(path).unwrap())
-            .collect()
-    };
-    let mut readers = ["node", "cli/nodes"].map(source).concat();
+    fn source(path: &Path) -> String {
+        match std::fs::read_dir(path) {
+            Ok(files) => files.map(|file| source(&file.unwrap().path())).collect(),
+            Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
+        }
+    }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut readers = ["node", "cli/nodes"].map(|folder| source(&root.join(folder))).concat();
+    // The gateway has the section whole.
+    for rest in source(&root.join("gateway")).split("limits.configured.").skip(1) {
+        readers.extend("limits.".chars().chain(rest.chars().take(64)));
+    }
     readers.retain(|letter| !letter.is_whitespace());
     // `quorum` is not read where `quorum_timeout` is.
     let is_read = |key: &str| {
