@@ -36,7 +36,7 @@ use crate::replica::replay::indexing::{self, IndexSources};
 use crate::replica::replay::journal_reader::History;
 use crate::replica::snapshot_and_purge_plan::Upkeep;
 use crate::replica::state::{EntryId, ReplicaState};
-use crate::replica::storage::{ReplicaStorage, StorageOptions, continue_from, when_there_is_space};
+use crate::replica::storage::{ReplicaStorage, StorageOptions, continue_from};
 use crate::replica::{
     Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth, Ordered,
     ProposeError, Refusal, Replica, Retention, SessionProposer,
@@ -110,11 +110,15 @@ impl LocalLog {
     ) -> Result<Self, LocalLogError> {
         let LocalLogSettings { disk, replicated, feature_level, retention, .. } = settings;
         let (dir, group) = (settings.dir.join("local"), supervisor.group("local log"));
+        let reserve = Reserve::of(&disk, &dir, retention.segment_bytes);
         let count = || std::future::ready(LocalStart::count(&disk, &dir, settings.member));
-        let start = when_there_is_space(LocalLogError::is_disk_full, count).await?;
+        let start = reserve.spend_on(LocalLogError::is_disk_full, count).await?;
         let (lineage, has_begun) = (start.lineage, start.has_begun());
-        let storage = start.open_storage(&disk, &dir, retention.segment_bytes, &group).await?;
-        let ReplicaStorage { log, catalogue, owner, cut, flushes, .. } = storage;
+        let options = start.storage_options(&disk, &dir, retention.segment_bytes);
+        let open = || ReplicaStorage::open(&options, &group);
+        let storage = reserve.spend_on(StorageError::is_disk_full, open).await;
+        let ReplicaStorage { log, catalogue, owner, cut, flushes, .. } =
+            storage.map_err(|error| LocalLogError::storage(&dir, error))?;
         let fault = |source| LocalLogError::Storage { dir: dir.clone(), source };
         let health = LogHealth::new(log.clone(), flushes, clock);
         let mut replica = Replica {
@@ -159,7 +163,6 @@ impl LocalLog {
         let history = history_of(&replica, clock, damage_reports);
         let writer = Writer { replica: replica.clone(), rights, clock };
         group.spawn("local writer", writer.run(group.stop_signal()));
-        let reserve = Reserve::of(&disk, &dir, retention.segment_bytes);
         let keeper = Keeper { replica: replica.clone(), history: history.clone(), upkeep, reserve };
         group.spawn("local snapshots", keeper.run(group.stop_signal()));
         let replicated = Arc::new(replicated);
@@ -436,31 +439,20 @@ impl LocalStart {
         Ok(start)
     }
 
-    /// Opens the log and its snapshots; on a full disk in the space of the reserve, or once there is more.
-    async fn open_storage(
+    fn storage_options(
         &self,
         disk: &Arc<dyn Disk>,
         dir: &Path,
         segment_bytes: u64,
-        group: &Supervisor,
-    ) -> Result<ReplicaStorage, LocalLogError> {
+    ) -> StorageOptions {
         let of_files = self.identity.lineage;
-        let options = StorageOptions {
+        StorageOptions {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             owner: Owner { cluster_id: of_files, lineage: of_files },
             segment_bytes,
             has_begun: self.has_begun(),
-        };
-        let open = || ReplicaStorage::open(&options, group);
-        let storage = match open().await {
-            Err(error) if error.is_disk_full() => {
-                Reserve::of(disk, dir, segment_bytes).release();
-                when_there_is_space(StorageError::is_disk_full, open).await
-            }
-            opened => opened,
-        };
-        storage.map_err(|error| LocalLogError::storage(dir, error))
+        }
     }
 
     /// Counted from 1.

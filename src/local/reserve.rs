@@ -3,17 +3,20 @@
 //! After a kill, opening copies the newest records into a new segment. The node serves nothing before that, not even
 //! replicated topics.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_storage::Disk;
 use quorate_storage::disk::{Folder, OpenMode};
 
+use crate::replica::storage::when_there_is_space;
+
 const NAME: &str = "reserve";
 /// Twice the records of one flush.
 const BYTES_MAX: u64 = 2 << 20;
 /// It is made only while so many times its size is free.
-const FREE_TIMES_MIN: u64 = 8;
+const FREE_TIMES_MIN: u64 = 4;
 
 /// An allocated file without content.
 pub(super) struct Reserve {
@@ -25,7 +28,7 @@ pub(super) struct Reserve {
 impl Reserve {
     pub(super) fn of(disk: &Arc<dyn Disk>, dir: &Path, segment_bytes: u64) -> Self {
         let folder = Folder::existing(Arc::clone(disk), dir);
-        Self { folder, bytes: BYTES_MAX.min(segment_bytes / 2), is_kept: false }
+        Self { folder, bytes: BYTES_MAX.min(segment_bytes), is_kept: false }
     }
 
     /// Makes the file unless this run has done so, or space is short. The next call repeats a failed attempt.
@@ -38,9 +41,18 @@ impl Reserve {
         self.is_kept = file.and_then(|file| file.allocate(self.bytes)).is_ok();
     }
 
-    /// Gives the space back.
-    pub(super) fn release(&self) {
+    /// Repeats a step of the start that finds the disk full: at once in the space of the reserve, later when there is more.
+    pub(super) async fn spend_on<T, E: Display, F: Future<Output = Result<T, E>>>(
+        &self,
+        is_disk_full: impl Fn(&E) -> bool,
+        mut step: impl FnMut() -> F,
+    ) -> Result<T, E> {
+        match step().await {
+            Err(error) if is_disk_full(&error) => {}
+            result => return result,
+        }
         // Without it the start waits for space.
         let _left = self.folder.remove(NAME);
+        when_there_is_space(is_disk_full, step).await
     }
 }

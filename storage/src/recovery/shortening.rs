@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{Disk, Folder};
+use crate::disk::{Disk, Folder, prove_names};
 use crate::inspect::OverlayDisk;
 use crate::log::append_log::Log;
 use crate::log::log_state::SegmentSummary;
@@ -26,6 +26,8 @@ pub fn shorten(
     options: LogOptions,
 ) -> Option<u64> {
     remove_unfinished(&**disk, snapshot_dir).ok()?;
+    // The log is purged on the basis of these names, and the overlay flushes nothing.
+    prove_names(&**disk, snapshot_dir).ok()?;
     // What opening would find, without a change on the disk.
     let overlay: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
     let owner = Owner { cluster_id: options.cluster_id, lineage: options.lineage };
