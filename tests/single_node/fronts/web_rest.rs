@@ -314,6 +314,7 @@ async fn other_formats_of_updates_are_read_or_refused_by_name() {
         ("\u{feff}{\"path\":\"a\",\"value\":1}", "index"),
         (r#"[{"path":"a","value":1}]"#, "is a JSON array"),
         (r#"{"topics":[{"path":"a","value":1}],"more":false}"#, "is a page of topics"),
+        ("[\n{\"path\":\"b\",\"value\":1}\n]", "is a JSON array"),
         ("{\0\"\0", "is UTF-16"),
         (history, "--oldest-first"),
     ] {
@@ -321,6 +322,7 @@ async fn other_formats_of_updates_are_read_or_refused_by_name() {
         assert!(answer.body.contains(expected), "{body}: {answer:?}");
     }
     assert_eq!(web.ask("GET /v1/topics/h", "").await.body, "2");
+    assert_eq!(web.ask("GET /v1/topics/b", "").await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::domain::command::authorize::authorize;
 use crate::domain::command::{Command, OpenTopic};
+use crate::domain::security::permission::PathPermission;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::record::Topic;
 use crate::domain::topic::specification::TopicType;
@@ -136,6 +137,17 @@ impl Visitor {
         let asked = Command::OpenTopic(asked);
         authorize(&asked, &rights, session.principal(), view.topics()).ok()?;
         view.topic_at(path).map(Topic::topic_type)
+    }
+
+    /// Whether the session may fetch this path. Refused fetches count against it.
+    pub(in crate::gateway::web) fn may_fetch(&self, path: &TopicPath) -> bool {
+        let gateway = &self.context.gateway;
+        let view = gateway.replication.view();
+        let session =
+            self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
+        session.is_some_and(|session| {
+            gateway.rights.of(&view, session).may(PathPermission::SelectTopic, path.as_str())
+        })
     }
 
     /// Waits until this node knows every topic that was added before, perhaps through another node.

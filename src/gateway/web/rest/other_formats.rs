@@ -1,10 +1,22 @@
 //! Bodies of `POST /v1/updates` that are not its lines, or not in their order: each is refused by name.
 
+use serde::de::IgnoredAny;
+
 use crate::domain::id::Position;
 use crate::domain::topic::json::topic_line::TopicLine;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::web::problem::Problem;
 use crate::protocol::ErrorCode;
+
+/// Editors on Windows begin a file with it.
+pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// The refusal of a whole body whose first line begins a document of a known format: some of its later lines could be
+/// taken for updates.
+pub(super) fn refusal_of_body(first_line: &[u8]) -> Option<Problem> {
+    let text = first_line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(first_line);
+    named_refusal(text).filter(|_| serde_json::from_slice::<IgnoredAny>(text).is_err())
+}
 
 /// The refusal of a line that cannot be read, if its format is a known one.
 pub(super) fn named_refusal(line: &[u8]) -> Option<Problem> {
@@ -34,8 +46,8 @@ impl HistoryOrder {
     pub(super) fn check(&mut self, line: &TopicLine<'_>) -> Result<(), Problem> {
         let Some(position) = line.position() else { return Ok(()) };
         if self.0.as_ref().is_some_and(|(path, newer)| *path == line.path && position < *newer) {
-            let text = "this value is older than the one before: print the history with `--oldest-first`, or use \
-                `quorate topics load`";
+            let text = "this value is older than the one that was just set, and is left out; `quorate topics load` \
+                reads a history in either order, and this route one that was printed with `--oldest-first`";
             return Err(Problem::new(ErrorCode::Malformed, text));
         }
         self.0 = Some((line.path.clone(), position));

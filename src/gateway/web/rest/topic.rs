@@ -120,8 +120,9 @@ pub(super) async fn set(
         // The tag would promise that the client has what others read.
         _ if !is_exact || decompressed.is_some() => None,
         Some(_) => Some(index),
+        None if !visitor.may_fetch(&path) => None,
         // It had this value already, and keeps its version. A newer version is that of a value which the client has not
-        // read, and would allow it to replace that. A client that may not read the topic gets no tag.
+        // read, and would allow it to replace that.
         None => {
             let row = visitor.fetch(&one(&path)).await.ok().and_then(|mut page| page.rows.pop());
             row.and_then(|row| row.version).filter(|version| *version <= index)
@@ -203,7 +204,9 @@ pub(super) async fn remove(
 ) -> Result<Response, Problem> {
     let path = topic_path(uri.path(), TOPICS)?;
     Parameters::read(uri.query(), &[])?;
-    refuse_conditions_of_removal(&headers)?;
+    if condition(&headers)? != Condition::default() {
+        return Err(conditional_removal());
+    }
     let command = ClientCommand::RemoveTopics { selector: format!(">{path}"), from: None };
     match removed(visitor.command(&command, None).await?) {
         (0, _) => Err(missing(&path)),
@@ -212,12 +215,8 @@ pub(super) async fn remove(
 }
 
 /// A removal that ignored its condition would remove what its client has not seen.
-pub(super) fn refuse_conditions_of_removal(headers: &HeaderMap) -> Result<(), Problem> {
-    if condition(headers)? != Condition::default() {
-        let text = "a topic cannot be removed under a condition";
-        return Err(Problem::new(ErrorCode::InvalidConstraint, text));
-    }
-    Ok(())
+pub(super) fn conditional_removal() -> Problem {
+    Problem::new(ErrorCode::InvalidConstraint, "a topic cannot be removed under a condition")
 }
 
 /// The outcome of a removal.

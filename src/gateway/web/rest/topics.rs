@@ -11,8 +11,9 @@ use crate::gateway::session::network_permits::NetworkPermit;
 use crate::gateway::web::caller::{Page, Visitor};
 use crate::gateway::web::problem::Problem;
 use crate::gateway::web::rest::accept::prefers_lines;
+use crate::gateway::web::rest::conditions::condition;
 use crate::gateway::web::rest::target::Parameters;
-use crate::gateway::web::rest::topic::{Removed, refuse_conditions_of_removal, removed};
+use crate::gateway::web::rest::topic::{Removed, conditional_removal, removed};
 use crate::gateway::web::rest::{json, json_text, paced};
 use crate::gateway::web::unread;
 use crate::protocol::ErrorCode;
@@ -172,7 +173,10 @@ pub(super) async fn remove(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let selector = Parameters::read(uri.query(), &["select"])?.selector()?;
-    refuse_conditions_of_removal(&headers)?;
+    // `If-Match: *` holds for all that is removed.
+    if !condition(&headers)?.constraint.is_empty() {
+        return Err(conditional_removal());
+    }
     let (mut total, mut from) = (0_u64, None);
     loop {
         let command = ClientCommand::RemoveTopics { selector: selector.clone(), from };

@@ -27,7 +27,9 @@ use crate::gateway::web::rest::PART_BYTES;
 use crate::gateway::web::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::gateway::web::rest::content::check_charset;
 use crate::gateway::web::rest::lines::{Lines, RawLine};
-use crate::gateway::web::rest::other_formats::{HistoryOrder, named_refusal};
+use crate::gateway::web::rest::other_formats::{
+    BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body,
+};
 use crate::gateway::web::rest::target::Parameters;
 use crate::gateway::web::rest::topics::NDJSON;
 use crate::gateway::web::rest::value::Claim;
@@ -151,6 +153,14 @@ async fn submit_all(
     mut lines: Lines,
     submitted: mpsc::Sender<Result<Submitted, Problem>>,
 ) {
+    if let Some(Ok(line)) = &first
+        && let Some(refusal) = refusal_of_body(&line.text)
+    {
+        // Nobody reads the answers if this fails.
+        let _unread = submitted.send(Err(refusal)).await;
+        drop((first, submitted));
+        return lines.skip_all().await;
+    }
     let (mut next, mut added) = (first, Added::default());
     let mut order = HistoryOrder::default();
     while let Some(line) = next {
@@ -259,8 +269,7 @@ async fn submit(
     history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
 ) -> Result<Submitted, Problem> {
-    // Editors on Windows begin a file with a byte order mark.
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let line = TopicLine::read(text);
     let line = line.map_err(|error| named_refusal(text).unwrap_or_else(|| refused(error)))?;
     if let Some(name) = line.unknown() {
