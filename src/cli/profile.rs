@@ -161,7 +161,7 @@ fn searched_for(search: &Search, addresses: &str) -> String {
 fn waits_for(client: &Client) -> String {
     let state = client.states().borrow().clone();
     match state {
-        ConnectionState::Connected { node } => match client.obstacle() {
+        ConnectionState::Connected { node } => match client.obstacle(None) {
             Some(code) => format!("{node}, which takes no commands: {code}"),
             None => format!("the answer of {node}"),
         },

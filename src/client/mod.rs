@@ -214,12 +214,12 @@ impl Client {
         &self.handle.shared
     }
 
-    /// Why the node accepts no commands, if it has said so.
-    pub(crate) fn obstacle(&self) -> Option<ErrorCode> {
+    /// Why the node accepts no commands, if it has said so; with `request`, none like this one.
+    pub(crate) fn obstacle(&self, request: Option<u64>) -> Option<ErrorCode> {
         let state = self.shared().state.borrow().clone();
         match state {
             ConnectionState::Suspended { code, .. } => Some(code),
-            _ => self.shared().outbox().throttled_by(),
+            _ => self.shared().outbox().throttled_by(request),
         }
     }
 
@@ -228,7 +228,10 @@ impl Client {
     async fn answer_of(&self, pending: Pending) -> Result<Answered, RequestError> {
         match pending.within(self.shared().config.patience.request).await {
             Err(RequestError::OutcomeUnknown { request, .. }) => {
-                Err(RequestError::OutcomeUnknown { request, suspended: self.obstacle() })
+                Err(RequestError::OutcomeUnknown {
+                    request,
+                    suspended: self.obstacle(Some(request)),
+                })
             }
             answer => answer,
         }

@@ -74,9 +74,21 @@ mod verifier {
     /// library's own verifiers do the work; they never change theirs.
     #[derive(Debug)]
     pub(in crate::transport) struct Verifier {
-        pub(in crate::transport) authority: Authority,
+        authority: Authority,
         /// A peer must show a certificate; a client may have other credentials.
-        pub(in crate::transport) role: EndpointRole,
+        role: EndpointRole,
+        /// The names of the first authorities, by which a client chooses among its certificates. A node has one.
+        hints: Vec<DistinguishedName>,
+    }
+
+    impl Verifier {
+        pub(in crate::transport) fn new(authority: &Authority, role: EndpointRole) -> Self {
+            let hints = match role {
+                EndpointRole::Client => authority.roots().subjects(),
+                EndpointRole::Peer => Vec::new(),
+            };
+            Self { authority: authority.clone(), role, hints }
+        }
     }
 
     fn unusable(error: VerifierBuilderError) -> Error {
@@ -128,9 +140,8 @@ mod verifier {
             self.role == EndpointRole::Peer
         }
 
-        /// No hints: a node or a client has one certificate.
         fn root_hint_subjects(&self) -> &[DistinguishedName] {
-            &[]
+            &self.hints
         }
 
         fn verify_client_cert(

@@ -268,12 +268,9 @@ impl ClientTls {
         let builder = match role {
             EndpointRole::Client => builder.with_root_certificates(authority.roots()),
             #[cfg(feature = "server")]
-            EndpointRole::Peer => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier {
-                    authority: authority.clone(),
-                    role,
-                }))
-            }
+            EndpointRole::Peer => builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(Verifier::new(authority, role))),
             #[cfg(not(feature = "server"))]
             EndpointRole::Peer => builder.with_root_certificates(authority.roots()),
         };

@@ -137,7 +137,9 @@ impl Feeder {
             if let Some(pace) = &mut pace {
                 self.wait_until(pace.take(self.clock.now())).await;
             }
-            self.send(update).await?;
+            if self.refused.is_none() {
+                self.send(update).await?;
+            }
             self.answers.take_into(&mut self.taken);
             self.count_answers();
             if self.refused.is_some() {
@@ -217,6 +219,9 @@ impl Feeder {
         let options = UpdateOptions { headers, ..UpdateOptions::default() };
         while self.publisher.is_full() {
             self.wait_for_answers().await?;
+        }
+        if self.refused.is_some() {
+            return Ok(());
         }
         let Some(target) = self.targets.get(&topic) else { return Ok(()) };
         let sending = self.publisher.send_with(target, value, &options, self.sent);

@@ -44,7 +44,6 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
     let client = profile.connect(history.node.as_deref()).await?;
     let (mut from, mut left) = (history.from, history.limit);
     let mut topic = None;
-    let mut is_purged = false;
     // So that the lines can be loaded elsewhere.
     let properties = match history.json {
         true => client.get(path.clone()).await?.map(|topic| topic.properties),
@@ -78,15 +77,14 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
             None => {
                 if let Some(first) = page.purged_before {
                     output::note(format!("values before {first} have been purged from this node"));
-                    is_purged = true;
                 }
                 break;
             }
         }
     }
-    if left == history.limit && history.from.is_none() && !is_purged {
+    if left == history.limit && history.from.is_none() {
         output::note(format!(
-            "the log has no values of {path}. A topic that a view makes has no history: `quorate views \
+            "the log has no values of {path}. If a view makes this topic, it has no history: `quorate views \
              explain` names its source, which has one"
         ));
     }

@@ -74,9 +74,13 @@ impl Outbox {
         commands.throttled(first, code, retry, now);
     }
 
-    /// Why the node rejects commands for now, if it does.
-    pub(in crate::client) fn throttled_by(&self) -> Option<ErrorCode> {
-        self.commands.throttled_by.or(self.local.throttled_by)
+    /// Why the node rejects commands for now, if it does: those for the log of `request`, or for either.
+    pub(in crate::client) fn throttled_by(&self, request: Option<u64>) -> Option<ErrorCode> {
+        match request {
+            Some(request) if request & LOCAL == 0 => self.commands.throttled_by,
+            Some(_) => self.local.throttled_by,
+            None => self.commands.throttled_by.or(self.local.throttled_by),
+        }
     }
 
     /// The node accepts commands again, before the end of a pause that it asked for.

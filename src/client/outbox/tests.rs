@@ -112,9 +112,10 @@ async fn throttled_commands_wait_and_go_again_from_the_first() {
     let _answers: Vec<Answers> = (0..4).map(|_| send(&mut outbox)).collect();
     outbox.take(now().await);
     let retry = Duration::from_millis(20);
-    assert_eq!(outbox.throttled_by(), None);
+    assert_eq!(outbox.throttled_by(None), None);
     outbox.throttled(3, ErrorCode::DiskFull, retry, now().await);
-    assert_eq!(outbox.throttled_by(), Some(ErrorCode::DiskFull));
+    assert_eq!(outbox.throttled_by(Some(3)), Some(ErrorCode::DiskFull));
+    assert_eq!(outbox.throttled_by(Some(crate::domain::id::LOCAL | 3)), None);
     outbox.throttled(2, ErrorCode::DiskFull, retry, now().await);
     let _more = send(&mut outbox);
     assert_eq!(outbox.take(now().await), None);

@@ -178,6 +178,7 @@ impl Commands {
 
     /// The node accepts commands again, before the end of a pause that it asked for.
     pub(super) fn resumed(&mut self) {
+        self.throttled_by = None;
         self.paused = None;
     }
 

@@ -50,10 +50,10 @@ impl ServerTls {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(|source| TlsError::Versions { source })?;
-        let builder = match authority.cloned() {
+        let builder = match authority {
             None => builder.with_no_client_auth(),
             Some(authority) => {
-                builder.with_client_cert_verifier(Arc::new(Verifier { authority, role }))
+                builder.with_client_cert_verifier(Arc::new(Verifier::new(authority, role)))
             }
         };
         let mut tls = builder.with_cert_resolver(Arc::new(identity.clone()));
