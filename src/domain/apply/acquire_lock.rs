@@ -13,7 +13,7 @@ use crate::domain::effect::Effect;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied, authorize_lock};
+use crate::domain::security::authorizer::{Authorizer, Denied, authorize_lock};
 use crate::domain::session::locks::{Holder, LockScope, WRITER};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;

@@ -15,7 +15,7 @@ use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Rejection;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;

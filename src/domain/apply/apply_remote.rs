@@ -18,7 +18,7 @@ use crate::domain::id::{Index, Lineage, Position, SessionId, TopicId};
 use crate::domain::limits::PAGE_ITEMS_MAX;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;

@@ -14,7 +14,7 @@ use crate::domain::effect::{CloseReason, Effect, SessionChange};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::locks::LockScope;
 use crate::domain::session::state::{SessionInput, Transition};
 use crate::domain::session::table::SessionTable;

@@ -12,8 +12,8 @@ use crate::domain::context::Decision;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::security::permission::PathPermission;
-use crate::domain::security::permitted::{Authorizer, Denied};
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::tree::TopicTree;
 

@@ -7,7 +7,7 @@ use crate::domain::command::target::Target;
 use crate::domain::context::Decision;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Rejection;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::topic::tree::TopicTree;
 
 /// The host refused this request number permanently; the command only uses the number.

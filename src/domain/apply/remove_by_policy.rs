@@ -15,7 +15,7 @@ use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::removal::RemovalPolicy;
 use crate::domain::removal::pass::{Facts, Visits};
-use crate::domain::security::permitted::may_remove;
+use crate::domain::security::authorizer::may_remove;
 use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;

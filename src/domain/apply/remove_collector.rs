@@ -15,8 +15,8 @@ use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Outcome;
 use crate::domain::security::audit::{AuditAct, AuditNote};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::security::permission::GlobalPermission;
-use crate::domain::security::permitted::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 

@@ -13,7 +13,7 @@ use crate::domain::effect::Effect;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::selector::{SelectionsError, Selector};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;

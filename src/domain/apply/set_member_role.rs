@@ -15,8 +15,8 @@ use crate::domain::id::{NodeId, SessionId};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::node::members::{Member, MemberRole};
 use crate::domain::outcome::{Outcome, Rejection};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::security::permission::GlobalPermission;
-use crate::domain::security::permitted::{Authorizer, Denied};
 use crate::domain::topic::tree::TopicTree;
 
 /// Change what a member does. The last voter keeps its role: without it nothing can be decided.

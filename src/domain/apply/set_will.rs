@@ -13,7 +13,7 @@ use crate::domain::id::SessionId;
 use crate::domain::limits;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;

@@ -13,7 +13,7 @@ use crate::domain::context::{Context, Decision};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Outcome;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::handlers::HandlerKind;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;

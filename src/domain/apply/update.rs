@@ -10,7 +10,7 @@ use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::id::{StreamId, TopicId};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;

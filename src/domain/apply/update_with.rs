@@ -5,7 +5,7 @@ use crate::domain::command::target::Target;
 use crate::domain::command::{Sender, SetByPath, Update};
 use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;

@@ -13,7 +13,7 @@ use crate::domain::context::Effects;
 use crate::domain::effect::{Effect, Event, SessionChange};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::permitted::authorize_lock;
+use crate::domain::security::authorizer::authorize_lock;
 use crate::domain::security::rights::KnownRights;
 use crate::domain::session::locks::{AUTHENTICATOR, WRITER};
 use crate::domain::session::profile::Profile;

@@ -2,8 +2,8 @@
 
 use crate::domain::command::target::{Access, Target};
 use crate::domain::command::{Command, RemoveTopics};
+use crate::domain::security::authorizer::{Authorizer, Denied, may_remove};
 use crate::domain::security::permission::PathPermission;
-use crate::domain::security::permitted::{Authorizer, Denied, may_remove};
 use crate::domain::security::rights::Rights;
 use crate::domain::topic::record::Topic;
 use crate::domain::topic::tree::TopicTree;
@@ -80,7 +80,7 @@ mod tests {
     use crate::domain::command::archive::StoredCommand as _;
     use crate::domain::command::{PutRemote, RemoveRemote, SetWill};
     use crate::domain::id::TopicId;
-    use crate::domain::security::permitted::authorize_lock;
+    use crate::domain::security::authorizer::authorize_lock;
     use crate::domain::security::script::Script;
     use crate::domain::security::store::SecurityStore;
     use crate::domain::topic::specification::TopicType;

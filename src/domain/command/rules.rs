@@ -5,7 +5,7 @@ use super::target::Target;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::security::audit::AuditNote;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 

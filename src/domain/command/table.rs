@@ -17,7 +17,7 @@ use crate::domain::context::{Context, Decision, Effects};
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::security::audit::AuditNote;
-use crate::domain::security::permitted::{Authorizer, Denied};
+use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;

@@ -7,7 +7,7 @@ use super::{Condition, ConditionKind, RemovalPolicy};
 use crate::domain::id::{Index, SessionId, TopicId};
 use crate::domain::limits::PAGE_ITEMS_MAX;
 use crate::domain::node::members::Members;
-use crate::domain::security::permitted::may_remove;
+use crate::domain::security::authorizer::may_remove;
 use crate::domain::security::revisions::VersionedStore;
 use crate::domain::security::rights::KnownRights;
 use crate::domain::session::filter::FilteredSession;

@@ -5,7 +5,7 @@
 
 use super::permission::{GlobalPermission, PathPermission};
 use super::rights::Rights;
-use crate::domain::security::permitted::Denied;
+use crate::domain::security::authorizer::Denied;
 use crate::domain::session::filter::SessionFilter;
 
 /// Who asks.

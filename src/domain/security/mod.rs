@@ -4,9 +4,9 @@
 //! [scripts](script), each a transaction, and every change is a [revision](revisions) in the log.
 
 pub mod audit;
+pub mod authorizer;
 pub mod disclosure;
 pub mod permission;
-pub mod permitted;
 pub mod revisions;
 pub mod rights;
 pub mod script;

@@ -5,6 +5,7 @@ pub(super) mod directory_check;
 pub(super) mod join;
 pub(super) mod known;
 pub(super) mod lanes;
+mod leadership_transfer;
 pub(super) mod log_ends;
 pub(super) mod note;
 pub(super) mod peer_rpc;

@@ -15,7 +15,7 @@ use crate::domain::limits;
 use crate::domain::node::address::NodeAddress;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Rejection;
-use crate::domain::security::permitted::Denied;
+use crate::domain::security::authorizer::Denied;
 use crate::domain::selector::Selector;
 use crate::domain::session::locks::{LockScope, WRITER};
 use crate::domain::session::profile::ProfileChange;

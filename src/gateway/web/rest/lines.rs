@@ -12,7 +12,7 @@ use crate::clock::Clock;
 use crate::domain::limits::VALUE_BYTES_MAX;
 use crate::gateway::web::caller::Account;
 use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::content::fault_of;
+use crate::gateway::web::rest::body_encoding::fault_of;
 use crate::gateway::web::rest::in_time;
 use crate::protocol::ErrorCode;
 

@@ -10,8 +10,8 @@
 
 mod accept;
 mod answers;
+mod body_encoding;
 mod conditions;
-mod content;
 mod lines;
 mod log_in;
 mod other_formats;
@@ -58,7 +58,7 @@ pub(in crate::gateway::web) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/login", post(log_in::log_in))
         .route("/v1/logout", post(log_in::log_out))
         .route("/openapi.json", get(|| async { json_text(DESCRIPTION) }))
-        .layer(from_fn(content::decompress))
+        .layer(from_fn(body_encoding::decompress))
         .layer(from_fn(without_dialog))
 }
 
@@ -106,7 +106,7 @@ async fn whole(until: Instant, body: Body, most: usize) -> Result<Option<Bytes>,
     }
     match in_time(until, to_bytes(body, most)).await? {
         Ok(body) => Ok(Some(body)),
-        Err(error) => content::fault_of(&error).map_or(Ok(None), Err),
+        Err(error) => body_encoding::fault_of(&error).map_or(Ok(None), Err),
     }
 }
 

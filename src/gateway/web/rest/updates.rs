@@ -25,7 +25,7 @@ use crate::gateway::web::client_stream::{ClientConnection, REFUSED_PAUSE};
 use crate::gateway::web::problem::Problem;
 use crate::gateway::web::rest::PART_BYTES;
 use crate::gateway::web::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
-use crate::gateway::web::rest::content::check_charset;
+use crate::gateway::web::rest::body_encoding::check_charset;
 use crate::gateway::web::rest::lines::{Lines, RawLine};
 use crate::gateway::web::rest::other_formats::{
     BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body,
