@@ -109,11 +109,7 @@ pub(super) async fn build(
         never = publish_waiting(&health, &waiting, clock) => match never {},
     };
     slot.send_replace(Some(replication.clone()));
-    let local = tokio::select! {
-        biased;
-        opened = open_local_log(&settings, &disks, &replication, supervisor, clock) => opened?,
-        never = publish_local_log_opening(&health, clock) => match never {},
-    };
+    let local = open_local_log(&settings, &disks, &replication, &health, supervisor, clock).await?;
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);
@@ -161,6 +157,7 @@ async fn open_local_log(
     settings: &NodeSettings,
     disks: &Disks,
     replication: &Replication,
+    health: &Health,
     supervisor: &Supervisor,
     clock: Clock,
 ) -> Result<Option<LocalLog>, NodeError> {
@@ -169,7 +166,11 @@ async fn open_local_log(
     }
     let settings = part_settings::local_log(settings, disks, replication.member().id);
     let rights = gateway::session_rights(replication);
-    let local = LocalLog::open(settings, rights, supervisor, clock).await?;
+    let local = tokio::select! {
+        biased;
+        opened = LocalLog::open(settings, rights, supervisor, clock) => opened?,
+        never = publish_local_log_opening(health, clock) => match never {},
+    };
     replication.has_local_log(local.health().clone());
     if disks.are_one() {
         local.health().share_disk_with(replication.log_health());

@@ -115,7 +115,7 @@ async fn throttled_commands_wait_and_go_again_from_the_first() {
     assert_eq!(outbox.throttled_by(None), None);
     outbox.throttled(3, ErrorCode::DiskFull, retry, now().await);
     assert_eq!(outbox.throttled_by(Some(3)), Some(ErrorCode::DiskFull));
-    assert_eq!(outbox.throttled_by(Some(crate::domain::id::LOCAL | 3)), None);
+    assert_eq!(outbox.throttled_by(Some(LOCAL | 3)), None);
     outbox.throttled(2, ErrorCode::DiskFull, retry, now().await);
     let _more = send(&mut outbox);
     assert_eq!(outbox.take(now().await), None);

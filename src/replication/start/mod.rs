@@ -44,6 +44,7 @@ use crate::cluster::{Peers, Roster, RosterView};
 use crate::domain::node::name::NodeName;
 use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
 use crate::protocol::peer_message::Hello;
+use crate::replica::Retention;
 use crate::replica::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
 use crate::replication::bootstrap::data_dir::Directory;
 use crate::replication::bootstrap::former_member::FormerMember;
@@ -147,8 +148,7 @@ impl Replication {
         let ReplicationSettings { retention, bootstrap, permits, index, waiting, .. } = settings;
         let (feature_level, switches) = (settings.feature_level, settings.switches);
         let state = watch::Sender::new(NodeState::Starting);
-        let mut directory =
-            open_directory(&disk, dir, retention.segment_bytes, &groups.storage).await?;
+        let mut directory = open_directory(&disk, dir, &retention, &groups.storage).await?;
         switches_note::check(&directory, &switches)?;
         let known = KnownPeers::open(&disk, &directory.dir);
         // A node that has known a cluster must not create another one.
@@ -215,7 +215,7 @@ impl Replication {
 async fn open_directory(
     disk: &Arc<dyn Disk>,
     dir: PathBuf,
-    segment_bytes: u64,
+    retention: &Retention,
     threads: &Supervisor,
 ) -> Result<Directory, StartError> {
     match Directory::open(Arc::clone(disk), dir.clone()) {
@@ -224,7 +224,7 @@ async fn open_directory(
     }
     if let Ok((_, Some(identity))) = IdentityFile::open(Arc::clone(disk), &dir) {
         let owner = Owner { cluster_id: identity.cluster_id, lineage: identity.lineage };
-        let (disk, dir) = (Arc::clone(disk), dir.clone());
+        let (disk, dir, segment_bytes) = (Arc::clone(disk), dir.clone(), retention.segment_bytes);
         let storage = StorageOptions { disk, dir, owner, segment_bytes, has_begun: false };
         let shortening = threads.blocking("log open", move || storage.make_room());
         shortening.await.map_err(|_| StartError::Stopped)?;
@@ -316,10 +316,10 @@ mod tests {
     async fn a_start_waits_for_space_and_its_incarnation_still_rises() {
         let faulty = FaultyDisk::new(Arc::new(SimulatedDisk::new()));
         let disk: Arc<dyn Disk> = Arc::new(faulty.clone());
-        let threads = Supervisor::new("test");
-        let before = open_directory(&disk, "n1".into(), 4 << 20, &threads).await.unwrap();
+        let (retention, threads) = (Retention::default(), Supervisor::new("test"));
+        let before = open_directory(&disk, "n1".into(), &retention, &threads).await.unwrap();
         faulty.set_full(true);
-        let open = open_directory(&disk, "n1".into(), 4 << 20, &threads);
+        let open = open_directory(&disk, "n1".into(), &retention, &threads);
         tokio::pin!(open);
         let waited = tokio::time::timeout(Duration::from_secs(10), &mut open).await;
         assert!(waited.is_err(), "the disk is full");

@@ -173,10 +173,9 @@ struct Before {
 impl Opening {
     fn survey(&self) -> Result<Diagnosis, OpenError> {
         let manifest = self.current_manifest()?;
-        let names = self.folder.list()?;
         let first = manifest.first_segment;
-        let ids: Vec<u64> =
-            names.iter().filter_map(|name| id_of(name)).filter(|id| *id >= first).collect();
+        let mut ids: Vec<u64> = self.folder.list()?.iter().filter_map(|name| id_of(name)).collect();
+        ids.retain(|id| *id >= first);
         let last = ids.iter().copied().max().unwrap_or(first);
         let log_next = self.last_known_index(&ids)?;
         let mut replay = Replay::new(manifest.purged);
