@@ -112,6 +112,10 @@ async fn a_node_that_was_stopped_purges_its_log_to_start_on_a_full_disk() {
     let client = running.client(Patience::default()).await;
     client.set("a", Value::Binary(b"after")).await.unwrap();
     client.close().await;
+    // There was no space for it at the start.
+    assert!(
+        wait(Duration::from_secs(20), || node.dir.join("pid").exists().then_some(())).is_some()
+    );
     running.stop();
 }
 
