@@ -63,6 +63,8 @@ pub(in crate::domain) enum ItemKind {
     Handler = 25,
     /// Who added a topic whose policy removes others, a part of the policy's item.
     PolicyAuthor = 26,
+    /// A session that has ended unused.
+    UnusedSession = 27,
     /// A metric collector.
     Collector = 31,
     /// The numbers of the newest topic view and of the newest change that waits for its time.

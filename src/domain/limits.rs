@@ -95,6 +95,8 @@ pub const PRINCIPAL_BYTES_MAX: usize = 256;
 /// Secrets that were issued for a session and that its client has not presented yet: one for each
 /// node that it asked at the same time.
 pub const SECRETS_GIVEN_MAX: usize = 8;
+/// Sessions that have ended unused and are remembered, so that a late copy of their opening is refused.
+pub const UNUSED_SESSIONS_MAX: usize = 4_096;
 /// Detached sessions of the cluster. At the limit, only sessions that end with their connections
 /// can be opened; detached ones can still be resumed.
 pub const DETACHED_SESSIONS_MAX: usize = 131_072;

@@ -104,9 +104,12 @@ pub(super) fn end(
 ) -> bool {
     let Some(found) = sessions.get(session) else { return false };
     let ended = Effect::of_session(found, SessionChange::Closed(reason));
+    let ends = found.state().next(input) == Transition::Ended;
     if reason == CloseReason::ByClient {
         // Deleting frees memory, so there is always room for it.
         let _deleted = sessions.set_will(session, None);
+    } else if ends && effects.feature_level >= FeatureLevel::CORRECTIONS {
+        sessions.remember_if_unused(session);
     }
     let has_ended = sessions.transition(session, input) == Transition::Ended;
     if has_ended {

@@ -214,6 +214,9 @@ impl OpenSession {
             // An earlier session had the same identifier, and its will is yet to be published.
             return Err(Rejection::SessionExists);
         }
+        if sessions.has_ended_unused(session.id(), seen) {
+            return Err(Rejection::SessionExists);
+        }
         if let Some(known) = sessions.get(session.id()) {
             return if known.was_opened_as(&session) {
                 Ok(Outcome::Session { epoch: known.epoch() })
@@ -288,9 +291,10 @@ mod tests {
     use crate::domain::apply::detach_session::detach;
     use crate::domain::apply::fixture::{Fixture, NODE, ONE, open, opening, session_changes};
     use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{Command, DetachSession, MoveSession, NodeStarted};
+    use crate::domain::command::{CloseSession, Command, DetachSession, MoveSession, NodeStarted};
     use crate::domain::id::{Index, Origin};
     use crate::domain::limits;
+    use crate::domain::machine::Machine;
     use crate::domain::selector::{SelectionsError, Selector};
     use crate::domain::session::record::Usage;
     use crate::domain::session::state::{SessionInput, SessionState, Transition};
@@ -357,6 +361,17 @@ mod tests {
         let other = OpenSession { principal: "other".to_owned(), ..opening(ONE) };
         let (outcome, _) = fixture.cluster(Command::OpenSession(other));
         assert_eq!(outcome, Outcome::Rejected(Rejection::SessionExists));
+    }
+
+    #[test]
+    fn a_late_copy_does_not_open_a_session_that_has_ended() {
+        let mut fixture = Fixture::newest();
+        let (session, reason) = (SessionId(7), CloseReason::Expired);
+        let copy = Command::OpenSession(OpenSession { seen: fixture.entry, ..opening(session) });
+        assert_eq!(fixture.cluster(copy.clone()).0, Outcome::Session { epoch: 1 });
+        fixture.cluster(Command::CloseSession(CloseSession { session, reason }));
+        fixture.machine = Machine::from_records(fixture.machine.to_records()).unwrap();
+        assert_eq!(fixture.cluster(copy), (Outcome::Rejected(Rejection::SessionExists), vec![]));
     }
 
     #[test]

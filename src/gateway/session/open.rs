@@ -291,8 +291,8 @@ async fn propose(
     let patience = deadline.saturating_duration_since(context.clock.now());
     match context.replication.propose(command, patience).await {
         Ok((Outcome::Session { epoch }, _)) => Ok(epoch),
-        Ok((Outcome::Rejected(reason @ Rejection::StaleEpoch), _)) => {
-            // The claim was overtaken by the session's own changes; a new claim may succeed.
+        Ok((Outcome::Rejected(reason @ (Rejection::StaleEpoch | Rejection::SessionExists)), _)) => {
+            // The command was overtaken by the session's own changes, or by its end; a new one may succeed.
             Err(OpenRefused::passing(ErrorCode::NotReady, reason, 0))
         }
         Ok((Outcome::Rejected(Rejection::ConfigurationConflict), _)) => {

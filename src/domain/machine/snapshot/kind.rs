@@ -44,6 +44,7 @@
 //!              · text principal · text credentials · texts addresses · [lineage u64 · index u64 · ordinal u32], from version 9 on
 //! 34 passing   number u64 · depth u8 · text path · next view u64 · command u64 · flags u8 (1 value, 2 transient, 4 headers)
 //!              · [text headers] · [value], from version 9 on
+//! 35 unused    opened entry u64 · session u64, from feature level 6 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -76,3 +77,4 @@ pub(super) const COLLECTOR: u8 = 31;
 pub(super) const MAPPING: u8 = 32;
 pub(super) const REMOTE: u8 = 33;
 pub(super) const PASSING: u8 = 34;
+pub(super) const UNUSED: u8 = 35;

@@ -3,6 +3,7 @@
 mod handlers;
 mod interests;
 mod lock_usage;
+mod unused;
 mod usage;
 mod wills;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use self::unused::UnusedSessions;
 pub(in crate::domain) use self::usage::Bounds;
 use super::handlers::HandlerTable;
 use super::locks::LockTable;
@@ -40,6 +42,7 @@ pub struct SessionTable {
     locks: LockTable,
     wills: WillTable,
     handlers: HandlerTable,
+    unused: UnusedSessions,
 }
 
 impl SessionTable {
@@ -143,6 +146,7 @@ impl SessionTable {
             .wrapping_add(self.locks.recomputed_hash())
             .wrapping_add(self.wills.recomputed_hash())
             .wrapping_add(self.handlers.recomputed_hash())
+            .wrapping_add(self.unused.recomputed_hash())
     }
 
     /// The part's share of the state hash as it was before version 2 of snapshots.
@@ -227,7 +231,8 @@ impl SessionTable {
 
     /// The part's share of the state hash.
     pub(in crate::domain) fn hash(&self) -> u64 {
-        let parts = [self.locks.hash(), self.wills.hash(), self.handlers.hash()];
+        let parts =
+            [self.locks.hash(), self.wills.hash(), self.handlers.hash(), self.unused.hash()];
         parts.into_iter().fold(self.sum.value(), u64::wrapping_add)
     }
 

@@ -122,7 +122,9 @@ impl Reader {
             (_, kind::EVENT) => after == kind::TOPIC && self.version >= WITH_VIEWS,
             (_, kind::COLLECTOR) => after <= kind::COLLECTOR && self.version >= WITH_VIEWS,
             (kind::VIEWS.., kind) => kind >= after || kind == kind::END,
-            (_, kind::VIEWS | kind::MAPPING | kind::REMOTE) => self.version >= WITH_VIEWS,
+            (_, kind::VIEWS | kind::MAPPING | kind::REMOTE | kind::UNUSED) => {
+                self.version >= WITH_VIEWS
+            }
             (_, kind::VIEW..) => false,
             (_, kind::HANDLER) => self.version >= WITH_VIEWS,
             (kind::HANDLER, _) => kind == kind::END,
@@ -165,6 +167,7 @@ impl Reader {
             kind::MAPPING => self.mapping(body),
             kind::REMOTE => self.remote(body),
             kind::PASSING => self.passing(body),
+            kind::UNUSED => self.unused(body),
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
                 let (hash, applied) = (body.u64()?, body.u64()?);

@@ -170,6 +170,14 @@ impl Reader {
         }
     }
 
+    pub(super) fn unused(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (opened, session) = (body.u64()?, SessionId(body.u64()?));
+        match self.machine.sessions.restore_unused(opened, session) {
+            true => Ok(()),
+            false => Err(body.illegal("session")),
+        }
+    }
+
     pub(super) fn handler(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let session = SessionId(body.u64()?);
         let kind =

@@ -60,6 +60,7 @@ pub(super) enum Item<'a> {
     Mapping(&'a BranchMapping),
     Remote(&'a Remote),
     Passing(&'a Turn, &'a Passing),
+    Unused((u64, SessionId)),
     End(&'a Machine),
 }
 
@@ -94,6 +95,7 @@ impl Item<'_> {
             Self::MappingChanges(_) | Self::Mapping(_) => kind::MAPPING,
             Self::Remote(_) => kind::REMOTE,
             Self::Passing(..) => kind::PASSING,
+            Self::Unused(_) => kind::UNUSED,
             Self::End(_) => kind::END,
         }
     }
@@ -265,6 +267,10 @@ impl Item<'_> {
             }
             Self::Remote(remote) => put_remote(record, remote),
             Self::Passing(turn, passing) => put_passing(record, turn, passing),
+            Self::Unused((opened, session)) => {
+                record.put_u64_le(*opened);
+                record.put_u64_le(session.0);
+            }
             Self::End(machine) => {
                 record.put_u64_le(machine.topics().len() as u64);
                 record.put_u64_le(machine.sessions().len() as u64);

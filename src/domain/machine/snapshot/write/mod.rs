@@ -52,6 +52,7 @@ impl<'a> Records<'a> {
             .chain(mapping_items(configuration.trees()))
             .chain(machine.topics().remotes().iter().map(Item::Remote))
             .chain(machine.views().passing().map(|(turn, passing)| Item::Passing(turn, passing)))
+            .chain(machine.sessions().unused().map(Item::Unused))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
