@@ -220,7 +220,7 @@ impl RaftLogStorage<Types> for LogStore {
         let given = Clock::system().now();
         durably(|done| self.log.save_hard_state(bytes.clone(), done)).await?;
         if let Some(pace) = &self.pace {
-            pace.flushed(Clock::system().since(given));
+            pace.flushed(given, Clock::system().since(given));
         }
         Ok(())
     }
@@ -244,7 +244,7 @@ impl RaftLogStorage<Types> for LogStore {
                 let took = Clock::system().since(given);
                 metrics::log_flushed(took);
                 if let Some(pace) = pace {
-                    pace.flushed(took);
+                    pace.flushed(given, took);
                 }
                 if let Some(callback) = callback {
                     callback.io_completed(result.map_err(io::Error::other));

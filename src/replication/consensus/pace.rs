@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::replication::settings::Timing;
 
 tokio::task_local! {
@@ -29,6 +31,8 @@ const SLOWEST: u32 = 40 * ONE;
 const FAILURES_COUNTED: u32 = 8;
 /// Flushes whose median counts. A single long one, as when a file is created, changes nothing.
 const FLUSHES_KEPT: usize = 9;
+/// A flush that takes longer is a stall of the disk, as when it is full: all that wait for it count as one.
+const STALL: Duration = Duration::from_secs(1);
 /// Upper bound that the library itself gets for a call to a peer; [`Pace`] has the deadlines.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
@@ -48,6 +52,8 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Measured {
     flushes: VecDeque<Duration>,
+    /// When the newest stall ended.
+    stalled_until: Option<Instant>,
     /// The newest vote of another node that arrived.
     vote: Option<Duration>,
     delays: Delays,
@@ -154,9 +160,15 @@ impl Pace {
         }
     }
 
-    /// Records how long a flush of the log took.
-    pub(super) fn flushed(&self, took: Duration) {
+    /// Records how long a flush of the log took that was requested at `given`.
+    pub(super) fn flushed(&self, given: Instant, took: Duration) {
         let mut measured = self.measured();
+        if took > STALL {
+            if measured.stalled_until.is_some_and(|until| given < until) {
+                return;
+            }
+            measured.stalled_until = Some(given + took);
+        }
         if measured.flushes.len() == FLUSHES_KEPT {
             measured.flushes.pop_front();
         }
@@ -233,6 +245,7 @@ pub(super) fn call_limit(timer: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::Clock;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)
@@ -272,13 +285,13 @@ mod tests {
     fn the_median_of_the_last_flushes_counts() {
         let pace = Pace::new(Timing::default());
         for took in [900, 1, 1, 2, 1] {
-            pace.flushed(ms(took));
+            pace.flushed(Clock::system().now(), ms(took));
         }
         pace.adapt(ms(1), 0);
         assert!(!pace.is_slow());
         assert_eq!(pace.obstacle(), None);
         for _ in 0..FLUSHES_KEPT {
-            pace.flushed(ms(240));
+            pace.flushed(Clock::system().now(), ms(240));
         }
         pace.adapt(ms(10), 0);
         assert_eq!(pace.stretched(ms(150)).as_millis(), 309);
@@ -288,10 +301,28 @@ mod tests {
     }
 
     #[test]
+    fn one_stall_counts_once_and_a_disk_that_always_stalls_is_slow() {
+        let (pace, start) = (Pace::new(Timing::default()), Clock::system().now());
+        for _ in 0..FLUSHES_KEPT {
+            pace.flushed(start, ms(1));
+        }
+        for given in 0..20 {
+            pace.flushed(start + ms(given), ms(2_500 - given));
+        }
+        pace.adapt(ms(1), 0);
+        assert!(!pace.is_slow());
+        for given in 25..150 {
+            pace.flushed(start + ms(100 * given), ms(2_000));
+        }
+        pace.adapt(ms(1), 0);
+        assert!(pace.election_min() > ms(2_000));
+    }
+
+    #[test]
     fn deadlines_hold_what_a_far_node_with_a_slow_disk_needs() {
         let pace = Pace::new(Timing::default());
         for _ in 0..FLUSHES_KEPT {
-            pace.flushed(ms(400));
+            pace.flushed(Clock::system().now(), ms(400));
         }
         pace.adapt(ms(250), 0);
         assert!(pace.heartbeat_patience() > ms(300));
