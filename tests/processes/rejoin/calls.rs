@@ -43,9 +43,14 @@ async fn call_everything(client: &Client, config: &ClientConfig, round: usize) -
     let (nobody, close) = ([SessionId(5)], SessionControl::Close);
     let all = || Fetch { selector: "?.*//".to_owned(), ..Fetch::default() };
     let request = async {
-        match client.request("nobody", "?").await {
-            Err(error) if error.code() != Some(ErrorCode::NoHandler) => Err(error),
-            _ => Ok(()),
+        loop {
+            let Err(error) = client.request("nobody", "?").await else { return Ok(()) };
+            match error.code() {
+                Some(ErrorCode::NoHandler) => return Ok(()),
+                // The session has moved meanwhile, as it may after the last kill: the library does not repeat a request.
+                Some(ErrorCode::RequestLost) => {}
+                _ => return Err(error),
+            }
         }
     };
     let history = History { path: "a".to_owned(), ..History::default() };
