@@ -52,7 +52,7 @@ const DAY_MS: u64 = 24 * 3_600 * 1_000;
 /// # Errors
 /// [`TlsError::Make`].
 pub fn make_ca(name: &str) -> Result<Pem, TlsError> {
-    let key = KeyPair::generate().map_err(make)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;
     let fingerprint = xxh3_64(key.public_key_raw()) as u32;
     let mut params = parameters(&format!("{name} {fingerprint:08x}"), Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -335,7 +335,7 @@ fn signed(
         reason: "the key does not belong to the certificate of the authority".to_owned(),
     })?;
     let issuer = Issuer::from_ca_cert_der(&own, ca_key).map_err(make)?;
-    let key = KeyPair::generate().map_err(make)?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;
     let certificate = params.signed_by(&key, &issuer).map_err(make)?;
     Ok(Pem { certificate: certificate.pem(), key: key.serialize_pem() })
 }

@@ -313,8 +313,11 @@ impl ClientTls {
     }
 }
 
+/// Without P-384, which newer versions of the TLS library prefer: a handshake with it takes two to three times as long.
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::{default_provider, kx_group};
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..default_provider() })
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
