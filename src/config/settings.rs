@@ -87,6 +87,9 @@ settings! { written;
         /// Clients may show a certificate of the cluster's authority instead of a password: its subject is
         /// their principal. `quorate cert client` makes one.
         certificates: bool = false;
+        /// The longest UDP payload to and from clients. On a network with jumbo frames longer packets make deliveries
+        /// cheaper, and connecting dearer.
+        packet_bytes: u32 = 1_452, from 1_200 => 6_000;
     }
 
     /// Where a node listens for other nodes.

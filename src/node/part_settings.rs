@@ -125,6 +125,7 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
     EndpointLimits {
         connections_max: settings.limits.connections as usize,
         proxies: settings.client.proxies.clone(),
+        packet_bytes_max: u16::try_from(settings.client.packet_bytes).unwrap_or(u16::MAX),
         ..EndpointLimits::default()
     }
 }

@@ -144,7 +144,7 @@ impl Mesh {
             connections_max: CONNECTIONS_MAX,
             unvalidated_max: UNVALIDATED_MAX,
             unauthenticated_per_address_max: UNAUTHENTICATED_PER_ADDRESS_MAX,
-            proxies: Vec::new(),
+            ..EndpointLimits::default()
         };
         let endpoint = Endpoint::listen(settings.listen, &server_tls, &settings.reset_key, limits)?;
         hello.peer_address =

@@ -74,15 +74,17 @@ impl BoundSocket {
         Ok(Self { socket, receiving, address, buffers, role })
     }
 
-    /// Starts a QUIC endpoint; with `server` it accepts connections.
+    /// Starts a QUIC endpoint; with `server` it accepts connections. The other side sends no packet that is longer than
+    /// `packet_bytes`.
     pub(super) fn start(
         self,
         mut config: quinn::EndpointConfig,
         server: Option<quinn::ServerConfig>,
+        packet_bytes: u16,
     ) -> Result<Endpoint, BindError> {
         let Self { socket, receiving, address, buffers, role } = self;
         let unusable = |source| BindError::Socket { address, source };
-        config.max_udp_payload_size(PACKET_BYTES_MAX).map_err(|_| unusable(packet_size()))?;
+        config.max_udp_payload_size(packet_bytes).map_err(|_| unusable(packet_size()))?;
         config.supported_versions(vec![QUIC_VERSION]);
         let runtime = Arc::new(quinn::TokioRuntime);
         let inner = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime)
@@ -121,7 +123,11 @@ impl Endpoint {
         if let Some(network) = simulated::Network::current() {
             return Self::simulated(&network, address, role, None);
         }
-        BoundSocket::bind(address, role)?.start(quinn::EndpointConfig::default(), None)
+        BoundSocket::bind(address, role)?.start(
+            quinn::EndpointConfig::default(),
+            None,
+            PACKET_BYTES_MAX,
+        )
     }
 
     /// An endpoint on a simulated network; `names`: those in the certificate of a listening one.
@@ -248,7 +254,7 @@ fn granted(reported: usize) -> usize {
     if cfg!(target_os = "linux") { reported / 2 } else { reported }
 }
 
-/// Cannot occur: the library refuses only sizes under 1,200.
+/// The library refuses sizes under 1,200, and so do the settings.
 fn packet_size() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "the packet size is out of range")
 }

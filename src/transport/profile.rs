@@ -52,7 +52,8 @@ pub const PEER_SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
 /// The longest packet, as UDP payload. Probes find out how long packets may be on a path, between the
 /// 1,200 bytes that every path carries and this. A byte costs half as much in packets of 6,000 as in
 /// those of 1,452. Longer packets fail, since the library passes ten at a time to the kernel, which
-/// takes 64 KiB (measured in the lab).
+/// takes 64 KiB (measured in the lab). Probes up to this size take a third of the processor time of a connect, so a
+/// node allows its clients less: `client.packet_bytes`.
 pub const PACKET_BYTES_MAX: u16 = 6_000;
 /// A probe that would gain less is not sent, so that a few of them suffice.
 const PACKET_BYTES_STEP: u16 = 96;
@@ -115,10 +116,10 @@ impl EndpointRole {
         }
     }
 
-    /// Parameters of the listening side.
+    /// Parameters of the listening side, whose packets have at most `packet_bytes`.
     #[cfg(feature = "server")]
-    pub(super) fn server_parameters(self) -> Arc<quinn::TransportConfig> {
-        let mut config = self.common();
+    pub(super) fn server_parameters(self, packet_bytes: u16) -> Arc<quinn::TransportConfig> {
+        let mut config = self.common(packet_bytes);
         match self {
             Self::Client => {
                 config.max_concurrent_bidi_streams(CLIENT_STREAMS_MAX.into());
@@ -132,7 +133,7 @@ impl EndpointRole {
     /// Parameters of the dialling side. The connection of a client ends when the server has received nothing from it for
     /// `silence`, within the limits; QUIC takes the shorter time of both sides.
     pub(super) fn client_parameters(self, silence: Duration) -> Arc<quinn::TransportConfig> {
-        let mut config = self.common();
+        let mut config = self.common(PACKET_BYTES_MAX);
         match self {
             Self::Client => {
                 let silence = silence.clamp(CLIENT_IDLE_TIMEOUT_MIN, CLIENT_IDLE_TIMEOUT);
@@ -148,7 +149,7 @@ impl EndpointRole {
         Arc::new(config)
     }
 
-    fn common(self) -> quinn::TransportConfig {
+    fn common(self, packet_bytes: u16) -> quinn::TransportConfig {
         let mut config = quinn::TransportConfig::default();
         // Datagrams are neither sent nor accepted.
         config.datagram_receive_buffer_size(None);
@@ -170,7 +171,7 @@ impl EndpointRole {
         config.receive_window(receive.into());
         config.send_window(send);
         let mut discovery = quinn::MtuDiscoveryConfig::default();
-        discovery.upper_bound(PACKET_BYTES_MAX).minimum_change(PACKET_BYTES_STEP);
+        discovery.upper_bound(packet_bytes).minimum_change(PACKET_BYTES_STEP);
         config.mtu_discovery_config(Some(discovery));
         // Out of range only above 2^62 ms.
         config.max_idle_timeout(idle.try_into().ok());

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 
 use super::address_limits::{AddressLimits, AddressState, network_of};
 use crate::clock::Clock;
+use crate::transport::profile::PACKET_BYTES_MAX;
 
 /// Limits of an endpoint's incoming connections.
 #[derive(Debug, Clone)]
@@ -24,6 +25,8 @@ pub struct EndpointLimits {
     /// Addresses that many clients share (load balancers, address translation): limits per address do
     /// not apply to them.
     pub proxies: Vec<IpNet>,
+    /// The longest packet in either direction, as UDP payload: 1,200 to [`PACKET_BYTES_MAX`].
+    pub packet_bytes_max: u16,
 }
 
 impl Default for EndpointLimits {
@@ -33,6 +36,7 @@ impl Default for EndpointLimits {
             unvalidated_max: 64,
             unauthenticated_per_address_max: 128,
             proxies: Vec::new(),
+            packet_bytes_max: PACKET_BYTES_MAX,
         }
     }
 }

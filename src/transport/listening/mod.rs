@@ -77,7 +77,7 @@ impl Endpoint {
         reset_key: &ResetKey,
         limits: EndpointLimits,
     ) -> Result<Self, BindError> {
-        let role = tls.role();
+        let (role, packet_bytes) = (tls.role(), limits.packet_bytes_max);
         let connection_limits = Arc::new(ConnectionLimits::new(limits));
         #[cfg(feature = "simulation")]
         if let Some(network) = simulated::Network::current() {
@@ -92,7 +92,8 @@ impl Endpoint {
             Arc::clone(&connection_limits),
             connection_ids(reset_key),
         ));
-        let mut endpoint = bound.start(endpoint_config(reset_key), Some(tls.config()))?;
+        let server = Some(tls.config(packet_bytes));
+        let mut endpoint = bound.start(endpoint_config(reset_key), server, packet_bytes)?;
         endpoint.connection_limits = connection_limits;
         Ok(endpoint)
     }

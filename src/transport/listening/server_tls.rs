@@ -62,7 +62,6 @@ impl ServerTls {
         tls.send_tls13_tickets = 0;
         let crypto = QuicServerConfig::try_from(tls).map_err(|_| TlsError::NoCipherSuite)?;
         let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-        config.transport_config(role.server_parameters());
         config.max_incoming(INITIAL_PACKETS_MAX);
         config
             .incoming_buffer_size(UNACCEPTED_BYTES_MAX)
@@ -79,8 +78,10 @@ impl ServerTls {
         self.role
     }
 
-    pub(in crate::transport) fn config(&self) -> quinn::ServerConfig {
-        self.config.clone()
+    pub(in crate::transport) fn config(&self, packet_bytes: u16) -> quinn::ServerConfig {
+        let mut config = self.config.clone();
+        config.transport_config(self.role.server_parameters(packet_bytes));
+        config
     }
 
     /// The names in the certificate, for a network that does not read certificates.
