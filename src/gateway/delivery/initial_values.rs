@@ -42,8 +42,13 @@ impl InitialValues {
         before: Option<Arc<Interest>>,
         after: Arc<Interest>,
     ) -> Self {
+        // The first pass only looks for topics of high priority, and takes 0.16 s for a million others.
+        let first_pass = match view.topics().has_high_priority() {
+            true => ranges(before.as_deref(), &after),
+            false => Vec::new(),
+        };
         Self {
-            walk: TopicWalk::new(view, ranges(before.as_deref(), &after)),
+            walk: TopicWalk::new(view, first_pass),
             before,
             after,
             without_values: false,

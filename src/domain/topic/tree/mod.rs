@@ -22,7 +22,7 @@ use super::path::TopicPath;
 use super::path_range::PathRange;
 use super::record::{DigestedValue, StreamHold, Topic};
 use super::series::events::{NewEvent, SeriesEvent};
-use super::specification::Specification;
+use super::specification::{Priority, Specification};
 use crate::domain::hash::{ItemKind, ItemSum, item};
 use crate::domain::id::{Index, TopicId};
 use crate::domain::limits;
@@ -42,6 +42,8 @@ pub struct TopicTree {
     remotes: RemoteTable,
     /// Of the values of the topics that views have made.
     reference_bytes: usize,
+    /// Topics of high priority.
+    of_high_priority: usize,
     /// Of the topics; the counter and the removals are added when the sum is asked for.
     sum: ItemSum,
 }
@@ -107,6 +109,7 @@ impl Default for TopicTree {
             removals: RemovalTable::default(),
             remotes: RemoteTable::default(),
             reference_bytes: 0,
+            of_high_priority: 0,
             sum: ItemSum::default(),
         }
     }
@@ -217,6 +220,12 @@ impl TopicTree {
         self.reference_bytes
     }
 
+    /// Whether any topic has high priority.
+    #[must_use]
+    pub fn has_high_priority(&self) -> bool {
+        self.of_high_priority > 0
+    }
+
     /// The identifier that the next topic will have.
     pub(in crate::domain) fn next_id(&self) -> u64 {
         self.next_id
@@ -275,6 +284,9 @@ impl TopicTree {
         }
         if self.iter().map(reference_bytes).sum::<usize>() != self.reference_bytes {
             return Err("the bytes of reference topics are miscounted");
+        }
+        if self.iter().map(high_priority).sum::<usize>() != self.of_high_priority {
+            return Err("the topics of high priority are miscounted");
         }
         if self.remotes.iter().any(|one| self.copied(&one.definition.branch) != one.topics) {
             return Err("the topics of a remote server are miscounted");
@@ -387,6 +399,7 @@ impl TopicTree {
     pub(in crate::domain) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
         let topic = self.by_id.remove(id.0)?;
         self.reference_bytes -= reference_bytes(&topic);
+        self.of_high_priority -= high_priority(&topic);
         self.removals.remove(id);
         for item in topic.items() {
             self.sum.remove(item);
@@ -435,6 +448,7 @@ impl TopicTree {
             self.sum.add(item);
         }
         self.reference_bytes += reference_bytes(&topic);
+        self.of_high_priority += high_priority(&topic);
         self.by_id.insert(topic.info.id.0, topic);
     }
 
@@ -466,6 +480,11 @@ impl TopicTree {
 fn reference_bytes(topic: &Topic) -> usize {
     let value = topic.value().filter(|_| topic.info.is_reference());
     value.map_or(0, Bytes::len)
+}
+
+/// One if the topic has high priority, else none.
+fn high_priority(topic: &Topic) -> usize {
+    usize::from(topic.info.specification.priority() == Priority::High)
 }
 
 /// One byte sequence per specification, for sharing and for the state hash.
