@@ -49,6 +49,10 @@ pub struct Series {
     bytes: usize,
     /// The newest original, while it is kept.
     newest_original: Option<u64>,
+    /// The sequences of the edits, rising.
+    edits: Vector<u64>,
+    /// The newest event whose time is less than that of the event before, while both are kept.
+    newest_fall: Option<u64>,
     sum: ItemSum,
 }
 
@@ -139,6 +143,16 @@ impl Series {
         self.newest_original
     }
 
+    /// The sequences of the edits, rising.
+    pub(super) fn edits(&self) -> &Vector<u64> {
+        &self.edits
+    }
+
+    /// Whether no event has a time that is less than that of the event before.
+    pub(super) fn is_in_time_order(&self) -> bool {
+        self.newest_fall.is_none()
+    }
+
     /// The sum of the events' items of the state hash.
     pub(in crate::domain) fn sum(&self) -> u64 {
         self.sum.value()
@@ -195,8 +209,12 @@ impl Series {
     fn push(&mut self, event: Arc<SeriesEvent>) {
         self.bytes += event.bytes();
         self.sum.add(event.item);
-        if event.original.is_none() {
-            self.newest_original = Some(event.sequence);
+        match event.original {
+            None => self.newest_original = Some(event.sequence),
+            Some(_) => self.edits.push_back(event.sequence),
+        }
+        if self.newest().is_some_and(|newest| newest.timestamp_ms > event.timestamp_ms) {
+            self.newest_fall = Some(event.sequence);
         }
         self.events.push_back(event);
     }
@@ -224,6 +242,10 @@ impl Series {
         if self.newest_original == Some(oldest.sequence) {
             self.newest_original = None;
         }
+        if oldest.original.is_some() {
+            self.edits.pop_front();
+        }
+        self.newest_fall = self.newest_fall.filter(|fall| *fall > oldest.sequence + 1);
     }
 
     /// Checks the invariants; gives the first that is broken.
