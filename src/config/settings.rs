@@ -27,6 +27,8 @@ pub struct NodeSettings {
     pub name: NodeName,
     /// The node's own directory.
     pub dir: PathBuf,
+    /// How the node uses its machine.
+    pub node: MachineSettings,
     /// Where and when the node serves clients.
     pub client: ClientListenSettings,
     /// Where the node listens for other nodes.
@@ -70,6 +72,12 @@ settings! { written;
         name: NodeName = NodeName::parse("n1").expect("the name is legal");
         /// The node's own directory.
         dir: PathBuf = written.base.join("data").join(name.as_str()), shown "data/NAME";
+    }
+
+    /// How a node uses its machine.
+    MachineSettings "node." {
+        /// Threads that serve clients. Replication has one more.
+        workers: Option<u32> = None, shown "the cores that it may use", from Some(1) => Some(1_024);
     }
 
     /// Where and when a node serves clients.
@@ -386,6 +394,7 @@ impl NodeSettings {
         let mut settings = Self {
             name,
             dir: flags.dir.clone().unwrap_or(dir),
+            node: MachineSettings::read(&written)?,
             client: ClientListenSettings::read(&written)?,
             peer: PeerListenSettings::read(&written)?,
             http: HttpSettings::read(&written)?,
@@ -444,6 +453,7 @@ impl NodeSettings {
         };
         [
             identity(self).rows(&identity(&defaults)),
+            self.node.rows(&defaults.node),
             self.client.rows(&defaults.client),
             self.peer.rows(&defaults.peer),
             self.http.rows(&defaults.http),

@@ -15,6 +15,9 @@
 //! `session` and `delivery` name no front, no transport and no frame, so that another protocol needs a front
 //! only.
 //!
+//! The tasks of a connection run on the worker that its listener chose, all others on the first worker. The port for
+//! clients has one socket, whose task passes each packet to its connection by the connection id.
+//!
 //! | task | how many | ends with |
 //! |---|---|---|
 //! | listener | one, and one for browsers: see `web/mod.rs` | the gateway |

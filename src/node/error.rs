@@ -9,7 +9,7 @@ use crate::gateway::WebListenError;
 use crate::local::LocalLogError;
 use crate::probes::ProbesError;
 use crate::replication::{AcceptLossError, StartError};
-use crate::supervisor::{Exit, ExitCode};
+use crate::supervisor::{Exit, ExitCode, SpawnError};
 use crate::transport::{BindError, TlsError};
 
 /// A node cannot start.
@@ -59,6 +59,11 @@ pub enum NodeError {
     /// The operating system provides no random numbers.
     #[error("the operating system provides no random numbers")]
     NoEntropy,
+    /// The operating system refuses a thread that is to serve clients.
+    #[error(
+        "there is no thread for each worker; lower node.workers, or raise the limits of the process"
+    )]
+    Workers(#[from] SpawnError),
     /// The node was stopped before it had started.
     #[error("the node stopped before it had started: {exit}")]
     Ended { exit: Exit },
@@ -94,6 +99,7 @@ impl NodeError {
             Self::DirectoryInUse { .. }
             | Self::LinkToNowhere { .. }
             | Self::File { .. }
+            | Self::Workers(_)
             | Self::NoEntropy => ExitCode::FAILED,
         }
     }

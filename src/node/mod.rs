@@ -8,6 +8,8 @@
 //! | links | remote servers, and a link for each while this node leads | `remotes/mod.rs` |
 //! | node | `certificate`: reloads it, warns of its expiry; `addresses`: sends the gateway the members' addresses for clients and for browsers; `health`: the result of probes; `quorum duty`: `on_quorum_loss = "shutdown"`; `notes`: `pid` and `ports.json` while there is no space for them; `metric collectors`: counts when somebody reads metrics | `start.rs`, `addresses.rs`, `shutdown.rs`, `health.rs`, `directory.rs`, `gateway/metrics/figures.rs` |
 //!
+//! The gateway runs on the node's workers (`supervisor/workers.rs`), all else on the runtime that starts the node.
+//!
 //! Start: directory lock, certificates, probes, replication (the bootstrap waits for the other
 //! founders without a time limit), the node's own start in the log, then the ports for clients and browsers.
 //! Stop, in reverse: commands in flight are answered and clients redirected, leadership is

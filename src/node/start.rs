@@ -92,6 +92,10 @@ pub(super) async fn build(
     let slot: watch::Sender<Option<Replication>> = watch::Sender::new(None);
     let waiting = Waiting::default();
     let figures: Arc<OnceLock<NodeFigures>> = Arc::default();
+    let workers = match network {
+        Network::System { .. } => supervisor.with_workers(part_settings::workers(&settings))?,
+        Network::Simulated(_) => supervisor.clone(),
+    };
     let (setup, http) = match network {
         Network::System { recorder } => {
             let setup = Setup::from_files(&settings, supervisor, clock)?;
@@ -119,7 +123,7 @@ pub(super) async fn build(
     }
     let generated_password = await_conditions(settings.client.start_when, &replication).await;
     let Ports { endpoint, web_listener, listen_addresses, web_address } =
-        Ports::open(&settings, &setup, http, &replication, &endpoint_cell).await?;
+        Ports::open(&settings, &setup, http, &replication, &endpoint_cell, &workers).await?;
     let addresses = spawn_addresses(supervisor, &replication, client_addresses);
     warn_of_anonymous(settings.security.anonymous, &replication);
     if directory.is_some() {
@@ -127,14 +131,15 @@ pub(super) async fn build(
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
     let limits = settings.limits.into();
-    let mut gateway = Gateway::start_with(endpoint, logs, supervisor, clock, addresses, limits)
-        .map_err(|_| NodeError::NoEntropy)?;
+    let start = || Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits);
+    let mut gateway = workers.on_first_worker(start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
     gateway.show_settings(settings.to_json());
     let serves_browsers = web_listener.is_some();
     if let Some(listener) = web_listener {
         let nodes = spawn_addresses(supervisor, &replication, web_addresses);
-        gateway = gateway.with_web(listener, nodes, settings.web.origins.clone());
+        let origins = settings.web.origins.clone();
+        gateway = workers.on_first_worker(|| gateway.with_web(listener, nodes, origins));
     }
     if let Some(directory) = &directory {
         directory.write_ports(&listen_addresses, serves_browsers, supervisor)?;
@@ -195,12 +200,14 @@ impl Ports {
         http: Option<SocketAddr>,
         replication: &Replication,
         endpoint_cell: &OnceLock<Endpoint>,
+        workers: &Supervisor,
     ) -> Result<Self, NodeError> {
         let of_clients = settings.client.certificates.then_some(&setup.authority);
         let tls = ServerTls::for_clients(&setup.identity, of_clients)?;
         let limits = part_settings::client_endpoint(settings);
         let reset_key = ResetKey::from_bytes(replication.client_reset_key());
-        let endpoint = Endpoint::listen(settings.client.listen, &tls, &reset_key, limits)?;
+        let listen = || Endpoint::listen(settings.client.listen, &tls, &reset_key, limits);
+        let endpoint = workers.on_first_worker(listen)?;
         let client = endpoint.local_address();
         let _first = endpoint_cell.set(endpoint.clone());
         let web_listener = match http {

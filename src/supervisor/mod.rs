@@ -10,6 +10,7 @@
 mod steps;
 mod task;
 mod thread;
+mod workers;
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -25,6 +26,8 @@ use tokio::task::AbortHandle;
 pub use self::steps::{Next, Waiting};
 pub use self::task::{OwnedTask, Task};
 pub use self::thread::SpawnError;
+pub use self::workers::Placement;
+use self::workers::Worker;
 pub use crate::exit_code::{Exit, ExitCode};
 use crate::telemetry::event;
 
@@ -32,6 +35,8 @@ use crate::telemetry::event;
 #[derive(Clone)]
 pub struct Supervisor {
     group: Arc<Group>,
+    /// Without any, connections are served on the current runtime.
+    workers: Arc<[Arc<Worker>]>,
 }
 
 struct Group {
@@ -70,7 +75,8 @@ impl Supervisor {
     /// stop the other: the owner stops each, in its order.
     #[must_use]
     pub fn group(&self, name: impl Into<Cow<'static, str>>) -> Self {
-        Self::with_exit(name.into(), Arc::clone(&self.group.exit))
+        let workers = Arc::clone(&self.workers);
+        Self { workers, ..Self::with_exit(name.into(), Arc::clone(&self.group.exit)) }
     }
 
     fn with_exit(name: Cow<'static, str>, exit: Arc<watch::Sender<Option<Exit>>>) -> Self {
@@ -83,6 +89,7 @@ impl Supervisor {
                 count: watch::channel(0).0,
                 next_id: AtomicU64::new(0),
             }),
+            workers: Arc::default(),
         }
     }
 

@@ -82,7 +82,8 @@ impl Future for Body {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let ended = ready!(self.future.poll_unpin(context));
         if let Err(panic) = ended {
-            let supervisor = Supervisor { group: Arc::clone(&self.registration.group) };
+            let group = Arc::clone(&self.registration.group);
+            let supervisor = Supervisor { group, workers: Arc::default() };
             supervisor.panicked(&self.name, panic.as_ref());
         }
         Poll::Ready(())

@@ -1,10 +1,11 @@
 //! The whole node, started from its settings like `quorate run` does.
 
+use std::cell::Cell;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::client::{Authority, Client, ClientConfig, ConnectFailed, Patience};
+use quorate::client::{Authority, Client, ClientConfig, ConnectFailed, Patience, TopicType, Value};
 use quorate::config::{NodeSettings, RunFlags};
 use quorate::node::{Environment, Node, NodeError};
 use quorate::supervisor::ExitCode;
@@ -321,4 +322,78 @@ async fn point_5_a_port_with_a_start_condition_opens_later_than_one_without() {
     let (restored, other) = tokio::time::timeout(PATIENCE * 3, Box::pin(both)).await.unwrap();
     soon(connect(dir.path(), address, CONNECT).await.unwrap().close()).await;
     stop_all(vec![restored, other]).await;
+}
+
+/// What a relay has seen.
+#[derive(Default)]
+struct Relayed {
+    rebinds: Cell<u8>,
+    longest_datagram: Cell<usize>,
+}
+
+/// Passes the datagrams of one client on, from another address and port after each hundred of them.
+async fn relay_and_rebind(front: tokio::net::UdpSocket, node: SocketAddr, relayed: &Relayed) {
+    let bind = |host: u8| tokio::net::UdpSocket::bind(SocketAddr::from(([127, 0, 0, host], 0)));
+    let (mut back, mut client, mut count) = (bind(1).await.unwrap(), node, 0);
+    let (mut up, mut down) = (vec![0; 65_536], vec![0; 65_536]);
+    loop {
+        let bytes = tokio::select! {
+            Ok((bytes, from)) = front.recv_from(&mut up) => {
+                (client, count) = (from, count + 1);
+                if count % 100 == 0 {
+                    relayed.rebinds.set(relayed.rebinds.get() + 1);
+                    back = bind(1 + relayed.rebinds.get()).await.unwrap();
+                }
+                back.send_to(&up[..bytes], node).await.unwrap()
+            }
+            Ok(bytes) = back.recv(&mut down) => front.send_to(&down[..bytes], client).await.unwrap(),
+        };
+        relayed.longest_datagram.set(relayed.longest_datagram.get().max(bytes));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_of_the_second_worker_changes_its_address_and_no_packet_exceeds_the_setting() {
+    for packet_bytes in [1_452, 6_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut settings = settings(dir.path());
+        (settings.node.workers, settings.client.packet_bytes) = (Some(2), packet_bytes);
+        let node = tokio::time::timeout(PATIENCE, start_node(settings)).await.unwrap().unwrap();
+        let address = node.listen_addresses().client;
+        let authority = Authority::load(&dir.path().join("tls/ca.pem")).unwrap();
+        let connect = async |address: SocketAddr| {
+            let config = ClientConfig::new([address.to_string()], authority.clone());
+            let config = config.password("admin", node.generated_password().unwrap());
+            Client::connect(config).await.unwrap()
+        };
+        let mut of_first_worker = Vec::new();
+        for _ in 0..8 {
+            of_first_worker.push(connect(address).await);
+        }
+        let front = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let (through, relayed) = (front.local_addr().unwrap(), Relayed::default());
+        let writing = async {
+            let client = connect(through).await;
+            client.add_topic("a", TopicType::String).await.unwrap();
+            for round in 0.. {
+                let text = format!("{round:020000}");
+                client.set("a", Value::String(&text)).await.unwrap();
+                for reader in [&client, &of_first_worker[0]] {
+                    let topic = reader.get("a").await.unwrap().unwrap();
+                    assert_eq!(topic.value.unwrap(), text);
+                }
+                if relayed.rebinds.get() >= 3 {
+                    break;
+                }
+            }
+            client.statistics().reconnects
+        };
+        tokio::select! {
+            reconnects = Box::pin(writing) => assert_eq!(reconnects, 0),
+            () = relay_and_rebind(front, address, &relayed) => {}
+        }
+        let longest = relayed.longest_datagram.get() as u32;
+        assert!((packet_bytes - 96..=packet_bytes).contains(&longest), "{longest}");
+        assert_eq!(node.run_until_stopped(std::future::ready(())).await.code, ExitCode::DONE);
+    }
 }

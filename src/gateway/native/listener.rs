@@ -9,7 +9,7 @@ use crate::gateway::native::connection;
 use crate::gateway::native::handshake;
 use crate::protocol::ErrorCode;
 use crate::protocol::handshake::NodeAddress;
-use crate::supervisor::StopSignal;
+use crate::supervisor::{Placement, StopSignal};
 use crate::telemetry::metrics;
 use crate::transport::{Accepting, CloseCode, Connection, Endpoint};
 
@@ -28,12 +28,13 @@ pub(in crate::gateway) async fn run(
             },
         };
         let shared = Arc::clone(&context);
-        context.supervisor.spawn("client", serve(shared, accepting));
+        context.supervisor.spawn_placed("client", |placement| serve(shared, accepting, placement));
     }
 }
 
-/// One client, from its first packet to the end of its connection.
-async fn serve(context: Arc<GatewayContext>, accepting: Accepting) {
+/// One client, from its first packet to the end of its connection. The QUIC library spawns the connection's own task in
+/// the handshake, and so on the same worker.
+async fn serve(context: Arc<GatewayContext>, accepting: Accepting, _placement: Placement) {
     let mut stop = context.supervisor.stop_signal();
     let completed = tokio::select! {
         completed = accepting.complete() => completed,

@@ -16,6 +16,7 @@ use tokio::time::{Instant, Sleep};
 use crate::clock::Clock;
 use crate::gateway::web::problem::Problem;
 use crate::protocol::ErrorCode;
+use crate::supervisor::Placement;
 use crate::transport::ConnectionPermit;
 
 /// A connection on which no byte moves in either direction for so long is closed.
@@ -41,6 +42,7 @@ pub(super) struct ClientConnection {
     bodies: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
+    _placement: Placement,
 }
 
 impl ClientConnection {
@@ -55,7 +57,13 @@ impl ClientConnection {
             refused_at: Mutex::default(),
             bodies,
             reads_last: AtomicBool::new(false),
+            _placement: Placement::default(),
         }
+    }
+
+    /// The connection counts towards the load of this worker.
+    pub(super) fn placed(self, placement: Placement) -> Self {
+        Self { _placement: placement, ..self }
     }
 
     /// A request has begun. `reads_last`: its client may read nothing of the answer before it has sent everything. That holds

@@ -193,13 +193,18 @@ pub(super) async fn run(
             }
             continue;
         };
-        let client = Client { remote, connection: Arc::new(ClientConnection::new(permit)) };
-        supervisor.spawn("web client", serve(Arc::clone(&server), stream, client));
+        // The worker of the connection registers the socket anew, so that it is woken for it.
+        let Ok(stream) = stream.into_std() else { continue };
+        supervisor.spawn_placed("web client", |placement| {
+            let connection = Arc::new(ClientConnection::new(permit).placed(placement));
+            serve(Arc::clone(&server), stream, Client { remote, connection })
+        });
     }
 }
 
 /// One connection, until it ends or becomes a WebSocket.
-async fn serve(server: Arc<Server>, stream: TcpStream, client: Client) {
+async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client) {
+    let Ok(stream) = TcpStream::from_std(stream) else { return metrics::connection_refused(EDGE) };
     // Without it a short line could wait for the acknowledgement of the one before.
     let _slower = stream.set_nodelay(true);
     let stream = ClientStream::new(stream, Arc::clone(&client.connection));

@@ -28,7 +28,7 @@ use crate::supervisor::Supervisor;
 use crate::transport::connection::Connection;
 use crate::transport::error::{Closed, ConnectError, TlsError};
 use crate::transport::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN};
-use crate::transport::tls::{Authority, provider};
+use crate::transport::tls::Authority;
 
 /// Where a node serves WebSockets.
 const PATH: &str = "/v1/ws";
@@ -50,7 +50,9 @@ impl WebSocketDialer {
     /// # Errors
     /// [`TlsError`]: the library does not know the version.
     pub fn new(authority: &Authority, silence: Duration) -> Result<Self, TlsError> {
-        let builder = ClientConfig::builder_with_provider(provider())
+        // With all curves: a proxy may offer P-384 only.
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(|source| TlsError::Versions { source })?;
         let mut tls = builder.with_root_certificates(authority.roots()).with_no_client_auth();
