@@ -2,22 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use quorate_storage::disk::Folder;
-use quorate_storage::identity::IdentityFile;
+use quorate_storage::Disk;
 use quorate_storage::index::{Index as LogIndex, IndexLocation};
-use quorate_storage::snapshot::{Owner, SnapshotHead};
-use quorate_storage::{Disk, Identity};
+use quorate_storage::snapshot::SnapshotHead;
 use tokio::sync::{RwLock, mpsc, oneshot};
 
 use super::error::LocalLogError;
 use super::reserve::Reserve;
 use super::retention::Keeper;
+use super::start::{LocalStart, random};
 use super::writer::{SessionRights, Writer};
 use crate::clock::Clock;
 use crate::domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
@@ -36,7 +35,7 @@ use crate::replica::replay::indexing::{self, IndexSources};
 use crate::replica::replay::journal_reader::History;
 use crate::replica::snapshot_and_purge_plan::Upkeep;
 use crate::replica::state::{EntryId, ReplicaState};
-use crate::replica::storage::{ReplicaStorage, StorageOptions, continue_from};
+use crate::replica::storage::{ReplicaStorage, continue_from};
 use crate::replica::{
     Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth, Ordered,
     ProposeError, Refusal, Replica, Retention, SessionProposer,
@@ -48,7 +47,7 @@ const BEFORE_FIRST: u64 = Index(LOCAL).entry();
 /// Only one node ever writes.
 pub(super) const TERM: u64 = 1;
 /// The node's identifier in this log.
-const OWN: NodeId = NodeId(1);
+pub(super) const OWN: NodeId = NodeId(1);
 /// Bytes of log that are read at once at the start.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// No session has this version of its rights: they begin with 1.
@@ -379,106 +378,6 @@ fn history_of(replica: &Replica, clock: Clock, damage_reports: DamageReports) ->
     )
 }
 
-fn random() -> Result<u64, LocalLogError> {
-    let mut bytes = [0; 8];
-    crate::entropy::fill(&mut bytes)?;
-    Ok(u64::from_le_bytes(bytes))
-}
-
-/// The identity of the log, and this start of it. Once the log has an entry, the identity also says for whom it was
-/// written:
-///
-/// ```text
-/// extra = 1 u8 · member u64 · lineage u64; earlier versions: 1 u8
-/// ```
-struct LocalStart {
-    file: IdentityFile,
-    identity: Identity,
-    /// The node, as a member of its cluster.
-    member: NodeId,
-    /// The history that clients know the log by.
-    lineage: Lineage,
-}
-
-impl LocalStart {
-    /// Opens or creates the identity, and counts a start. A node that has joined anew may have an older copy of its
-    /// directory, whose positions were given to later events as well: they are of another lineage from then on.
-    fn count(disk: &Arc<dyn Disk>, dir: &Path, member: NodeId) -> Result<Self, LocalLogError> {
-        Folder::open(Arc::clone(disk), dir)?;
-        let (file, found) = IdentityFile::open(Arc::clone(disk), dir)?;
-        let mut identity = match found {
-            Some(identity) => identity,
-            None => Identity {
-                cluster_id: 0,
-                lineage: random()?,
-                node_id: OWN.0,
-                nonce: 0,
-                incarnation: 0,
-                stateless_reset_key: [0; 64],
-                extra: Bytes::new(),
-            },
-        };
-        identity.incarnation += 1;
-        let lineage = match identity.extra.get(1..).map(<[u8]>::as_chunks) {
-            Some(([of, lineage], [])) if u64::from_le_bytes(*of) == member.0 => {
-                Lineage(u64::from_le_bytes(*lineage))
-            }
-            Some(([_, _], [])) => Lineage(random()?),
-            _ => Lineage(identity.lineage),
-        };
-        let mut start = Self { file, identity, member, lineage };
-        let earlier = start.identity.extra.clone();
-        if start.has_begun() {
-            start.identity.extra = start.begun();
-        }
-        if let Err(fault) = start.file.save(&start.identity) {
-            // A full disk takes only what is as long as before.
-            start.identity.extra = earlier;
-            start.file.save(&start.identity).map_err(|_| fault)?;
-        }
-        Ok(start)
-    }
-
-    fn storage_options(
-        &self,
-        disk: &Arc<dyn Disk>,
-        dir: &Path,
-        segment_bytes: u64,
-    ) -> StorageOptions {
-        let of_files = self.identity.lineage;
-        StorageOptions {
-            disk: Arc::clone(disk),
-            dir: dir.to_owned(),
-            owner: Owner { cluster_id: of_files, lineage: of_files },
-            segment_bytes,
-            has_begun: self.has_begun(),
-        }
-    }
-
-    /// Counted from 1.
-    fn number(&self) -> u64 {
-        self.identity.incarnation
-    }
-
-    /// The log has had an entry: an empty one is a lost one.
-    fn has_begun(&self) -> bool {
-        !self.identity.extra.is_empty()
-    }
-
-    /// The identity's `extra` once the log has an entry.
-    fn begun(&self) -> Bytes {
-        [&[1][..], &self.member.0.to_le_bytes(), &self.lineage.0.to_le_bytes()].concat().into()
-    }
-
-    fn note_begun(&mut self) -> Result<(), LocalLogError> {
-        if !self.has_begun() {
-            self.identity.extra = self.begun();
-            self.file.save(&self.identity)?;
-        }
-        Ok(())
-    }
-}
-
 /// Loads the newest snapshot; a new log begins with one that has no topics.
 async fn restore(replica: &Replica, has_begun: bool) -> io::Result<()> {
     if replica.catalogue.newest().is_none() {
@@ -535,31 +434,4 @@ async fn apply_log(replica: &Replica) -> io::Result<()> {
         Ok(())
     });
     applied.await.map_err(io::Error::other)?
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_storage::disk::SimulatedDisk;
-
-    use super::*;
-
-    #[test]
-    fn a_node_that_has_joined_anew_gives_no_position_of_the_former_lineage() {
-        let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::new());
-        let count = |member| LocalStart::count(&disk, Path::new("local"), NodeId(member)).unwrap();
-        let mut first = count(1);
-        let former = first.lineage;
-        assert_eq!((first.has_begun(), former.0), (false, first.identity.lineage));
-        first.note_begun().unwrap();
-        assert_eq!(count(1).lineage, former);
-        let anew = count(2);
-        assert_ne!(anew.lineage, former);
-        assert_eq!((anew.number(), anew.identity.lineage), (3, former.0), "its files are the same");
-        assert_eq!(count(2).lineage, anew.lineage);
-        // As an earlier version has left it.
-        let mut earlier = count(2);
-        earlier.identity.extra = Bytes::from_static(&[1]);
-        earlier.file.save(&earlier.identity).unwrap();
-        assert_eq!((count(3).lineage, count(3).lineage), (former, former));
-    }
 }

@@ -16,6 +16,7 @@ mod error;
 mod log;
 mod reserve;
 mod retention;
+mod start;
 mod writer;
 
 pub use error::LocalLogError;
