@@ -14,21 +14,13 @@ use crate::clock::Clock;
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs a future to its end on a runtime of two threads.
+/// Runs a future to its end on a runtime of two workers.
 ///
 /// # Errors
 /// When the runtime cannot be built.
 pub(super) fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
-    block_on_threads(2, future)
-}
-
-/// Runs a future to its end in this thread, and the tasks that it spawns in `threads` others.
-///
-/// # Errors
-/// When the runtime cannot be built.
-pub(super) fn block_on_threads<F: Future>(threads: usize, future: F) -> anyhow::Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
+        .worker_threads(2)
         .enable_all()
         .build()
         .context("the async runtime cannot be started")?;

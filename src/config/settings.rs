@@ -76,7 +76,7 @@ settings! { written;
 
     /// How a node uses its machine.
     MachineSettings "node." {
-        /// Threads that serve clients. Replication has one more.
+        /// Threads that serve clients. Replication has two more.
         workers: Option<u32> = None, shown "the cores that it may use", from Some(1) => Some(1_024);
     }
 

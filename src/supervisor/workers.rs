@@ -17,6 +17,10 @@ use super::{SpawnError, Supervisor, Task};
 /// other thread.
 const SHARED_BY: usize = 8;
 
+/// A busy worker runs a task that another thread has woken at every so many turns. Packets, answers and events wake from
+/// there; with tokio's 31 they would wait behind sessions that catch up.
+const REMOTE_EVERY: u32 = 2;
+
 /// One thread.
 #[derive(Debug)]
 pub(super) struct Worker {
@@ -38,7 +42,10 @@ impl Supervisor {
         let (running, ended) = watch::channel(());
         let start = |number| {
             let name: Cow<'static, str> = format!("worker {number}").into();
-            let runtime = Builder::new_current_thread().enable_all().build();
+            let runtime = Builder::new_current_thread()
+                .global_queue_interval(REMOTE_EVERY)
+                .enable_all()
+                .build();
             let runtime =
                 runtime.map_err(|source| SpawnError::Refused { name: name.clone(), source })?;
             let worker =

@@ -314,7 +314,7 @@ impl ClientTls {
 }
 
 /// Without P-384, which newer versions of the TLS library prefer: a handshake with it takes two to three times as long.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::ring::{default_provider, kx_group};
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..default_provider() })

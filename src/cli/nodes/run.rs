@@ -92,8 +92,9 @@ pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let recorder = Recorder::install().ok();
     // Files of the node and its libraries are accessible to its user only.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    // One thread for replication, whose tasks then wake each other without a system call. Clients have the workers.
-    let ended = runtime::block_on_threads(1, serve(settings, recorder, arguments.stop_with_stdin));
+    // Replication has both threads of this runtime, since clients have the workers. With one, freeing a large state or
+    // reading an old part of the log would delay heartbeats.
+    let ended = runtime::block_on(serve(settings, recorder, arguments.stop_with_stdin));
     let ended = ended.and_then(|ended| ended);
     // If the log is not read, waiting for it would only delay the exit.
     let is_read = lines.flush(LOG_PATIENCE);

@@ -7,7 +7,7 @@ use rustls::version::TLS13;
 use tokio_rustls::TlsAcceptor;
 
 use crate::transport::TlsError;
-use crate::transport::tls::{Identity, provider};
+use crate::transport::tls::Identity;
 
 /// The name of HTTP/2 in the handshake.
 pub(super) const H2: &[u8] = b"h2";
@@ -19,7 +19,8 @@ const HTTP_1_1: &[u8] = b"http/1.1";
 /// # Errors
 /// [`TlsError`]: the library does not know the version.
 pub(super) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider())
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(|source| TlsError::Versions { source })?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(identity.clone()));
