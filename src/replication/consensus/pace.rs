@@ -163,10 +163,10 @@ impl Pace {
     /// Records how long a flush of the log took that was requested at `given`.
     pub(super) fn flushed(&self, given: Instant, took: Duration) {
         let mut measured = self.measured();
+        if measured.stalled_until.is_some_and(|until| given < until) {
+            return;
+        }
         if took > STALL {
-            if measured.stalled_until.is_some_and(|until| given < until) {
-                return;
-            }
             measured.stalled_until = Some(given + took);
         }
         if measured.flushes.len() == FLUSHES_KEPT {
@@ -306,7 +306,7 @@ mod tests {
         for _ in 0..FLUSHES_KEPT {
             pace.flushed(start, ms(1));
         }
-        for given in 0..20 {
+        for given in (0..2_500).step_by(100) {
             pace.flushed(start + ms(given), ms(2_500 - given));
         }
         pace.adapt(ms(1), 0);
