@@ -31,8 +31,11 @@ retain_bytes = "2GiB"
 const EVERYTHING: &str = r#"
 name = "eu-1"
 dir = "/var/lib/quorate"
+[node]
+workers = 4
 [client]
 listen = "0.0.0.0:0"
+packet_bytes = 6000
 advertise = "n1.example:7400"
 start_when = ["quorum"]
 proxies = ["10.0.3.7", "fd00::/8"]
