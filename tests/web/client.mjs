@@ -55,13 +55,16 @@ async function until(holds) {
   }
 }
 
+/** The answer to the first command, if that adds a topic which exists with other properties. */
+const EXISTS = { n: 1, index: '1.0', refused: { code: 302, text: 'the topic exists with another specification (302)' } };
+
 /** Runs a test after an update of `a` was refused with `code`, and a later `change` on its way has got `answer`. */
 const withRefusedUpdate = (code, change, answer, run) =>
   withSession(async (session, link) => {
     const first = session.set('a', 0);
-    for (const n of [1, 2]) {
+    for (const line of [EXISTS, { ok: [2, 1, '2.0'] }]) {
       await link.lines.next('an addition, and an update');
-      link.send({ ok: [n, 1, `${n}.0`] });
+      link.send(line);
     }
     await first;
     const update = session.set('a', 1).catch((error) => error);
@@ -222,7 +225,7 @@ describe('client', { concurrency: true }, () => {
       };
       const first = [session.set('a', 1), session.set('a', 2)];
       assert.deepEqual(await next(), [1, 'add_topic', 'a', undefined]);
-      link.send({ ok: [1, 1, '1.0'] });
+      link.send(EXISTS);
       assert.deepEqual([await next(), await next()], [[2, 'set_topic', 'a', 1], [3, 'set_topic', 'a', 2]]);
       link.send({ ok: [2, 2, '2.0'] });
       await Promise.all(first);
@@ -253,16 +256,43 @@ describe('client', { concurrency: true }, () => {
       assert.equal((await Promise.all(third))[0], 1_001);
     }));
 
-  test('an update is not sent again after a later change of its topic', async () => {
+  test('an update of a topic that the session has added needs no second command after a removal', () =>
+    withSession(async (session, link) => {
+      const next = async () => {
+        const { n, command } = await link.lines.next('a command');
+        return [n, Object.keys(command)[0], Object.values(command)[0].specification?.type];
+      };
+      const first = session.set('a', 1);
+      for (const n of [1, 2]) {
+        await next();
+        link.send({ ok: [n, 1, `${n}.0`] });
+      }
+      await first;
+      const again = session.set('a', 2);
+      assert.deepEqual(await next(), [3, 'set_topic', 'json']);
+      link.send({ n: 3, index: '3.0', reply: { topic: { topic: '8', created: true } } });
+      assert.deepEqual(await again, { version: '3.0', created: true });
+
+      // Somebody has replaced it by a topic with other properties.
+      const replaced = session.set('a', 3);
+      assert.deepEqual(await next(), [4, 'set_topic', 'json']);
+      link.send({ ...EXISTS, n: 4 });
+      assert.deepEqual(await next(), [5, 'set_topic', undefined]);
+      link.send({ ok: [5, 1, '5.0'] });
+      await replaced;
+      session.set('a', 4).catch(() => {});
+      assert.deepEqual(await next(), [6, 'set_topic', undefined]);
+    }));
+
+  test('an update is not sent again after a later command that was carried out', async () => {
     const removed = { reply: { removed: { count: 0 } } };
     const cases = [
       // Somebody has added the topic again between the two updates.
       [301, (session) => session.set('a', 2), {}],
       [301, (session) => session.set('a', 2), { unchanged: true }],
-      [301, (session) => session.command({ set_topic: { path: 'a', value: { json: 2 } } }), {}],
-      [301, (session) => session.remove('?a//'), removed],
-      // The expression is not legal in JavaScript.
-      [301, (session) => session.remove('?(?i)A'), removed],
+      [301, (session) => session.set('b', 2, { create: false }), {}],
+      [301, (session) => session.remove('?b//'), removed],
+      [301, (session) => session.add('b'), { reply: { topic: { topic: '7', created: true } } }],
       [203, (session) => session.set('a', 2), {}],
     ];
     for (const [code, change, answer] of cases) {
@@ -274,21 +304,14 @@ describe('client', { concurrency: true }, () => {
     }
   });
 
-  test('an update is sent again after a later command that leaves the value of its topic alone', async () => {
-    const cases = [
-      [(session) => session.set('b', 2, { create: false }), {}],
-      [(session) => session.remove('?b//'), { reply: { removed: { count: 0 } } }],
-      [(session) => session.add('a'), { reply: { topic: { topic: '7', created: true } } }],
-      [(session) => session.set('a', 2, { create: false }).catch(() => {}), { refused: { code: 301 } }],
-    ];
-    for (const [change, answer] of cases) {
-      await withRefusedUpdate(301, change, answer, async (_, link, update) => {
-        const { n, command } = await link.lines.next('the update');
-        assert.deepEqual(command.set_topic.value, { json: 1 });
-        link.send({ ok: [n, 1, '9.0'] });
-        assert.equal((await update).version, '9.0');
-      });
-    }
+  test('an update is sent again after a later command that was refused', () => {
+    const change = (session) => session.set('a', 2, { create: false }).catch(() => {});
+    return withRefusedUpdate(301, change, { refused: { code: 301 } }, async (_, link, update) => {
+      const { n, command } = await link.lines.next('the update');
+      assert.deepEqual(command.set_topic.value, { json: 1 });
+      link.send({ ok: [n, 1, '9.0'] });
+      assert.equal((await update).version, '9.0');
+    });
   });
 
   test('who may not add topics is refused once, not with each of them', () =>
@@ -300,10 +323,16 @@ describe('client', { concurrency: true }, () => {
       const sets = ['a', 'b', 'c'].map((path) => session.set(path, 1));
       assert.deepEqual(await next(), [1, 'add_topic', 'a']);
       link.send({ n: 1, index: '1.0', refused: { code: 401, text: 'permission denied (401)' } });
-      const updates = [await next(), await next(), await next()];
-      assert.deepEqual(updates, [[2, 'set_topic', 'a'], [3, 'set_topic', 'b'], [4, 'set_topic', 'c']]);
-      link.send({ ok: [2, 3, '2.0'] });
-      assert.deepEqual((await Promise.all(sets)).map(({ created }) => created), [false, false, false]);
+      assert.deepEqual(await next(), [2, 'set_topic', 'a']);
+      link.send({ ok: [2, 1, '2.0'] });
+      // The session may add this one, and no later update comes between.
+      assert.deepEqual(await next(), [3, 'set_topic', 'b']);
+      link.send({ n: 3, index: '3.0', refused: { code: 301, text: 'no such topic (301)' } });
+      assert.deepEqual(await next(), [4, 'set_topic', 'b']);
+      link.send({ n: 4, index: '4.0', reply: { topic: { topic: '7', created: true } } });
+      assert.deepEqual(await next(), [5, 'set_topic', 'c']);
+      link.send({ ok: [5, 1, '5.0'] });
+      assert.deepEqual((await Promise.all(sets)).map(({ created }) => created), [false, true, false]);
     }));
 
   test('handlers receive the topics of their selectors, also those that were there before', () =>

@@ -178,7 +178,7 @@ export class Session extends EventTarget {
   history(
     path: string,
     options?: { from?: Position | Date | number; newestFirst?: boolean; limit?: number },
-  ): Promise<{ version: Position; time: Date; value: Value }[]>;
+  ): Promise<{ version: Position; time: Date; value: Value; headers?: Record<string, string> }[]>;
 
   /** Sends a query of `docs/internals/protocol.md`, §5, such as `'session_info'`, and returns its answer's content. */
   read(

@@ -136,7 +136,7 @@ declare global {
 
     interface History {
       type: Api.TopicType;
-      values: { index: Position; wall_time_ms: number; value?: unknown }[];
+      values: { index: Position; wall_time_ms: number; value?: unknown; headers?: Record<string, string> }[];
       next?: Position;
     }
   }
@@ -206,10 +206,8 @@ declare global {
     /** A command until it is answered for good. */
     interface Entry extends Sequels {
       text: string;
-      /** The topic that it sets. */
-      path?: string;
-      /** The selector of the topics that it removes. */
-      removes?: string;
+      /** The first update of its path, which adds the topic if there is none. */
+      isFirst?: boolean;
       refused?: Wire.Refusal;
       answer: Promise<Outcome>;
       /** Without an outcome: an addition that was left out. */
