@@ -72,6 +72,18 @@ pub fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Time since the machine's start, on Linux with the time that it was asleep. All its processes read the same.
+#[cfg(feature = "server")]
+#[must_use]
+pub fn since_boot() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    #[cfg(target_os = "linux")]
+    let time = clock_gettime(ClockId::Boottime);
+    #[cfg(not(target_os = "linux"))]
+    let time = clock_gettime(ClockId::Monotonic);
+    Duration::try_from(time).unwrap_or_default()
+}
+
 /// A wall time, milliseconds since 1970, as RFC 3339.
 #[cfg(feature = "machine")]
 #[must_use]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::{Client, SessionLock};
-use crate::clock::Clock;
+use crate::clock::{Clock, since_boot};
 
 /// What a program has at most between SIGTERM and SIGKILL.
 const GRACE_MAX: Duration = Duration::from_secs(10);
@@ -46,29 +46,38 @@ impl Times {
     }
 }
 
-/// Completes when the lock is lost, or will be soon.
-pub(super) async fn lapses(client: &Client, lock: &SessionLock) -> Lapse {
+/// Completes when the lock is lost, or will be soon. Tells `renewed` each time until when the program may run, as time since
+/// the machine's start.
+pub(super) async fn lapses(
+    client: &Client,
+    lock: &SessionLock,
+    mut renewed: impl FnMut(Duration),
+) -> Lapse {
     let (clock, lease) = (Clock::system(), client.reconnect_timeout().max(LEASE_MIN));
     let (Times { silence, grace }, pause) = (Times::of(lease), lease / QUESTIONS);
     let mut states = client.states();
     let mut answered = clock.now();
     let late = |reason| Lapse { reason, grace: GRACE_LATE };
+    renewed(since_boot() + silence + grace);
     loop {
-        let asked: Instant = clock.now();
+        let (asked, end): (Instant, _) = (clock.now(), since_boot() + silence + grace);
         tokio::select! {
-            is_held = lock.is_held() => match is_held {
-                Ok(true) => answered = asked,
-                Ok(false) => return late("this command has lost the lock"),
-                Err(_) => {}
-            },
-            // The client lives as long as this.
-            _ = states.wait_for(|state| state.ended().is_some()) => {
-                return late("the session has ended, and with it the lock");
-            }
-            () = tokio::time::sleep_until(answered + silence) => {
-                return Lapse { reason: "no node answers, and the lock may soon be another session's", grace };
-            }
+                   is_held = lock.is_held() => match is_held {
+                       Ok(true) => {
+        answered = asked;
+        renewed(end);
         }
+                       Ok(false) => return late("this command has lost the lock"),
+                       Err(_) => {}
+                   },
+                   // The client lives as long as this.
+                   _ = states.wait_for(|state| state.ended().is_some()) => {
+                       return late("the session has ended, and with it the lock");
+                   }
+                   () = tokio::time::sleep_until(answered + silence) => {
+                       return Lapse { reason: "no node answers, and the lock may soon be another session's", grace };
+                   }
+               }
         tokio::time::sleep_until((asked + pause).min(answered + silence)).await;
     }
 }

@@ -1,15 +1,18 @@
 //! `quorate locks`: shows the locks that sessions hold, and runs programs under one.
 
+use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::pin::Pin;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Subcommand;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 
 use super::failure::Failure;
 use super::lease::{Lapse, lapses};
+use super::watchdog::{self, Watchdog};
 use super::{list, output, runtime};
 use crate::cli::output::Listing;
 use crate::cli::profile::ProfileArguments;
@@ -20,6 +23,8 @@ use crate::supervisor::{ExitCode, Supervisor};
 const SILENCE: Duration = Duration::from_secs(5);
 /// The exit code of a command that was interrupted while it waited, as a shell gives it.
 const INTERRUPTED: ExitCode = ExitCode(130);
+const SUSPENDED: &str =
+    "this command was suspended until its lease had ended: the program was killed if it still ran";
 
 const LISTING: Listing<ListedLock> = Listing {
     heads: &["lock", "session", "principal", "node", "until", "since", "waiting"],
@@ -50,9 +55,8 @@ enum Subcommands {
 QUORATE_LOCK_SEQUENCE: later holders have higher ones. `quorate topics set --locked` uses both.
 
 The program has ended before another session gets the lock: if no node answers for most of the reconnect timeout, it \
-receives SIGTERM, and SIGKILL if it has not ended up to 10 s later. It is killed if this command is, but not while this command is \
-suspended. Programs that it \
-has started itself are its own affair: let a shell script end with `exec`.
+receives SIGTERM, and SIGKILL if it has not ended up to 10 s later. It is killed if this command is, or is \
+suspended for that long. Programs that it has started itself are its own affair: let a shell script end with `exec`.
 
 A lock writer:PATH protects topics: while it is held, only updates under the lock are accepted at PATH and below.
 
@@ -81,12 +85,17 @@ A lock writer:PATH protects topics: while it is held, only updates under the loc
         #[arg(last = true, required = true)]
         program: Vec<String>,
     },
+    /// Kills the program when its lease ends.
+    #[command(hide = true)]
+    Watchdog,
 }
 
 pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
-    if let Subcommands::Become { holder, program } = &command {
-        return Err(become_program(*holder, program));
+    match &command {
+        Subcommands::Become { holder, program } => return Err(become_program(*holder, program)),
+        Subcommands::Watchdog => return Ok(watchdog::watch().map(|()| ExitCode::DONE)?),
+        Subcommands::List { .. } | Subcommands::Run { .. } => {}
     }
     runtime::block_on(async {
         let mut config = profile.configuration()?;
@@ -111,7 +120,7 @@ pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                 }
             }
             // Done above, without a session.
-            Subcommands::Become { .. } => Ok(ExitCode::DONE),
+            Subcommands::Become { .. } | Subcommands::Watchdog => Ok(ExitCode::DONE),
         };
         client.close().await;
         done
@@ -178,36 +187,46 @@ async fn run_under(
     program: &[String],
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> anyhow::Result<ExitCode> {
-    let child = bound_to_this(program)
+    let watchdog = this_program(&["locks", "watchdog"]).and_then(Watchdog::start);
+    let mut watchdog = watchdog.context("the watchdog of the program cannot be started")?;
+    let child = bound_to_this(program)?
         .env("QUORATE_LOCK", lock.name().as_str())
         .env("QUORATE_LOCK_SEQUENCE", lock.sequence().to_string())
         .spawn()
         .map_err(|error| failed(program, &error))?;
-    let (status, is_lapsed) = supervise(child, lapses(client, &lock), stop).await?;
+    let process = child.id();
+    let lapses = lapses(client, &lock, |end| watchdog.allow(process, end));
+    let (status, is_lapsed) = supervise(child, lapses, stop).await?;
+    let was_suspended = !is_lapsed && watchdog.has_fired();
+    drop(watchdog);
+    if was_suspended {
+        output::note(SUSPENDED);
+    }
     // A program that a signal has ended has the code that a shell gives it.
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
-    if !is_lapsed && client.states().borrow().ended().is_none() {
+    if !is_lapsed && !was_suspended && client.states().borrow().ended().is_none() {
         lock.release().await?;
     }
     Ok(ExitCode(u8::try_from(code).unwrap_or(u8::MAX)))
 }
 
-/// A command for a program that the kernel kills when this process ends, however it does.
-#[cfg(target_os = "linux")]
-fn bound_to_this(program: &[String]) -> Command {
-    // The child is a copy of this process, also if the file was replaced.
-    let mut command = Command::new("/proc/self/exe");
-    let holder = std::process::id().to_string();
-    command.args(["locks", "become", &holder, "--"]).args(program);
-    command
+/// A command for a subcommand of this program.
+fn this_program(arguments: &[&str]) -> io::Result<Command> {
+    // On Linux the child is a copy of this process, also if the file was replaced.
+    let mut command = match cfg!(target_os = "linux") {
+        true => Command::new("/proc/self/exe"),
+        false => Command::new(std::env::current_exe()?),
+    };
+    command.args(arguments);
+    Ok(command)
 }
 
-#[cfg(not(target_os = "linux"))]
-fn bound_to_this(program: &[String]) -> Command {
-    let (file, arguments) = program.split_first().expect("the command line has a program");
-    let mut command = Command::new(file);
-    command.args(arguments);
-    command
+/// A command for a program that Linux kills when this process ends, however it does.
+fn bound_to_this(program: &[String]) -> io::Result<Command> {
+    let holder = std::process::id().to_string();
+    let mut command = this_program(&["locks", "become", &holder, "--"])?;
+    command.args(program);
+    Ok(command)
 }
 
 /// Replaces this process by a program that is killed when the holder of the lock ends. Gives why that was not possible.
@@ -224,7 +243,7 @@ fn become_program(holder: i32, program: &[String]) -> anyhow::Error {
     failed(program, &Command::new(file).args(arguments).exec())
 }
 
-fn failed(program: &[String], error: &std::io::Error) -> anyhow::Error {
+fn failed(program: &[String], error: &io::Error) -> anyhow::Error {
     let file = program.first().map_or("", String::as_str);
     Failure::with(ExitCode::FAILED, format!("{file}: {error}"))
 }
@@ -247,6 +266,7 @@ async fn supervise(
     let mut is_stopped = false;
     let Lapse { reason, grace } = loop {
         tokio::select! {
+            biased;
             status = &mut waiting => return Ok((status??, false)),
             () = &mut stop, if !is_stopped => {
                 is_stopped = true;

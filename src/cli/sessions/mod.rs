@@ -8,6 +8,7 @@ pub(super) mod locks;
 pub(super) mod requests;
 pub(super) mod trees;
 mod watch;
+mod watchdog;
 
 use clap::Subcommand;
 

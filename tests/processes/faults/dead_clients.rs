@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::harness::{BINARY, Owned, wait};
@@ -130,6 +131,27 @@ fn a_program_under_a_lock_ends_with_the_lock_and_with_the_command() {
     let (mut command, process) = run();
     command.0.kill().unwrap();
     assert!(wait(PATIENCE, || (!is_running(&process)).then_some(())).is_some());
+}
+
+#[test]
+fn the_program_of_a_suspended_command_has_ended_before_another_one_begins() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path());
+    let run = ["locks", "--reconnect-timeout", "6", "run", "l", "--", "sh", "-c"];
+    let mut command = cluster.start_command(&[&run[..], &["echo $$; exec sleep 100"]].concat());
+    let mut line = String::new();
+    BufReader::new(command.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    let process = Path::new("/proc").join(line.trim());
+    // The lease is renewed: the program outlives the first one.
+    std::thread::sleep(Duration::from_secs(7));
+    assert!(is_running(&process), "{line:?}");
+    let holder = Pid::from_child(&command.0);
+    kill_process(holder, Signal::STOP).unwrap();
+    let look = format!("cat {}", process.join("stat").display());
+    let seen_by_next = cluster.answer(&[&run[..], &[&look]].concat());
+    assert!(seen_by_next.contains(") Z "), "{seen_by_next}");
+    kill_process(holder, Signal::CONT).unwrap();
+    assert_eq!(code(&mut command.0), Some(128 + 9));
 }
 
 #[test]
