@@ -83,6 +83,7 @@ pub use connection::sessionless_read::{SessionlessReadError, SessionlessReader};
 pub use connection::state::{ConnectionState, Statistics};
 pub use error::{AttemptFailed, ConnectFailed, Failures, RequestError, SessionEnded};
 pub use event::{Event, EventStream, Topic};
+pub use reading::history::{HistoricValue, HistoryPage};
 pub use reading::security::{BearerToken, ScriptOptions};
 pub use reading::series::AppendedEvent;
 pub use reading::{Fetched, FetchedTopic, Freshness, ReadOptions};
@@ -133,9 +134,9 @@ pub use crate::protocol::read::views::{
     ViewTopic,
 };
 pub use crate::protocol::read::{
-    Bound as PathBound, DeepBranches, Fetch, HistoricValue, History, HistoryPage, HistoryStart,
-    Level as ReadLevel, Limit as FetchLimit, ListedLock, ListedSession, SessionChanged,
-    SessionEvent, SessionInfo, SessionPage,
+    Bound as PathBound, DeepBranches, Fetch, History, HistoryStart, Level as ReadLevel,
+    Limit as FetchLimit, ListedLock, ListedSession, PastUpdate, SessionChanged, SessionEvent,
+    SessionInfo, SessionPage, UpdatePage,
 };
 pub use crate::protocol::record::Target;
 pub use crate::protocol::topic::{ConstraintNode, JsonCondition, Operator, WireValue};

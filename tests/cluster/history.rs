@@ -131,7 +131,7 @@ async fn history(
     loop {
         let page = page(node, &request).await?;
         assert!(page.values.len() <= limit);
-        for PastValue { index, wall_time_ms, value } in page.values {
+        for PastValue { index, wall_time_ms, value, .. } in page.values {
             assert!(wall_time_ms > 1_600_000_000_000);
             values.push((index, u64::from_be_bytes(value.unwrap()[..].try_into().unwrap())));
         }

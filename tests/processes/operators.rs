@@ -257,6 +257,32 @@ fn the_history_of_a_topic_and_what_the_log_did_to_it_are_printed() {
 }
 
 #[test]
+fn a_history_is_loaded_with_its_headers() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();
+    let profile = profile(&node, dir.path());
+    let run = |arguments: &[&str]| {
+        let (code, output, error) = quorate(&profile, &[&["topics"], arguments].concat());
+        assert_eq!(code, Some(0), "{error}");
+        output
+    };
+    let headers = |lines: &str| -> Vec<Value> {
+        let line = |line| serde_json::from_str::<Value>(line).unwrap()["headers"].clone();
+        lines.lines().map(line).collect()
+    };
+    run(&["set", "a", "1", "--add", "json"]);
+    run(&["set", "a", "2", "--header", "unit=oz"]);
+    let history = run(&["history", "a", "--json"]);
+    let expected = [serde_json::json!({"unit": "oz"}), Value::Null];
+    assert_eq!(headers(&history), expected);
+    run(&["remove", "a"]);
+    let file = dir.path().join("history.ndjson");
+    fs::write(&file, history).unwrap();
+    run(&["load", file.to_str().unwrap()]);
+    assert_eq!(headers(&run(&["history", "a", "--json"])), expected);
+}
+
+#[test]
 fn the_empty_history_of_a_topic_that_a_view_makes_is_explained() {
     let dir = tempfile::tempdir().unwrap();
     let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();

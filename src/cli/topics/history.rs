@@ -9,12 +9,12 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::cli::output;
 use crate::cli::profile::{ProfileArguments, watched};
-use crate::client::{HistoricValue, HistoryPage, HistoryStart, ReadLevel};
+use crate::client::{HistoryStart, PastUpdate, ReadLevel, UpdatePage};
 use crate::domain::id::Position;
 use crate::domain::topic::specification::TopicType;
 use crate::supervisor::ExitCode;
 
-use super::fields::{json_value, value_in_line};
+use super::fields::{json_headers, json_value, value_in_line};
 use super::manage::parse_path;
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
             newest_first: !history.oldest_first,
             limit: Some(left),
         };
-        let page = watched(&client, client.history(query, ReadLevel::Linearizable))
+        let page = watched(&client, client.history_with_headers(query, ReadLevel::Linearizable))
             .await
             .with_context(|| format!("cannot read the history of {path}"))?;
         if *topic.get_or_insert(page.topic) != page.topic {
@@ -92,20 +92,20 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
     Ok(ExitCode::DONE)
 }
 
-fn known_type(page: &HistoryPage, path: &str) -> anyhow::Result<TopicType> {
+fn known_type(page: &UpdatePage, path: &str) -> anyhow::Result<TopicType> {
     TopicType::from_code(page.topic_type)
         .with_context(|| format!("{path} has a type that is newer than this"))
 }
 
-fn text_line(page: &HistoryPage, historic: &HistoricValue, path: &str) -> anyhow::Result<String> {
+fn text_line(page: &UpdatePage, historic: &PastUpdate, path: &str) -> anyhow::Result<String> {
     let text = value_in_line(known_type(page, path)?, historic.value.as_deref());
     let (position, time) = (historic.index, output::time(historic.wall_time_ms));
     Ok(format!("{position}  {time}  {text}"))
 }
 
 fn json_line(
-    page: &HistoryPage,
-    historic: &HistoricValue,
+    page: &UpdatePage,
+    historic: &PastUpdate,
     path: &str,
     properties: Option<&BTreeMap<String, String>>,
 ) -> anyhow::Result<String> {
@@ -116,7 +116,8 @@ fn json_line(
     })
     .to_string();
     let head = head.strip_suffix('}').unwrap_or(&head);
-    let line = format!("{head},{}}}", json_value(topic_type, historic.value.as_deref()));
+    let value = json_value(topic_type, historic.value.as_deref());
+    let line = format!("{head},{value}{}}}", json_headers(&historic.headers()));
     Ok(output::visible_json(&line).into_owned())
 }
 

@@ -1,6 +1,7 @@
 //! Reads of topics, of the session and of the cluster's state; and changes of members and passwords,
 //! which are sent as reads.
 
+pub(super) mod history;
 pub(super) mod metrics;
 mod remotes;
 pub(super) mod security;
@@ -25,7 +26,7 @@ use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::TopicType;
 use crate::protocol::read::{
-    Answer, Fetch, History, HistoryPage, Level, NewPassword, Query, Read, ReadReply, SessionInfo,
+    Answer, Fetch, Level, NewPassword, Query, Read, ReadReply, SessionInfo,
 };
 
 /// Longest pause before a refused read is sent again.
@@ -154,23 +155,6 @@ impl Client {
     ) -> Result<Fetched, RequestError> {
         Selector::parse(&fetch.selector)?;
         fetched(self.read(Query::Fetch(fetch), options.into()).await?)
-    }
-
-    /// Reads a page of a topic's past values, each with its time and the command that set it. To
-    /// continue, ask again from [`HistoryPage::next`] until that is `None`.
-    ///
-    /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::HistoryPurged`](crate::protocol::ErrorCode) if
-    /// values after the start have been purged from the node.
-    pub async fn history(
-        &self,
-        history: History,
-        options: impl Into<ReadOptions>,
-    ) -> Result<HistoryPage, RequestError> {
-        match self.read(Query::History(history), options.into()).await?.answer {
-            Answer::History(page) => Ok(page),
-            _ => Err(RequestError::Mismatched),
-        }
     }
 
     /// Pings the node; returns how current its state is.

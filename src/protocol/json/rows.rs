@@ -9,7 +9,7 @@ use super::values::BareValue;
 use crate::domain::id::{Index, TopicId};
 use crate::domain::topic::headers::Headers;
 use crate::protocol::read::series::TimeSeriesPage;
-use crate::protocol::read::{HistoryPage, Row};
+use crate::protocol::read::{Row, UpdatePage};
 
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -47,7 +47,7 @@ impl Serialize for Row {
     }
 }
 
-impl Serialize for HistoryPage {
+impl Serialize for UpdatePage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         struct Fields<'a> {
@@ -65,11 +65,14 @@ impl Serialize for HistoryPage {
             index: Index,
             wall_time_ms: u64,
             value: BareValue<'a>,
+            #[serde(skip_serializing_if = "Headers::is_empty")]
+            headers: Headers,
         }
         let values = self.values.iter().map(|value| Value {
             index: value.index,
             wall_time_ms: value.wall_time_ms,
             value: BareValue(self.topic_type, value.value.as_deref()),
+            headers: value.headers(),
         });
         let fields = Fields {
             topic: self.topic,

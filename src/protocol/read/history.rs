@@ -4,6 +4,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
 use crate::domain::id::{Index, TopicId};
+use crate::domain::topic::headers::Headers;
 use crate::protocol::codec::cbor::{self, blob_option};
 
 /// Values that one page of a history may have.
@@ -41,10 +42,11 @@ pub enum HistoryStart {
     WallTime(#[n(0)] u64),
 }
 
-/// Part of a topic's history.
+/// Part of a topic's history, with the headers of its values.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct HistoryPage {
+#[non_exhaustive]
+pub struct UpdatePage {
     /// The topic's identifier.
     #[n(0)]
     pub topic: TopicId,
@@ -53,7 +55,7 @@ pub struct HistoryPage {
     pub topic_type: u8,
     /// At most [`HISTORY_VALUES_MAX`]. May be empty although `next` is set.
     #[cbor(n(2), default, decode_with = "cbor::list::<_, _, HISTORY_VALUES_MAX>")]
-    pub values: Vec<HistoricValue>,
+    pub values: Vec<PastUpdate>,
     /// The start of the next page; `None` if this is the last.
     #[n(3)]
     pub next: Option<Index>,
@@ -63,10 +65,11 @@ pub struct HistoryPage {
     pub purged_before: Option<Index>,
 }
 
-/// A value that a topic has had.
+/// A value that a topic has had, and its headers.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct HistoricValue {
+#[non_exhaustive]
+pub struct PastUpdate {
     /// The command that set it.
     #[n(0)]
     pub index: Index,
@@ -76,4 +79,15 @@ pub struct HistoricValue {
     /// The value; `None` is the null value.
     #[cbor(n(2), with = "blob_option", has_nil)]
     pub value: Option<Bytes>,
+    /// A CBOR map, if the value has headers.
+    #[cbor(n(3), with = "blob_option", has_nil)]
+    pub(crate) headers: Option<Bytes>,
+}
+
+impl PastUpdate {
+    /// The headers that the publisher sent with the value. Nodes of release 504c78ec report none.
+    #[must_use]
+    pub fn headers(&self) -> Headers {
+        self.headers.as_deref().and_then(|map| Headers::from_bytes(map).ok()).unwrap_or_default()
+    }
 }

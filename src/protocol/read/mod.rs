@@ -16,7 +16,7 @@ mod sessions;
 pub mod views;
 
 pub use self::fetch::{Bound, DeepBranches, Fetch, INLINE_ROWS_MAX, Limit, Row};
-pub use self::history::{HISTORY_VALUES_MAX, HistoricValue, History, HistoryPage, HistoryStart};
+pub use self::history::{HISTORY_VALUES_MAX, History, HistoryStart, PastUpdate, UpdatePage};
 pub use self::locks::{ListedLock, LockWait};
 pub use self::sessions::{
     FormerProperties, ListedSelection, ListedSession, SELECTIONS_LISTED_MAX, SESSIONS_MAX,
@@ -302,7 +302,7 @@ pub enum Answer {
     Configured,
     /// Values of a topic, in the order that was asked for.
     #[n(7)]
-    History(#[n(0)] HistoryPage),
+    History(#[n(0)] UpdatePage),
     /// Sessions, in the order of their identifiers.
     #[n(8)]
     #[cbor(map)]

@@ -15,12 +15,13 @@ use crate::domain::command::entry::{commands_of, wall_time_of};
 use crate::domain::command::target::Target;
 use crate::domain::command::{Command, RemoteChange};
 use crate::domain::id::Index;
+use crate::domain::topic::headers::Headers;
 use crate::domain::topic::info::TopicInfo;
 use crate::domain::topic::path::TopicPath;
 use crate::replica::replay::indexing::{id_key, path_key, posting_keys};
 use crate::replica::replay::journal_reader::History;
 
-/// Bytes of values after which a page ends; a single longer value fills a whole page.
+/// Bytes of values and headers after which a page ends; a single longer value fills a whole page.
 const HISTORY_BYTES: usize = 512 * 1024;
 /// Bytes of log after which a page ends, even without a value.
 const READ_BYTES_MAX: usize = 16 << 20;
@@ -66,6 +67,8 @@ pub struct PastValue {
     pub wall_time_ms: u64,
     /// The value; none is null.
     pub value: Option<Bytes>,
+    /// What the publisher sent with it.
+    pub headers: Headers,
 }
 
 /// Part of a history.
@@ -355,7 +358,7 @@ impl<'a> Reader<'a> {
 
     /// Adds a value, unless the page is full.
     fn take(&mut self, value: PastValue) -> Filled {
-        let bytes = value.value.as_ref().map_or(0, Bytes::len);
+        let bytes = value.value.as_ref().map_or(0, Bytes::len) + value.headers.as_bytes().len();
         let is_full = self.values.len() >= self.limit
             || self.value_bytes + bytes > HISTORY_BYTES
             || self.read_bytes > READ_BYTES_MAX;
@@ -392,9 +395,10 @@ impl<'a> Reader<'a> {
         let command = commands_of(&record.payload).nth(usize::from(index.offset()));
         let path = &self.request.topic.path;
         let value = command.and_then(|command| value_of(record.payload.slice_ref(command), path));
+        let (value, headers) = value.unwrap_or_default();
         let wall_time_ms = wall_ms_of(&record);
         self.last_record = Some(record);
-        Ok(PastValue { index, wall_time_ms, value })
+        Ok(PastValue { index, wall_time_ms, value, headers })
     }
 
     /// The values that the topic was set to by these records, which are the entries of a range that
@@ -419,13 +423,15 @@ impl<'a> Reader<'a> {
             for (number, command) in (0..=u16::MAX).zip(commands_of(&record.payload)) {
                 if numbers.front() == Some(&number) {
                     numbers.pop_front();
+                    let command = record.payload.slice_ref(command);
+                    let (value, headers) =
+                        value_of(command, &self.request.topic.path).unwrap_or_default();
+                    let index = Index::new(record.index, number);
                     values.push(PastValue {
-                        index: Index::new(record.index, number),
+                        index,
                         wall_time_ms: wall_ms_of(record),
-                        value: value_of(
-                            record.payload.slice_ref(command),
-                            &self.request.topic.path,
-                        ),
+                        value,
+                        headers,
                     });
                 }
             }
@@ -499,20 +505,27 @@ fn wall_ms_of(record: &Record) -> u64 {
     wall_time_of(&record.payload).unwrap_or(0)
 }
 
-/// The value to which a command sets the topic at a path: a copy, since a part of a record keeps all that was read with
-/// it in memory.
-fn value_of(command: Bytes, path: &TopicPath) -> Option<Bytes> {
+/// The value to which a command sets the topic at a path, and its headers: copies, since a part of a record keeps all
+/// that was read with it in memory.
+fn value_of(command: Bytes, path: &TopicPath) -> Option<(Option<Bytes>, Headers)> {
     let command = Command::decode(command).ok()?;
-    let value = match command.target() {
-        Target::Id(_, value) => value.bytes.as_deref(),
-        Target::Path(_, access) => access.value()?.bytes.as_deref(),
-        Target::Copies(changes) => changes.iter().find_map(|change| match change {
-            RemoteChange::Set { path: set, value, .. } if set == path => value.bytes.as_deref(),
-            _ => None,
-        }),
-        Target::Selector(_) | Target::Nothing => None,
+    let options = match &command {
+        Command::UpdateWith(update) => Some(&update.options),
+        _ => None,
     };
-    value.map(Bytes::copy_from_slice)
+    let (value, options) = match command.target() {
+        Target::Id(_, value) => (value, options),
+        Target::Path(_, access) => (access.value()?, options),
+        Target::Copies(changes) => changes.iter().find_map(|change| match change {
+            RemoteChange::Set { path: set, value, options } if set == path => {
+                Some((value, Some(options)))
+            }
+            _ => None,
+        })?,
+        Target::Selector(_) | Target::Nothing => return None,
+    };
+    let headers = options.map(|options| options.headers.clone()).unwrap_or_default();
+    Some((value.bytes.as_deref().map(Bytes::copy_from_slice), headers))
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::domain::machine::Machine;
 use crate::domain::security::disclosure::may_read_edited;
 use crate::domain::security::rights::Rights;
@@ -11,7 +13,7 @@ use crate::gateway::session::refusal;
 use crate::gateway::session::request::reads::refused;
 use crate::protocol::ErrorCode;
 use crate::protocol::read::{
-    Answer, HISTORY_VALUES_MAX, HistoricValue, History, HistoryPage, HistoryStart,
+    Answer, HISTORY_VALUES_MAX, History, HistoryStart, PastUpdate, UpdatePage,
 };
 use crate::replica::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
 
@@ -75,21 +77,23 @@ pub(super) async fn page(
             HistoryError::Read(_) => refused(ErrorCode::Internal, &text, Some(refusal::RETRY_MS)),
         }
     })?;
-    Ok(Answer::History(HistoryPage {
+    Ok(Answer::History(UpdatePage {
         topic: topic.info().id,
         topic_type: topic.topic_type().code(),
-        values: page.values.into_iter().map(historic).collect(),
+        values: page.values.into_iter().map(past_update).collect(),
         next: page.next,
         purged_before: page.purged_before,
     }))
 }
 
-fn historic(value: PastValue) -> HistoricValue {
-    let PastValue { index, wall_time_ms, value } = value;
-    HistoricValue { index, wall_time_ms, value }
+fn past_update(value: PastValue) -> PastUpdate {
+    let PastValue { index, wall_time_ms, value, headers } = value;
+    let headers = (!headers.is_empty()).then(|| Bytes::copy_from_slice(headers.as_bytes()));
+    PastUpdate { index, wall_time_ms, value, headers }
 }
 
 /// Bytes of a page in a message, roughly.
-pub(super) fn page_bytes(page: &HistoryPage) -> usize {
-    page.values.iter().map(|value| 32 + value.value.as_ref().map_or(0, bytes::Bytes::len)).sum()
+pub(super) fn page_bytes(page: &UpdatePage) -> usize {
+    let bytes = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
+    page.values.iter().map(|update| 32 + bytes(&update.value) + bytes(&update.headers)).sum()
 }
