@@ -29,7 +29,7 @@ use crate::domain::node::members::{Member, MemberRole};
 use crate::domain::outcome::Outcome;
 use crate::domain::topic::replicated::ReplicatedTopics;
 use crate::replica::error::StorageError;
-use crate::replica::pending::{AdmissionState, Pending};
+use crate::replica::pending::{AdmissionState, Basis, Pending};
 use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
 use crate::replica::replay::indexing::{self, IndexSources};
 use crate::replica::replay::journal_reader::History;
@@ -327,7 +327,7 @@ impl LocalLog {
             };
             // The writer takes it before the session's commands.
             let command = Command::OpenSession(open).encode();
-            let _queued = self.replica.pending.submit_for_cluster(command, false);
+            let _queued = self.replica.pending.submit_for_cluster(command, Basis::State);
         }
         let view = self.view();
         let last = view.session(session).map_or(0, |known| known.answered().last());

@@ -38,8 +38,8 @@ pub enum ProposeError {
     /// Not accepted; nothing has reached the log.
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
-    /// The deadline passed first. The command may still be applied.
-    #[error("the deadline passed before the outcome was known")]
+    /// The wait ended first, mostly at its deadline. The command may still be applied.
+    #[error("the wait ended before the outcome was known")]
     OutcomeUnknown,
 }
 

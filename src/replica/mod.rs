@@ -53,7 +53,7 @@ use crate::domain::machine::snapshot::RestoreError;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
 use crate::supervisor::Supervisor;
-use pending::Pending;
+use pending::{Basis, Pending};
 use state::ReplicaState;
 
 /// Everything that follows one ordered log; clones share it.
@@ -103,26 +103,37 @@ impl Replica {
     }
 
     /// Submits a command that belongs to no session and waits for its outcome, for at most
-    /// `patience`. It may be applied more than once: such commands are idempotent by content. One over
-    /// [`COMMAND_BYTES_MAX`] is rejected here: no node could read the entry.
+    /// `patience`. One over [`COMMAND_BYTES_MAX`] is rejected here: no node could read the entry.
     pub(crate) async fn propose(
         &self,
         command: &Command,
         patience: Duration,
     ) -> Result<(Outcome, Index), ProposeError> {
-        let is_farewell = matches!(
-            command,
-            Command::DetachSession(_) | Command::CloseSession(_) | Command::NodeStarted(_)
-        );
+        let basis = match command {
+            Command::DetachSession(_) | Command::CloseSession(_) | Command::NodeStarted(_) => {
+                Basis::Nothing
+            }
+            _ => Basis::State,
+        };
+        self.propose_on(basis, command, patience).await
+    }
+
+    /// As [`propose`](Self::propose), for a command with this basis.
+    pub(crate) async fn propose_on(
+        &self,
+        basis: Basis,
+        command: &Command,
+        patience: Duration,
+    ) -> Result<(Outcome, Index), ProposeError> {
         let bytes = command.encode();
         if bytes.len() > COMMAND_BYTES_MAX {
             return Ok((Outcome::Rejected(Rejection::ValueTooLarge), Index::default()));
         }
-        let (correlation, answer) = self.pending.submit_for_cluster(bytes, is_farewell)?;
+        let (correlation, answer) = self.pending.submit_for_cluster(bytes, basis)?;
         match tokio::time::timeout(patience, answer).await {
             Ok(Ok(answered)) => Ok((answered.outcome, answered.index)),
             Ok(Err(_)) if self.pending.is_stopped() => Err(Refusal::Stopped.into()),
-            // A quarantine ended the wait; the command may be in the log.
+            // A quarantine, a snapshot or a new leader ended the wait; the command may be in the log.
             Ok(Err(_)) => Err(ProposeError::OutcomeUnknown),
             Err(_) => {
                 self.pending.forget_for_cluster(correlation);

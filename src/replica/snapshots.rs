@@ -51,9 +51,7 @@ impl Replica {
         let replica = self.clone();
         let loaded = self.supervisor.blocking("snapshot install", move || replica.load(&reader));
         loaded.await.map_err(io::Error::other)??;
-        // Commands applied within the snapshot were never answered here: the answers stored in the
-        // sessions do that.
-        self.pending.requeue_all();
+        self.pending.requeue_after_snapshot();
         metrics::snapshot_installed();
         tracing::info!(
             event = event::SNAPSHOT_INSTALLED,

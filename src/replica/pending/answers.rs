@@ -4,7 +4,6 @@ use tokio::time::Instant;
 
 use super::{Pending, Submitted, Table};
 use crate::clock::Clock;
-use crate::domain::command::entry::ORIGIN_BYTES;
 use crate::domain::id::SessionId;
 use crate::domain::machine::Answered;
 use crate::domain::outcome::{Outcome, Rejection};
@@ -43,14 +42,6 @@ impl Pending {
 }
 
 impl Table {
-    fn answer_cluster(&mut self, answered: Answered) {
-        if let Some(waiting) = self.cluster.remove(&answered.origin.request) {
-            self.release(1, ORIGIN_BYTES + waiting.command.len());
-            // If the receiver is closed, the caller has stopped waiting.
-            let _gone = waiting.answer.send(answered);
-        }
-    }
-
     /// Records the answer to a session's command. If the session is waiting for it, the answer is to be
     /// sent; returns when the command was submitted.
     fn settle(&mut self, answered: &Answered) -> Option<Instant> {

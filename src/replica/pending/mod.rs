@@ -3,35 +3,38 @@
 //!
 //! Answers come from the local apply. When the leader changes or the lane to it breaks, everything
 //! unanswered is queued again ([`Pending::requeue_all`]): request numbers make the machine apply
-//! each command once and in order, so sending one twice is harmless and losing one is not possible.
+//! each command of a session once and in order, so sending one twice is harmless and losing one is not
+//! possible. Commands without a session have no numbers: see `cluster_commands`.
 
 mod admission;
 mod answers;
+mod cluster_commands;
 mod session_proposer;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::admission::AdmissionState;
+pub(crate) use self::cluster_commands::Basis;
 pub use self::session_proposer::{NumberedCommand, SessionProposer};
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
+use self::cluster_commands::ClusterCommands;
 use crate::domain::command::entry::{ORIGIN_BYTES, Proposal};
 use crate::domain::id::{Origin, SessionId};
 use crate::domain::machine::Answered;
 use crate::entropy::HashMap;
-use crate::replica::error::Refusal;
 use crate::telemetry::metrics::AppliedMetrics;
 
 /// Unanswered commands on a node.
 pub const PERMITS: usize = 16_384;
-/// The hint in [`Refusal::Overloaded`].
+/// The hint in [`Refusal::Overloaded`](crate::replica::Refusal).
 const RETRY_MS: u32 = 20;
 
 /// The table; shared by sessions, the proposer and apply.
@@ -48,20 +51,12 @@ pub(crate) struct Pending {
 #[derive(Debug)]
 struct Table {
     sessions: HashMap<SessionId, Slot>,
-    /// Commands of the cluster itself, by correlation number.
-    cluster: BTreeMap<u64, Waiting>,
-    next_correlation: u64,
+    cluster: ClusterCommands,
     /// To be proposed or forwarded, in order.
     queue: VecDeque<Proposal>,
     unanswered: usize,
     unanswered_bytes: usize,
     admission_state: AdmissionState,
-}
-
-#[derive(Debug)]
-struct Waiting {
-    command: Bytes,
-    answer: oneshot::Sender<Answered>,
 }
 
 #[derive(Debug)]
@@ -102,8 +97,7 @@ impl Pending {
     pub(crate) fn new(first_correlation: u64, permits_max: usize) -> Arc<Self> {
         let table = Table {
             sessions: HashMap::default(),
-            cluster: BTreeMap::new(),
-            next_correlation: first_correlation,
+            cluster: ClusterCommands::new(first_correlation),
             queue: VecDeque::new(),
             unanswered: 0,
             unanswered_bytes: 0,
@@ -116,39 +110,6 @@ impl Pending {
             attachments: AtomicU64::new(0),
             metrics: AppliedMetrics::default(),
         })
-    }
-
-    /// Accepts a command of the cluster itself. The receiver closes without an answer when the node
-    /// stops. An `is_farewell` command is accepted in a quarantine too: it is true whatever state
-    /// this node derived from the log.
-    pub(crate) fn submit_for_cluster(
-        &self,
-        command: Bytes,
-        is_farewell: bool,
-    ) -> Result<(u64, oneshot::Receiver<Answered>), Refusal> {
-        let (answer, receiver) = oneshot::channel();
-        let mut table = self.lock();
-        match table.admit(self.permits_max, command.len()) {
-            Err(Refusal::Quarantined) if is_farewell && table.queue.len() < self.permits_max => {}
-            admitted => admitted?,
-        }
-        let correlation = table.next_correlation;
-        table.next_correlation = correlation.wrapping_add(1);
-        table.unanswered += 1;
-        table.unanswered_bytes += ORIGIN_BYTES + command.len();
-        table.queue.push_back(cluster_proposal(correlation, &command));
-        table.cluster.insert(correlation, Waiting { command, answer });
-        drop(table);
-        self.wake.notify_one();
-        Ok((correlation, receiver))
-    }
-
-    /// Stops waiting for a command of the cluster itself; it may still be applied.
-    pub(crate) fn forget_for_cluster(&self, correlation: u64) {
-        let mut table = self.lock();
-        if let Some(waiting) = table.cluster.remove(&correlation) {
-            table.release(1, ORIGIN_BYTES + waiting.command.len());
-        }
     }
 
     /// Takes proposals off the queue until one exceeds `bytes_soft` or there are `count_max`; a
@@ -165,12 +126,18 @@ impl Pending {
 
     /// The route to the log broke: queues everything unanswered again, in order per session.
     pub(crate) fn requeue_all(&self) {
+        self.requeue(false);
+    }
+
+    /// A snapshot has replaced entries whose commands were never answered here. The answers that sessions keep do that.
+    pub(crate) fn requeue_after_snapshot(&self) {
+        self.requeue(true);
+    }
+
+    fn requeue(&self, has_skipped: bool) {
         let mut table = self.lock();
-        let Table { sessions, cluster, queue, .. } = &mut *table;
-        queue.clear();
-        for (correlation, waiting) in cluster.iter() {
-            queue.push_back(cluster_proposal(*correlation, &waiting.command));
-        }
+        table.requeue_cluster(has_skipped);
+        let Table { sessions, queue, .. } = &mut *table;
         for slot in sessions.values_mut() {
             slot.stale_up_to = None;
             queue.extend(slot.unanswered.iter().map(Submitted::proposal));
@@ -229,12 +196,6 @@ impl Table {
         self.unanswered = self.unanswered.saturating_sub(count);
         self.unanswered_bytes = self.unanswered_bytes.saturating_sub(bytes);
     }
-}
-
-/// A command of the cluster itself, as it is sent.
-fn cluster_proposal(correlation: u64, command: &Bytes) -> Proposal {
-    let origin = Origin { request: correlation, ..Origin::default() };
-    Proposal { origin, command: command.clone() }
 }
 
 /// Moves proposals from the front of `queue` until one exceeds `bytes_soft` or there are

@@ -1,9 +1,12 @@
 //! Submission, answers, gaps and refusals, without a log.
 
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
 use super::*;
 use crate::domain::id::Index;
 use crate::domain::limits::SESSION_IN_FLIGHT_MAX;
 use crate::domain::outcome::{Outcome, Rejection};
+use crate::replica::error::Refusal;
 
 const SESSION: SessionId = SessionId(7);
 const EPOCH: u32 = 1;
@@ -86,18 +89,78 @@ fn everything_unanswered_is_queued_again_in_order_when_the_route_breaks() {
     for request in 1..=4 {
         submit(&proposer, request).unwrap();
     }
-    let (correlation, mut answer) =
-        pending.submit_for_cluster(Bytes::from_static(b"own"), false).unwrap();
-    assert_eq!(correlation, 1_000);
-    assert_eq!(taken(&pending), [1, 2, 3, 4, 1_000]);
+    assert_eq!(taken(&pending), [1, 2, 3, 4]);
+    let _unsent = own(&pending, Basis::State);
     pending.answer(vec![done(1)]);
     pending.requeue_all();
     assert_eq!(taken(&pending), [1_000, 2, 3, 4]);
-    pending.answer(vec![answered(SessionId::CLUSTER, 0, 1_000, Outcome::Done)]);
-    assert_eq!(answer.try_recv().unwrap().outcome, Outcome::Done);
-    pending.requeue_all();
-    assert_eq!(taken(&pending), [2, 3, 4]);
     assert_eq!(received(&mut answers), [1]);
+}
+
+/// Submits a command of the cluster.
+fn own(pending: &Pending, basis: Basis) -> oneshot::Receiver<Answered> {
+    pending.submit_for_cluster(Bytes::from_static(b"own"), basis).unwrap().1
+}
+
+fn apply_own(pending: &Pending, correlation: u64) {
+    pending.answer(vec![answered(SessionId::CLUSTER, 0, correlation, Outcome::Done)]);
+}
+
+#[test]
+fn a_command_of_the_cluster_is_sent_again_only_if_the_log_has_no_copy() {
+    let (pending, proposer, _answers) = table();
+    let (mut committed, mut lost) = (own(&pending, Basis::State), own(&pending, Basis::State));
+    submit(&proposer, 1).unwrap();
+    assert_eq!(taken(&pending), [1_000, 1_001, 1]);
+    pending.requeue_all();
+    let _later = own(&pending, Basis::State);
+    assert_eq!(taken(&pending), [1_002, 1], "the marker; sessions do not wait for it");
+    pending.requeue_all();
+    assert_eq!(taken(&pending), [1_004, 1]);
+    apply_own(&pending, 1_000);
+    assert_eq!(committed.try_recv().unwrap().outcome, Outcome::Done);
+    apply_own(&pending, 1_002);
+    assert!(taken(&pending).is_empty(), "only the newest marker counts");
+    apply_own(&pending, 1_004);
+    assert_eq!(taken(&pending), [1_001, 1_003]);
+    apply_own(&pending, 1_001);
+    assert_eq!(lost.try_recv().unwrap().outcome, Outcome::Done);
+    assert_eq!(pending.unanswered(), 2);
+}
+
+#[test]
+fn no_command_waits_for_a_marker_after_those_that_were_sent_are_given_up() {
+    let (pending, _proposer, _answers) = table();
+    let _sent = own(&pending, Basis::State);
+    taken(&pending);
+    pending.requeue_all();
+    let _later = own(&pending, Basis::State);
+    assert_eq!(taken(&pending), [1_001]);
+    pending.forget_for_cluster(1_000);
+    assert_eq!(taken(&pending), [1_002]);
+    apply_own(&pending, 1_001);
+    assert!(taken(&pending).is_empty());
+}
+
+#[test]
+fn a_leaders_decision_and_a_command_without_a_caller_end_with_their_route() {
+    let (pending, _proposer, _answers) = table();
+    let mut decision = own(&pending, Basis::Leadership);
+    drop(own(&pending, Basis::State));
+    pending.requeue_all();
+    assert_eq!((taken(&pending), pending.unanswered()), (vec![], 0));
+    assert_eq!(decision.try_recv().unwrap_err(), TryRecvError::Closed);
+}
+
+#[test]
+fn a_command_of_the_cluster_that_a_snapshot_may_contain_is_not_sent_again() {
+    let (pending, _proposer, _answers) = table();
+    let mut sent = own(&pending, Basis::State);
+    taken(&pending);
+    let _unsent = own(&pending, Basis::State);
+    pending.requeue_after_snapshot();
+    assert_eq!(sent.try_recv().unwrap_err(), TryRecvError::Closed);
+    assert_eq!((taken(&pending), pending.unanswered()), (vec![1_001], 1));
 }
 
 #[test]
@@ -183,15 +246,16 @@ fn a_new_attachment_and_the_end_close_the_former_one() {
 fn a_quarantine_ends_every_wait_and_can_end() {
     let (pending, proposer, mut answers) = table();
     submit(&proposer, 1).unwrap();
-    let (_, mut answer) = pending.submit_for_cluster(Bytes::from_static(b"own"), false).unwrap();
+    let (_, mut answer) =
+        pending.submit_for_cluster(Bytes::from_static(b"own"), Basis::State).unwrap();
     pending.set_admission_state(AdmissionState::Quarantined);
     assert_eq!((taken(&pending), pending.unanswered()), (vec![], 0));
     assert!(matches!(answers.try_recv(), Err(mpsc::error::TryRecvError::Disconnected)));
     assert!(answer.try_recv().is_err());
     assert_eq!(submit(&proposer, 2), Err(Refusal::Quarantined));
-    let refused = pending.submit_for_cluster(Bytes::from_static(b"own"), false);
+    let refused = pending.submit_for_cluster(Bytes::from_static(b"own"), Basis::State);
     assert!(matches!(refused, Err(Refusal::Quarantined)));
-    assert!(pending.submit_for_cluster(Bytes::from_static(b"farewell"), true).is_ok());
+    assert!(pending.submit_for_cluster(Bytes::from_static(b"farewell"), Basis::Nothing).is_ok());
     pending.set_admission_state(AdmissionState::Quarantined);
     assert_eq!(taken(&pending).len(), 1, "one that says it is quarantined, however often");
     let (early, mut its_answers) = pending.attach(SESSION, EPOCH, 0);
@@ -205,7 +269,7 @@ fn a_quarantine_ends_every_wait_and_can_end() {
     pending.answer(vec![answered(SESSION, EPOCH + 1, 2, Outcome::Done)]);
     assert_eq!(received(&mut answers), [2]);
     assert!(!next.is_waiting());
-    assert!(pending.submit_for_cluster(Bytes::from_static(b"own"), false).is_ok());
+    assert!(pending.submit_for_cluster(Bytes::from_static(b"own"), Basis::State).is_ok());
 }
 
 #[test]

@@ -4,9 +4,9 @@
 //! forwarded by other nodes, into one entry at a time, with a few entries in flight and no
 //! lingering: what arrives meanwhile forms the next entry. While another node leads, it forwards in
 //! order on one lane. When the leader changes or the lane breaks, everything unanswered is sent
-//! again, in order per session; request numbers keep that harmless.
+//! again, in order per session; [`Pending`] keeps that harmless.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -347,6 +347,16 @@ struct Queue {
     proposals: VecDeque<Proposal>,
     bytes: usize,
     accepted: Accepted,
+    /// The number of each node's newest lane. What an older one still holds would come after later commands.
+    lanes: BTreeMap<NodeName, u64>,
+}
+
+/// One forward lane.
+#[derive(Debug)]
+struct Source {
+    node: NodeName,
+    number: u64,
+    begun: Accepted,
 }
 
 impl Forwarded {
@@ -360,7 +370,7 @@ impl Forwarded {
     }
 
     /// Serves the lane of one node until its end, or until what it has forwarded may be lost.
-    pub(in crate::replication) async fn serve(&self, mut receiver: FrameReceiver) {
+    pub(in crate::replication) async fn serve(&self, node: NodeName, mut receiver: FrameReceiver) {
         let Ok(Some(first)) = receiver.next().await else { return };
         let Ok(term) = <[u8; 8]>::try_from(&first.body[..]).map(u64::from_le_bytes) else { return };
         if first.kind != FRAME_TERM || term == 0 {
@@ -372,10 +382,19 @@ impl Forwarded {
             Ok(Ok(now)) if now.term == term => *now,
             _ => return,
         };
+        let source = self.source(node, begun);
         tokio::select! {
             () = self.end_of(begun) => {}
-            () = self.take_from(&mut receiver, begun) => {}
+            () = self.take_from(&mut receiver, &source) => {}
         }
+    }
+
+    /// Makes a new lane the only one of its node that is taken from.
+    fn source(&self, node: NodeName, begun: Accepted) -> Source {
+        let mut queue = self.lock();
+        let newest = queue.lanes.entry(node.clone()).or_default();
+        *newest += 1;
+        Source { node, number: *newest, begun }
     }
 
     /// Waits until commands that were accepted then may be lost.
@@ -384,7 +403,7 @@ impl Forwarded {
         let _ = self.accepted.subscribe().wait_for(|now| *now != begun).await;
     }
 
-    async fn take_from(&self, receiver: &mut FrameReceiver, begun: Accepted) {
+    async fn take_from(&self, receiver: &mut FrameReceiver, source: &Source) {
         while let Ok(Some(frame)) = receiver.next().await {
             let commands = (frame.kind == FRAME_COMMANDS).then(|| take_commands(frame.body));
             let Some(Ok(proposals)) = commands else {
@@ -394,19 +413,20 @@ impl Forwarded {
                 );
                 return;
             };
-            if !self.push(begun, proposals).await {
+            if !self.push(source, proposals).await {
                 return;
             }
         }
     }
 
-    /// Waits for space and queues; false if commands that came before may be lost.
-    async fn push(&self, begun: Accepted, proposals: Vec<Proposal>) -> bool {
+    /// Waits for space and queues; false if commands that came before may be lost, or the node has a newer lane.
+    async fn push(&self, source: &Source, proposals: Vec<Proposal>) -> bool {
         loop {
             let room = self.room.notified();
             {
                 let mut queue = self.lock();
-                if queue.accepted != begun {
+                let is_newest = queue.lanes.get(&source.node) == Some(&source.number);
+                if queue.accepted != source.begun || !is_newest {
                     return false;
                 }
                 if queue.bytes < FORWARDED_BYTES {
@@ -472,13 +492,25 @@ mod tests {
         let forwarded = Forwarded::new();
         forwarded.begin(3);
         let begun = *forwarded.accepted.borrow();
-        assert!(forwarded.push(begun, Vec::new()).await);
+        let source = forwarded.source(NodeName::parse("n2").unwrap(), begun);
+        assert!(forwarded.push(&source, Vec::new()).await);
         let end = || tokio::time::timeout(Duration::from_secs(1), forwarded.end_of(begun));
         assert!(end().await.is_err());
         // An entry was refused, and the node leads again before the lane's task has run.
         forwarded.close();
         forwarded.begin(3);
         assert!(end().await.is_ok());
-        assert!(!forwarded.push(begun, Vec::new()).await);
+        assert!(!forwarded.push(&source, Vec::new()).await);
+    }
+
+    #[tokio::test]
+    async fn nothing_is_taken_from_a_lane_after_its_node_has_opened_another() {
+        let forwarded = Forwarded::new();
+        forwarded.begin(3);
+        let begun = *forwarded.accepted.borrow();
+        let lane = |node| forwarded.source(NodeName::parse(node).unwrap(), begun);
+        for (source, is_taken) in [(lane("n2"), false), (lane("n3"), true), (lane("n2"), true)] {
+            assert_eq!(forwarded.push(&source, Vec::new()).await, is_taken, "{source:?}");
+        }
     }
 }

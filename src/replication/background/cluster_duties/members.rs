@@ -56,7 +56,22 @@ impl ClusterDuties {
     pub(super) async fn detach_lost_nodes(&self, silent: &mut Vec<NodeId>) {
         let before = std::mem::replace(silent, self.silent_for(self.node_lost_timeout));
         for node in silent.iter().filter(|node| before.contains(node)) {
-            self.core.detach_sessions_of(*node).await;
+            self.detach_sessions_of(*node).await;
+        }
+    }
+
+    /// Detaches the sessions of a node that is lost, one page at a time. What was not
+    /// applied is proposed again at the next check.
+    async fn detach_sessions_of(&self, node: NodeId) {
+        // The command names one run; a node that was lost soon after its start may still have
+        // sessions of earlier runs.
+        let machine = self.core.replica.state.view();
+        let runs: BTreeSet<u64> =
+            machine.sessions_hosted_by(node).map(Session::incarnation).collect();
+        for incarnation in runs {
+            tracing::warn!(event = event::NODE_LOST, %node, incarnation, "a node is lost: its sessions are detached");
+            let command = Command::NodeLost(NodeLost { node, incarnation });
+            while let Some(Outcome::Sessions { more: true, .. }) = self.decide(&command).await {}
         }
     }
 
@@ -98,7 +113,7 @@ impl ClusterDuties {
         let role = Some(MemberRole::Leaving);
         let leave = Command::SetMemberRole(SetMemberRole { node, role, asked_by: None });
         // What was not applied is proposed again at the next check.
-        let _outcome = self.core.replica.propose(&leave, PATIENCE).await;
+        let _outcome = self.decide(&leave).await;
     }
 }
 
@@ -111,23 +126,6 @@ impl Core {
             if self.replica.propose(&command, PATIENCE).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-        }
-    }
-
-    /// Detaches the sessions of a node that is lost, one page at a time. What was not
-    /// applied is proposed again at the next check.
-    pub(in crate::replication) async fn detach_sessions_of(&self, node: NodeId) {
-        // The command names one run; a node that was lost soon after its start may still have
-        // sessions of earlier runs.
-        let machine = self.replica.state.view();
-        let runs: BTreeSet<u64> =
-            machine.sessions_hosted_by(node).map(Session::incarnation).collect();
-        for incarnation in runs {
-            tracing::warn!(event = event::NODE_LOST, %node, incarnation, "a node is lost: its sessions are detached");
-            let command = Command::NodeLost(NodeLost { node, incarnation });
-            while let Ok((Outcome::Sessions { more: true, .. }, _)) =
-                self.replica.propose(&command, PATIENCE).await
-            {}
         }
     }
 }

@@ -15,6 +15,9 @@ use tokio::sync::watch;
 use self::members::Silences;
 use crate::clock::Clock;
 use crate::cluster::Roster;
+use crate::domain::command::Command;
+use crate::domain::outcome::Outcome;
+use crate::replica::pending::Basis;
 use crate::replication::core::Core;
 use crate::replication::members::note::Note;
 use crate::replication::settings::BootstrapSettings;
@@ -71,6 +74,16 @@ impl ClusterDuties {
         self.progress.send_replace(Progress::Started { drawn_password });
         // Removals may take long, and the other duties cannot wait.
         tokio::join!(self.lead(), self.follow_removal_policies(), self.follow_views());
+    }
+
+    /// Proposes what this node has concluded as leader, and apply cannot check again. It is never forwarded: under another
+    /// leader a lost node may be back, and expired credentials renewed.
+    async fn decide(&self, command: &Command) -> Option<Outcome> {
+        if !self.core.is_leader() {
+            return None;
+        }
+        let proposed = self.core.replica.propose_on(Basis::Leadership, command, PATIENCE).await;
+        proposed.ok().map(|(outcome, _)| outcome)
     }
 
     /// The other duties of a leader.

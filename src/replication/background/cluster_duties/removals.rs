@@ -41,7 +41,7 @@ impl ClusterDuties {
         *last = next;
         if !notes.is_empty() {
             let note = Command::NoteRemovals(NoteRemovals { notes });
-            if self.core.replica.propose(&note, PATIENCE).await.is_err() {
+            if self.decide(&note).await.is_none() {
                 return;
             }
         }

@@ -34,7 +34,7 @@ impl ClusterDuties {
             let reason = CloseReason::CredentialsExpired;
             let close = Command::CloseSession(CloseSession { session, reason });
             // What was not applied is proposed again at the next check.
-            let _outcome = self.core.replica.propose(&close, PATIENCE).await;
+            let _outcome = self.decide(&close).await;
         };
         futures::stream::iter(expired).for_each_concurrent(PROPOSED_AT_ONCE, close).await;
     }
