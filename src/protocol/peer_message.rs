@@ -21,7 +21,7 @@ use crate::domain::node::name::NodeName;
 /// The oldest and the newest supported version of the peer protocol. Two nodes use the newest that both support.
 ///
 /// The oldest is that of the first release, and stays: otherwise a cluster could not be upgraded node by node. Version 4
-/// has the messages of 3. What a later version adds is sent only to peers that support it, see
+/// adds commit notices. What a later version adds is sent only to peers that support it, see
 /// [`Hello::common_version`].
 pub const PEER_VERSIONS: (u16, u16) = (3, 4);
 /// The first byte of the stream that carries hellos.

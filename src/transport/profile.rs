@@ -76,6 +76,10 @@ pub const PEER_KEEP_ALIVE: Duration = Duration::from_millis(250);
 /// 0.2 ms.
 const PEER_INITIAL_WINDOW_BYTES: u64 = 256 * 1024;
 
+/// Packets that a peer may leave unacknowledged for the next one that it sends anyway. With QUIC's one, a commit notice
+/// and the next append cost a packet back. Many would slow down a connection whose window is small after losses.
+const PEER_UNACKNOWLEDGED_PACKETS: u32 = 3;
+
 /// Peers are on the same network or a near one: a lost handshake packet is sent again after 300 ms
 /// rather than after a second.
 const PEER_INITIAL_RTT: Duration = Duration::from_millis(100);
@@ -182,6 +186,9 @@ impl EndpointRole {
 fn peer_streams(config: &mut quinn::TransportConfig) {
     config.keep_alive_interval(Some(PEER_KEEP_ALIVE));
     config.initial_rtt(PEER_INITIAL_RTT);
+    let mut acknowledgements = quinn::AckFrequencyConfig::default();
+    acknowledgements.ack_eliciting_threshold(PEER_UNACKNOWLEDGED_PACKETS.into());
+    config.ack_frequency_config(Some(acknowledgements));
     let mut congestion = quinn::congestion::CubicConfig::default();
     congestion.initial_window(PEER_INITIAL_WINDOW_BYTES);
     config.congestion_controller_factory(Arc::new(congestion));

@@ -17,9 +17,10 @@ use crate::replication::consensus::append_frame::{
     AppendHead, accepted_bytes, answer_bytes, take_ballot, take_transfer, verdict_bytes,
 };
 use crate::replication::consensus::campaign::{Campaign, Rival};
+use crate::replication::consensus::network::commit_notice::NoticeReceiver;
 use crate::replication::consensus::network::{
     CALL_HEARTBEAT, CALL_PRE_VOTE, CALL_TRANSFER, CALL_VOTE, FRAME_ACCEPTED, FRAME_APPEND,
-    FRAME_PAYLOAD,
+    FRAME_NOTICE, FRAME_PAYLOAD,
 };
 use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::raft_types::{Types, parts};
@@ -80,7 +81,7 @@ impl ConsensusLanes {
                     tracing::debug!(%fault, "a requested snapshot was not sent");
                 }
             }
-            Lane::Forward => self.forwarded.serve(stream.receiver).await,
+            Lane::Forward => self.forwarded.serve(stream.peer, stream.receiver).await,
             // Served by `JoinServer` and `Calls`.
             Lane::Join | Lane::Call => {}
             Lane::Snapshot => {
@@ -205,11 +206,13 @@ impl ConsensusLanes {
         // One lane belongs to one leader and one term: its answers go to that leader.
         let lane_term = Arc::new(OnceLock::new());
         let first_term = Arc::clone(&lane_term);
+        let notices = NoticeReceiver::default();
+        let arrivals = notices.clone();
         let requests = futures::stream::unfold(receiver, move |mut receiver| {
             let (gate, first_term) = (gate.clone(), Arc::clone(&first_term));
-            let (raft, supervisor) = (raft.clone(), supervisor.clone());
+            let (raft, supervisor, arrivals) = (raft.clone(), supervisor.clone(), arrivals.clone());
             async move {
-                let request = next_append(&mut receiver).await?;
+                let (request, is_notice) = next_append(&mut receiver).await?;
                 let term = request.vote.leader_id.term;
                 if *first_term.get_or_init(|| term) != term
                     || is_contradicted(&raft, &supervisor, &request)
@@ -217,6 +220,7 @@ impl ConsensusLanes {
                     return None;
                 }
                 gate.leader_commits(term, request.leader_commit.as_ref());
+                arrivals.received(is_notice);
                 Some((request, receiver))
             }
         });
@@ -230,7 +234,9 @@ impl ConsensusLanes {
                     let term = lane_term.get().copied().unwrap_or(0);
                     self.gate.matches(term, result.as_ref().ok().and_then(Option::as_ref));
                 }
-                if sender.queue(FRAME_ACCEPTED, &accepted_bytes(&result)).is_err() {
+                if notices.is_needed(&result)
+                    && sender.queue(FRAME_ACCEPTED, &accepted_bytes(&result)).is_err()
+                {
                     return;
                 }
             }
@@ -256,10 +262,11 @@ fn accepted(result: &StreamAppendResult<Types>) -> bool {
     !matches!(result, Err(StreamAppendError::HigherVote(_)))
 }
 
-/// The next append request; `None` at the end of the lane or when it is malformed.
-async fn next_append(receiver: &mut FrameReceiver) -> Option<AppendEntriesRequest<Types>> {
+/// The next append request, and whether it is a commit notice; `None` at the end of the lane or when it is malformed.
+async fn next_append(receiver: &mut FrameReceiver) -> Option<(AppendEntriesRequest<Types>, bool)> {
     let frame = receiver.next().await.ok()??;
-    if frame.kind != FRAME_APPEND {
+    let is_notice = frame.kind == FRAME_NOTICE;
+    if frame.kind != FRAME_APPEND && !is_notice {
         return None;
     }
     let mut head = AppendHead::take(frame.body).ok()?;
@@ -270,5 +277,5 @@ async fn next_append(receiver: &mut FrameReceiver) -> Option<AppendEntriesReques
         }
         head.add(frame.body).ok()?;
     }
-    head.whole().ok()
+    Some((head.whole().ok()?, is_notice))
 }

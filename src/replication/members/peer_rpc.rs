@@ -28,6 +28,7 @@ use crate::domain::id::NodeId;
 use crate::replica::LogHealth;
 use crate::replica::state::ReplicaState;
 use crate::replication::background::quorum_watch::QuorumView;
+use crate::replication::consensus::network::unanswered::WaitingReads;
 use crate::replication::consensus::raft_codec::{CodecError, need};
 use crate::replication::consensus::raft_types::LogId;
 use crate::replication::consensus::state_store::Raft;
@@ -53,6 +54,7 @@ const ANSWER_PATIENCE: Duration = Duration::from_millis(150);
 #[derive(Debug, Clone)]
 pub(in crate::replication) struct RpcServer {
     pub(in crate::replication) raft: Raft,
+    pub(in crate::replication) reads: WaitingReads,
     pub(in crate::replication) applied: ReplicaState,
     pub(in crate::replication) state: watch::Receiver<NodeState>,
     pub(in crate::replication) drain_plans: DrainPlans,
@@ -142,6 +144,7 @@ impl RpcServer {
 
     /// The leader's read index, confirmed by a quorum; `None` if this node does not lead.
     pub(in crate::replication) async fn read_index(&self) -> Option<u64> {
+        let _waiting = self.reads.begin();
         let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         Some(confirmed.read_log_id().index())
     }

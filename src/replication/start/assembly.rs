@@ -32,6 +32,7 @@ use crate::replication::bootstrap::switches_note;
 use crate::replication::consensus::campaign::Campaign;
 use crate::replication::consensus::log_store::LogStore;
 use crate::replication::consensus::network::Network;
+use crate::replication::consensus::network::unanswered::WaitingReads;
 use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::state_store::{Raft, StateStore, membership_of};
 use crate::replication::consensus::vote_gate::VoteGate;
@@ -97,6 +98,7 @@ pub(super) struct Voting {
     pub(super) log_ends: LogEnds,
     pub(super) pace: Pace,
     pub(super) campaign: Campaign,
+    pub(super) reads: WaitingReads,
 }
 
 impl Assembly {
@@ -115,7 +117,7 @@ impl Assembly {
         });
         let voting = self.voting(&restored, is_diverged).await?;
         let progress = watch::Sender::new(Progress::Waiting);
-        let core = Arc::new(self.core(&restored, voting.raft.clone(), progress.subscribe()));
+        let core = Arc::new(self.core(&restored, &voting, progress.subscribe()));
         let contact = LeaderContact::new(self.clock);
         let forwarded = Forwarded::new();
         self.serve_members(&core, &voting, contact.clone(), &forwarded, streams);
@@ -217,7 +219,8 @@ impl Assembly {
         let gate = VoteGate::new(self.store.cut);
         let (pace, campaign) =
             (Pace::new(self.timing), Campaign::new(self.member.id.0, self.clock));
-        let raft = self.engine(restored, &gate, &pace, &campaign).await?;
+        let reads = WaitingReads::default();
+        let raft = self.engine(restored, &gate, &pace, &campaign, &reads).await?;
         engine.get_or_init(|| raft.clone());
         if self.is_outgrown() && !gate.is_closed() {
             let log_has_others =
@@ -227,14 +230,21 @@ impl Assembly {
         if is_diverged {
             raft.runtime_config().elect(false);
         }
-        Ok(Voting { raft, gate, log_ends, pace, campaign })
+        Ok(Voting { raft, gate, log_ends, pace, campaign, reads })
     }
 
-    fn core(&self, restored: &Restored, raft: Raft, progress: watch::Receiver<Progress>) -> Core {
+    fn core(
+        &self,
+        restored: &Restored,
+        voting: &Voting,
+        progress: watch::Receiver<Progress>,
+    ) -> Core {
+        let raft = voting.raft.clone();
         let Restored { replica, history, index, .. } = restored;
         let quorum = QuorumView::new(self.clock);
         let rpc_server = RpcServer {
             raft: raft.clone(),
+            reads: voting.reads.clone(),
             applied: replica.state.clone(),
             state: self.state.subscribe(),
             drain_plans: DrainPlans::default(),
@@ -368,6 +378,7 @@ impl Assembly {
         gate: &VoteGate,
         pace: &Pace,
         campaign: &Campaign,
+        reads: &WaitingReads,
     ) -> Result<Raft, StartError> {
         let refused =
             |reason: &dyn std::fmt::Display| StartError::Consensus { reason: reason.to_string() };
@@ -408,6 +419,7 @@ impl Assembly {
             log: self.store.log.clone(),
             pace: pace.clone(),
             campaign: campaign.clone(),
+            reads: reads.clone(),
         };
         let (id, state_store) = (self.member.id.0, StateStore::new(replica.clone()));
         let raft = Raft::new(id, Arc::new(config), network, log_store, state_store);

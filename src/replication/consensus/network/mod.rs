@@ -4,6 +4,9 @@
 //! next request grows. Heartbeats and votes are unary calls on a separate lane, so they never queue
 //! behind bulk data. Snapshots have the lane of lowest priority.
 
+pub(in crate::replication) mod commit_notice;
+pub(in crate::replication) mod unanswered;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +25,7 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
+use self::unanswered::{Form, Unanswered, WaitingReads};
 use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::domain::id::NodeId;
@@ -56,6 +60,8 @@ const CONNECT_WAIT: Duration = Duration::from_millis(250);
 pub(in crate::replication) const FRAME_APPEND: u8 = 1;
 pub(in crate::replication) const FRAME_PAYLOAD: u8 = 2;
 pub(in crate::replication) const FRAME_ACCEPTED: u8 = 3;
+/// The head of a [commit notice](commit_notice).
+pub(in crate::replication) const FRAME_NOTICE: u8 = 4;
 
 /// Unary calls on the control lane: the first byte of the request.
 pub(in crate::replication) const CALL_HEARTBEAT: u8 = 1;
@@ -77,6 +83,7 @@ pub(in crate::replication) struct Network {
     /// Decides how long votes and answers to heartbeats are waited for.
     pub(in crate::replication) pace: Pace,
     pub(in crate::replication) campaign: Campaign,
+    pub(in crate::replication) reads: WaitingReads,
 }
 
 /// Purpose of a client.
@@ -99,6 +106,7 @@ pub(in crate::replication) struct PeerClient {
     agreement: LogAgreement,
     pace: Pace,
     campaign: Campaign,
+    reads: WaitingReads,
 }
 
 impl Network {
@@ -114,6 +122,7 @@ impl Network {
             agreement: LogAgreement::new(self.log.clone()),
             pace: self.pace.clone(),
             campaign: self.campaign.clone(),
+            reads: self.reads.clone(),
         }
     }
 }
@@ -173,11 +182,12 @@ impl RaftNetworkV2<Types> for PeerClient {
             };
             // Another run may have answered meanwhile.
             let run = run().filter(|run| run_before == Some(*run));
+            let version = run.and_then(|_| self.peers.version(NodeId(self.target)));
             let pipeline = Pipeline {
                 input: input.boxed(),
                 sender,
                 receiver,
-                in_flight: 0,
+                unanswered: Unanswered::new(version, self.reads.clone()),
                 state: PipelineState::Open,
                 clock: self.clock,
                 agreement: &mut self.agreement,
@@ -279,7 +289,7 @@ struct Pipeline<'s> {
     input: BoxStream<'static, AppendEntriesRequest<Types>>,
     sender: FrameSender,
     receiver: FrameReceiver,
-    in_flight: usize,
+    unanswered: Unanswered,
     state: PipelineState,
     clock: Clock,
     agreement: &'s mut LogAgreement,
@@ -310,18 +320,22 @@ impl Pipeline<'_> {
         tokio::pin!(stalled);
         let fault = loop {
             let open = self.state == PipelineState::Open;
+            let in_flight = self.unanswered.count();
             let busy = self.sender.queued_bytes() > 0;
-            let room = open && !busy && self.held.is_none() && self.in_flight < APPENDS_IN_FLIGHT;
+            let room = open && !busy && self.held.is_none() && in_flight < APPENDS_IN_FLIGHT;
             tokio::select! {
                 biased;
                 frame = self.receiver.next() => match frame {
                     Ok(Some(frame)) if frame.kind == FRAME_ACCEPTED => {
-                        self.in_flight = self.in_flight.saturating_sub(1);
                         let answer = match take_accepted(frame.body) {
                             Ok(answer) => answer,
                             Err(error) => break garbled(error),
                         };
+                        let is_passed = self.unanswered.answered(&answer);
                         let Some(request) = self.held.take() else {
+                            if !is_passed {
+                                continue;
+                            }
                             return Some((Ok(answer), self));
                         };
                         self.agreement.answered(&answer, self.run);
@@ -334,7 +348,7 @@ impl Pipeline<'_> {
                             Err(_) => break unreachable(PeerFault::Closed),
                         }
                     }
-                    Ok(None) if self.in_flight == 0 && !open => return None,
+                    Ok(None) if in_flight == 0 && !open => return None,
                     _ => break unreachable(PeerFault::Closed),
                 },
                 sent = self.sender.flush(), if busy => {
@@ -347,7 +361,7 @@ impl Pipeline<'_> {
                         break unreachable(PeerFault::Closed);
                     }
                     Some(request) => {
-                        if self.in_flight == 0 {
+                        if in_flight == 0 {
                             // Only the wait for an answer counts, not the wait for work.
                             stalled.as_mut().reset(self.clock.now() + PROGRESS_TIMEOUT);
                         }
@@ -365,7 +379,7 @@ impl Pipeline<'_> {
                         }
                     }
                 },
-                () = &mut stalled, if self.in_flight > 0 => break unreachable(PeerFault::Deadline),
+                () = &mut stalled, if in_flight > 0 => break unreachable(PeerFault::Deadline),
             }
         };
         if !self.is_used {
@@ -381,7 +395,7 @@ impl Pipeline<'_> {
         &mut self,
         request: AppendEntriesRequest<Types>,
     ) -> Result<Option<StreamAppendResult<Types>>, crate::peer::SendError> {
-        if self.in_flight == 0 {
+        if self.unanswered.count() == 0 {
             if let Some(last) = self.agreement.answer(&request, self.run) {
                 return Ok(Some(Ok(Some(last))));
             }
@@ -397,7 +411,9 @@ impl Pipeline<'_> {
         &mut self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<(), crate::peer::SendError> {
-        self.in_flight += 1;
+        if self.unanswered.sent(request) == Form::Notice {
+            return self.sender.queue(FRAME_NOTICE, &append_head_bytes(request));
+        }
         self.is_used = true;
         self.sender.queue(FRAME_APPEND, &append_head_bytes(request))?;
         for entry in &request.entries {

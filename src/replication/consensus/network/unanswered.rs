@@ -1,0 +1,165 @@
+//! The append requests of one lane that the follower has not answered.
+//!
+//! The Raft library takes an answer for one to every request that ends with the same entry, also to later ones without
+//! entries. It concludes that the follower followed this leader when the latest of them was sent, and confirms
+//! linearizable reads from before that time. The answer may be older than such a read, and another leader elected since.
+//! So while a read waits, the library gets only the answer to the latest of these requests.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+
+use super::commit_notice;
+use crate::replication::consensus::raft_types::{LogId, Types};
+
+/// The linearizable reads that wait for the library's confirmation; clones share them.
+#[derive(Debug, Clone, Default)]
+pub(in crate::replication) struct WaitingReads(Arc<AtomicUsize>);
+
+/// Counts as one of them until it is dropped.
+#[derive(Debug)]
+pub(in crate::replication) struct WaitingRead<'a>(&'a AtomicUsize);
+
+impl WaitingReads {
+    /// To be called before the library is asked.
+    pub(in crate::replication) fn begin(&self) -> WaitingRead<'_> {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        WaitingRead(&self.0)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.load(Ordering::SeqCst) == 0
+    }
+}
+
+impl Drop for WaitingRead<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The leader's end of one append lane.
+#[derive(Debug)]
+pub(super) struct Unanswered {
+    requests: VecDeque<Request>,
+    reads: WaitingReads,
+    has_notices: bool,
+    /// The last entry that was sent on the lane, if it is of the leader's term.
+    last_sent: Option<LogId>,
+}
+
+#[derive(Debug)]
+struct Request {
+    /// The entry that a positive answer names.
+    last: Option<LogId>,
+    is_withheld: bool,
+}
+
+/// How a request is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// To be answered.
+    Append,
+    /// As a [commit notice](commit_notice).
+    Notice,
+}
+
+impl Unanswered {
+    /// For a lane with this version of the peer protocol, if that is known.
+    pub(super) fn new(version: Option<u16>, reads: WaitingReads) -> Self {
+        let has_notices = version.is_some_and(|version| version >= commit_notice::VERSION);
+        Self { requests: VecDeque::new(), reads, has_notices, last_sent: None }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// Takes the next request of the lane.
+    pub(super) fn sent(&mut self, request: &AppendEntriesRequest<Types>) -> Form {
+        let last = request.entries.last().map(|entry| entry.id()).or(request.prev_log_id);
+        if !request.entries.is_empty() {
+            // Requests for entries of earlier terms may be answered by the leader's `LogAgreement`.
+            let term = request.vote.leader_id.term;
+            self.last_sent = last.filter(|last| last.committed_leader_id().term == term);
+        } else if !self.withhold(last)
+            && self.has_notices
+            && last.is_some()
+            && last == self.last_sent
+        {
+            return Form::Notice;
+        }
+        self.requests.push_back(Request { last, is_withheld: false });
+        Form::Append
+    }
+
+    /// Marks the answers that would confirm a waiting read by a request that ends with `last`; true if there are any.
+    fn withhold(&mut self, last: Option<LogId>) -> bool {
+        if self.reads.is_empty() {
+            return false;
+        }
+        let mut is_any = false;
+        for earlier in self.requests.iter_mut().filter(|earlier| earlier.last >= last) {
+            earlier.is_withheld = true;
+            is_any = true;
+        }
+        is_any
+    }
+
+    /// Takes the follower's next answer; true if the library may have it.
+    pub(super) fn answered(&mut self, answer: &StreamAppendResult<Types>) -> bool {
+        let request = self.requests.pop_front();
+        answer.is_err() || request.is_none_or(|request| !request.is_withheld)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::entry::RaftEntry;
+
+    use super::Form::{Append, Notice};
+    use super::*;
+    use crate::replication::consensus::raft_types::{Entry, Leader, Vote, log_id};
+
+    /// A request for the entries after `previous`, up to `last`.
+    fn request(previous: u64, last: u64) -> AppendEntriesRequest<Types> {
+        let entries = (previous + 1..=last).map(|index| Entry::new_blank(log_id(1, index)));
+        AppendEntriesRequest {
+            vote: Vote { leader_id: Leader { term: 1, voted_for: 1 }, committed: true },
+            prev_log_id: Some(log_id(1, previous)),
+            entries: entries.collect(),
+            leader_commit: None,
+        }
+    }
+
+    #[test]
+    fn only_a_request_that_repeats_the_last_sent_entry_is_a_notice() {
+        let requests = [(5, 5), (5, 7), (7, 7), (7, 7), (6, 6), (7, 8), (8, 8)];
+        let forms = |version| {
+            let mut lane = Unanswered::new(version, WaitingReads::default());
+            requests.map(|(previous, last)| lane.sent(&request(previous, last)))
+        };
+        assert_eq!(forms(Some(4)), [Append, Append, Notice, Notice, Append, Append, Notice]);
+        assert_eq!([forms(Some(3)), forms(None)], [[Append; 7]; 2]);
+    }
+
+    #[test]
+    fn an_answer_from_before_a_read_does_not_confirm_it() {
+        for version in [3, 4] {
+            let reads = WaitingReads::default();
+            let mut lane = Unanswered::new(Some(version), reads.clone());
+            lane.sent(&request(5, 6));
+            lane.sent(&request(6, 7));
+            let read = reads.begin();
+            assert_eq!(lane.sent(&request(7, 7)), Append);
+            let passed = [6, 7, 7].map(|last| lane.answered(&Ok(Some(log_id(1, last)))));
+            assert_eq!(passed, [true, false, true]);
+            drop(read);
+            lane.sent(&request(7, 8));
+            lane.sent(&request(8, 8));
+            assert!(lane.answered(&Ok(Some(log_id(1, 8)))), "no read waits");
+        }
+    }
+}
