@@ -31,11 +31,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Parser;
 use tempfile::TempDir;
+use tokio::runtime::Builder;
 
 use crate::nats::server::Program;
 use crate::quorate_bench::Quorate;
 use crate::report::{Report, Round};
-use crate::scenario::{SCENARIOS, Scenario};
+use crate::scenario::{Load, SCENARIOS, Scenario};
 
 /// Time limit for starting, filling and stopping servers, in addition to the measured time.
 const OVERHEAD_MAX: Duration = Duration::from_secs(150);
@@ -99,25 +100,33 @@ fn measure(arguments: &Arguments) -> anyhow::Result<()> {
         return Ok(());
     };
     let filter = arguments.filter.as_deref().unwrap_or("");
-    let scenarios = SCENARIOS.iter().filter(|scenario| scenario.name.contains(filter));
+    let mut scenarios = SCENARIOS.iter().filter(|scenario| scenario.name.contains(filter));
     let names = || SCENARIOS.map(|scenario| scenario.name).join(", ");
     anyhow::ensure!(scenarios.clone().count() > 0, "no scenario of that name: {}", names());
     meter::allow_many_files()?;
     let parent = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
     let scratch = tempfile::Builder::new().prefix("quorate-peers-").tempdir_in(&parent);
     let scratch = scratch.with_context(|| format!("cannot write in {}", parent.display()))?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut report = Report::new(program.version().to_owned(), arguments);
-    let result = runtime.block_on(async {
-        tokio::select! {
-            biased;
-            stopped = tokio::signal::ctrl_c() => stopped.context("interrupted")
-                .and_then(|()| Err(anyhow::anyhow!("interrupted"))),
-            result = rounds(arguments, &program, &scratch, scenarios, &mut report) => result,
-        }
+    let result = scenarios.try_for_each(|scenario| {
+        // The client of NATS has as many threads as that of `quorate bench`.
+        let mut builder = match scenario.load {
+            Load::Fanout { .. } => Builder::new_multi_thread(),
+            Load::Publish { .. } | Load::Requests { .. } => Builder::new_current_thread(),
+        };
+        let runtime = builder.enable_all().build()?;
+        let result = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                stopped = tokio::signal::ctrl_c() => stopped.context("interrupted")
+                    .and_then(|()| Err(anyhow::anyhow!("interrupted"))),
+                result = rounds(arguments, &program, &scratch, scenario, &mut report) => result,
+            }
+        });
+        // Kills remaining servers and does not wait for tasks.
+        runtime.shutdown_background();
+        result
     });
-    // Kills remaining servers and does not wait for tasks.
-    runtime.shutdown_background();
     report.finish();
     let removed = remove(scratch);
     result.and(removed)
@@ -127,27 +136,25 @@ async fn rounds(
     arguments: &Arguments,
     program: &Program,
     scratch: &TempDir,
-    scenarios: impl Iterator<Item = &Scenario>,
+    scenario: &Scenario,
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let quorate = Quorate::new(&arguments.quorate, scratch.path());
     let time = Duration::from_secs(arguments.seconds);
-    for scenario in scenarios {
-        let mut done = Vec::new();
-        for round in 1..=arguments.rounds {
-            let of = |who: &str| format!("{who}, {}, round {round}", scenario.name);
-            eprintln!("{}", of("NATS"));
-            let dir = scratch.path().join("nats");
-            let run = nats::run(program, &dir, &scenario.load, time);
-            let peer = in_time(time, run).await.with_context(|| of("NATS"))?;
-            eprintln!("{}", of("Quorate"));
-            let run = quorate.run(&scenario.load, time);
-            let (ours, settings) = in_time(time, run).await.with_context(|| of("Quorate"))?;
-            done.push(Round { peer, ours });
-            report.made_with(settings);
-        }
-        report.add(scenario, done);
+    let mut done = Vec::new();
+    for round in 1..=arguments.rounds {
+        let of = |who: &str| format!("{who}, {}, round {round}", scenario.name);
+        eprintln!("{}", of("NATS"));
+        let dir = scratch.path().join("nats");
+        let run = nats::run(program, &dir, &scenario.load, time);
+        let peer = in_time(time, run).await.with_context(|| of("NATS"))?;
+        eprintln!("{}", of("Quorate"));
+        let run = quorate.run(&scenario.load, time);
+        let (ours, settings) = in_time(time, run).await.with_context(|| of("Quorate"))?;
+        done.push(Round { peer, ours });
+        report.made_with(settings);
     }
+    report.add(scenario, done);
     Ok(())
 }
 

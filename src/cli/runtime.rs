@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures::FutureExt as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::Builder;
 
 use super::output;
 use crate::clock::Clock;
@@ -14,16 +15,33 @@ use crate::clock::Clock;
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs a future to its end on a runtime of two workers.
+/// The threads of a runtime.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Threads {
+    /// The caller's. Tasks wake each other without a system call, and all wait while one blocks.
+    One,
+    /// Two beside the caller's: a session is kept while its command waits for a pipe.
+    Two,
+}
+
+/// Runs a future to its end on a runtime of two threads.
 ///
 /// # Errors
 /// When the runtime cannot be built.
 pub(super) fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("the async runtime cannot be started")?;
+    block_on_threads(Threads::Two, future)
+}
+
+/// As [`block_on`], on these threads.
+pub(super) fn block_on_threads<F: Future>(
+    threads: Threads,
+    future: F,
+) -> anyhow::Result<F::Output> {
+    let runtime = match threads {
+        Threads::One => Builder::new_current_thread().enable_all().build(),
+        Threads::Two => Builder::new_multi_thread().worker_threads(2).enable_all().build(),
+    };
+    let runtime = runtime.context("the async runtime cannot be started")?;
     // A trait object, so that the runtime's code is not compiled anew for each subcommand.
     Ok(runtime.block_on(future.boxed_local()))
 }

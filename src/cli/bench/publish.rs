@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::cli::output;
+use crate::cli::runtime::Threads;
 use crate::client::{Client, Target};
 use crate::supervisor::ExitCode;
 
@@ -50,7 +51,7 @@ pub(in crate::cli) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let profile = arguments.choice.profile.as_deref();
-    testbed::run(&arguments.testbed, profile, arguments.nodes, async |testbed| {
+    testbed::run_on(Threads::One, &arguments.testbed, profile, arguments.nodes, async |testbed| {
         let client = testbed.connect_to_leader().await?;
         let bytes = arguments.value_bytes as usize;
         let targets =

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 
+use crate::cli::runtime::Threads;
 use crate::cli::{output, profile};
 use crate::client::{Client, HandlerOptions, RequestHandler};
 use crate::clock::Clock;
@@ -49,7 +50,7 @@ pub(in crate::cli) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let profile = arguments.choice.profile.as_deref();
-    testbed::run(&arguments.testbed, profile, arguments.nodes, async |testbed| {
+    testbed::run_on(Threads::One, &arguments.testbed, profile, arguments.nodes, async |testbed| {
         let sender = testbed.connect_to_leader().await?;
         let (here, nodes) = (sender.node().to_string(), sender.nodes());
         let there = nodes.iter().map(|node| node.name.clone()).find(|name| *name != here);

@@ -13,6 +13,7 @@ use crate::cli::nodes::local_cluster::{LocalCluster, Plan, free_base_port};
 use crate::cli::nodes::scratch;
 use crate::cli::output;
 use crate::cli::profile::{self, ProfileArguments};
+use crate::cli::runtime::Threads;
 use crate::client::{Client, ClientConfig, ClientEndpoint, Patience};
 use crate::supervisor::ExitCode;
 
@@ -327,10 +328,21 @@ pub(super) fn run(
     nodes: u16,
     scenario: impl AsyncFnOnce(&mut Testbed) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
+    run_on(Threads::Two, arguments, profile, nodes, scenario)
+}
+
+/// As [`run`], with the clients on these threads. One is faster for a few sessions.
+pub(super) fn run_on(
+    threads: Threads,
+    arguments: &TestbedArguments,
+    profile: Option<&Path>,
+    nodes: u16,
+    scenario: impl AsyncFnOnce(&mut Testbed) -> anyhow::Result<()>,
+) -> anyhow::Result<ExitCode> {
     if cfg!(debug_assertions) {
         output::note("this is a debug build: its figures say little");
     }
-    scratch::run("bench", arguments.dir.as_deref(), |dir| async move {
+    scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
         let mut testbed = Testbed::start(profile, &dir, nodes).await?;
         scenario(&mut testbed).await?;
         anyhow::Ok(ExitCode::DONE)

@@ -17,6 +17,7 @@ use crate::cli::feed::updates::{InputError, Updates};
 use crate::cli::feed::{Change, Update};
 use crate::cli::output;
 use crate::cli::profile::{self, ProfileArguments};
+use crate::cli::runtime::Threads;
 use crate::client::{Client, ClientConfig, Event};
 use crate::clock::Clock;
 use crate::domain::id::Position;
@@ -49,7 +50,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    scratch::run("demo", None, |dir| demo(arguments, dir))
+    scratch::run("demo", None, Threads::Two, |dir| demo(arguments, dir))
 }
 
 async fn demo(arguments: Arguments, dir: PathBuf) -> anyhow::Result<ExitCode> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::cli::failure::Failure;
+use crate::cli::runtime::Threads;
 use crate::cli::{output, runtime};
 use crate::supervisor::ExitCode;
 
@@ -24,11 +25,12 @@ const REMOVAL_INTERVAL: Duration = Duration::from_millis(50);
 pub(in crate::cli) fn run<F: Future<Output = anyhow::Result<ExitCode>>>(
     purpose: &str,
     parent: Option<&Path>,
+    threads: Threads,
     scenario: impl FnOnce(PathBuf) -> F,
 ) -> anyhow::Result<ExitCode> {
     let name = format!("quorate-{purpose}-{:016x}", crate::entropy::number()?);
     let dir = parent.map_or_else(std::env::temp_dir, Path::to_owned).join(name);
-    let result = runtime::block_on(async {
+    let result = runtime::block_on_threads(threads, async {
         tokio::select! {
             biased;
             () = runtime::stop_signal() => None,
@@ -87,7 +89,7 @@ mod tests {
                 std::fs::create_dir(dir)?;
                 Ok(code)
             };
-            assert_eq!(run("test", Some(parent.path()), made).unwrap(), code);
+            assert_eq!(run("test", Some(parent.path()), Threads::One, made).unwrap(), code);
             std::fs::read_dir(parent.path()).unwrap().count()
         };
         assert_eq!(ends_with(ExitCode::DONE), 0);

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::cli::output;
 use crate::cli::profile::ProfileArguments;
+use crate::cli::runtime::Threads;
 use crate::client::ClientConfig;
 use crate::clock::Clock;
 use crate::supervisor::{ExitCode, Supervisor};
@@ -73,7 +74,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    scratch::run("chaos", None, |dir| chaos(arguments, dir))
+    scratch::run("chaos", None, Threads::Two, |dir| chaos(arguments, dir))
 }
 
 async fn chaos(arguments: Arguments, dir: PathBuf) -> anyhow::Result<ExitCode> {
