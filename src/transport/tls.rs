@@ -337,3 +337,14 @@ pub(super) fn parse_certificates(
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| unusable())?;
     if certificates.is_empty() { Err(unusable()) } else { Ok(certificates) }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustls::NamedGroup;
+
+    #[test]
+    fn only_fast_curves_are_offered() {
+        let groups: Vec<_> = super::provider().kx_groups.iter().map(|group| group.name()).collect();
+        assert_eq!(groups, [NamedGroup::X25519, NamedGroup::secp256r1]);
+    }
+}

@@ -42,18 +42,18 @@ impl InitialValues {
         before: Option<Arc<Interest>>,
         after: Arc<Interest>,
     ) -> Self {
-        // The first pass only looks for topics of high priority, and takes 0.16 s for a million others.
-        let first_pass = match view.topics().has_high_priority() {
-            true => ranges(before.as_deref(), &after),
-            false => Vec::new(),
+        // A pass for topics of high priority takes 0.16 s for a million others.
+        let class = match view.topics().has_high_priority() {
+            true => Priority::High,
+            false => Priority::Default,
         };
         Self {
-            walk: TopicWalk::new(view, first_pass),
+            walk: TopicWalk::new(view, ranges(before.as_deref(), &after)),
             before,
             after,
             without_values: false,
             added_until: None,
-            class: Priority::High,
+            class,
             low_seen: false,
             specification: LastSpecification::default(),
             count: 0,
