@@ -53,13 +53,7 @@ impl Core {
         self.transfer_leadership(TRANSFER_PATIENCE + way).await;
         self.groups.consensus.signal_stop();
         self.replica.pending.set_admission_state(AdmissionState::Stopped);
-        if matches!(self.replica.log.state(), LogState::DiskFull(_)) {
-            // Ends the engine's wait for space, which may never come.
-            self.replica.log.close();
-        }
-        self.groups.consensus.stop(TASK_PATIENCE).await;
-        // Fails only if the engine's task has already ended.
-        let _gone = tokio::time::timeout(TASK_PATIENCE, self.raft.shutdown()).await;
+        self.stop_consensus().await;
         self.index.close();
         self.replica.log.close();
         let disconnected = async {
@@ -69,5 +63,25 @@ impl Core {
         join(self.groups.storage.stop(TASK_PATIENCE), disconnected).await;
         self.state.send_replace(NodeState::Stopped);
         tracing::info!(event = event::NODE_STOPPED, "replication has stopped");
+    }
+
+    /// Ends the engine, and the tasks that use it.
+    async fn stop_consensus(&self) {
+        let engine = async {
+            // Fails only if the engine's task has already ended.
+            let _gone = tokio::time::timeout(TASK_PATIENCE, self.raft.shutdown()).await;
+        };
+        let tasks = self.groups.consensus.stop(TASK_PATIENCE);
+        if !matches!(self.replica.log.state(), LogState::DiskFull(_)) {
+            tasks.await;
+            return engine.await;
+        }
+        // Closing the log ends the engine's wait for space, and with it the engine. The first call that waits for that end
+        // must not be cancelled, or the library panics in all later ones: so it is this one, and none of the tasks'.
+        let closing = async {
+            self.replica.log.close();
+            tasks.await
+        };
+        join(engine, closing).await;
     }
 }
