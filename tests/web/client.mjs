@@ -81,6 +81,23 @@ describe('client', { concurrency: true }, () => {
     assert.ok(gzipSync(readFileSync(CLIENT), { level: 9 }).length <= 15 * 1024);
   });
 
+  test('a socket that reports its close as an error is closed once', async () => {
+    let [sockets, closes] = [0, 0];
+    class WebSocket {
+      constructor() {
+        sockets += 1;
+        setTimeout(() => this.onerror({}));
+      }
+
+      close() {
+        closes += 1;
+        if (closes < 1_000) this.onerror({});
+      }
+    }
+    await assert.rejects(connect('http://127.0.0.1:1', { WebSocket, connectTimeout: 200 }), { name: 'Unreachable' });
+    assert.ok(closes > 0 && closes <= sockets, `${closes} of ${sockets}`);
+  });
+
   test('credentials are those of the options', async () => {
     const password = { password: { principal: 'ann', password: 'x' } };
     for (const [options, expected] of [
