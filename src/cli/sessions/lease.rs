@@ -21,6 +21,8 @@ const MARGIN_MAX: Duration = Duration::from_secs(2);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 /// Questions in the time of the lease.
 const QUESTIONS: u32 = 12;
+const UNCONFIRMED: &str =
+    "no node answers, or this command was suspended, and the lock may soon be another session's";
 
 /// Why the program has to end now.
 #[derive(Debug)]
@@ -75,7 +77,7 @@ pub(super) async fn lapses(
                        return late("the session has ended, and with it the lock");
                    }
                    () = tokio::time::sleep_until(answered + silence) => {
-                       return Lapse { reason: "no node answers, and the lock may soon be another session's", grace };
+                       return Lapse { reason: UNCONFIRMED, grace };
                    }
                }
         tokio::time::sleep_until((asked + pause).min(answered + silence)).await;

@@ -21,6 +21,8 @@ use crate::supervisor::{ExitCode, Supervisor};
 
 /// Others wait for the lock of a command that was killed.
 const SILENCE: Duration = Duration::from_secs(5);
+/// How long a command whose lease has ended tries to release the lock.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(3);
 /// The exit code of a command that was interrupted while it waited, as a shell gives it.
 const INTERRUPTED: ExitCode = ExitCode(130);
 const SUSPENDED: &str =
@@ -204,7 +206,11 @@ async fn run_under(
     }
     // A program that a signal has ended has the code that a shell gives it.
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
-    if !is_lapsed && !was_suspended && client.states().borrow().ended().is_none() {
+    let has_session = client.states().borrow().ended().is_none();
+    if has_session && (is_lapsed || was_suspended) {
+        // If no node answers, the lock ends with the session.
+        let _unanswered = tokio::time::timeout(RELEASE_PATIENCE, lock.release()).await;
+    } else if has_session {
         lock.release().await?;
     }
     Ok(ExitCode(u8::try_from(code).unwrap_or(u8::MAX)))

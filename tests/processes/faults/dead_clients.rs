@@ -155,6 +155,24 @@ fn the_program_of_a_suspended_command_has_ended_before_another_one_begins() {
 }
 
 #[test]
+fn a_command_that_resumes_late_in_its_lease_releases_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path());
+    let run = ["locks", "--reconnect-timeout", "20", "run", "l", "--", "sh", "-c"];
+    let mut command = cluster.start_command(&[&run[..], &["echo; exec sleep 100"]].concat());
+    BufReader::new(command.0.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+    let holder = Pid::from_child(&command.0);
+    kill_process(holder, Signal::STOP).unwrap();
+    // Longer than its connection lasts, and than the 11.3 s after which the program gets SIGTERM.
+    std::thread::sleep(Duration::from_secs(12));
+    kill_process(holder, Signal::CONT).unwrap();
+    assert!(code(&mut command.0).is_some_and(|code| code > 128));
+    let resumed = Instant::now();
+    cluster.until(&["locks", "list", "--json"], "\"lock\"", 0);
+    assert!(resumed.elapsed() < Duration::from_secs(15), "{:?}", resumed.elapsed());
+}
+
+#[test]
 fn a_pause_of_the_producer_is_no_latency() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path());
