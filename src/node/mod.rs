@@ -47,13 +47,13 @@ pub use self::offline::{
     Subject, accept_loss, backup, clear_doubts, compare_logs, explain, is_backup, members, restore,
     state_after,
 };
+pub(crate) use self::part_settings::workers;
 pub use self::remotes::spawn_remote_links;
 use self::start::build;
 use crate::config::settings::NodeSettings;
 use crate::domain::node::address::WebAddress;
 use crate::gateway::Gateway;
 use crate::local::LocalLog;
-
 pub use crate::replica::Retention;
 use crate::replication::Replication;
 use crate::supervisor::Supervisor;

@@ -131,7 +131,7 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
 }
 
 /// Threads that serve clients. The system counts the cores that affinity and control group leave to the process.
-pub(super) fn workers(settings: &NodeSettings) -> usize {
+pub(crate) fn workers(settings: &NodeSettings) -> usize {
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     settings.node.workers.map_or_else(cores, |workers| workers as usize)
 }

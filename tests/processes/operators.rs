@@ -270,10 +270,12 @@ fn a_history_is_loaded_with_its_headers() {
         let line = |line| serde_json::from_str::<Value>(line).unwrap()["headers"].clone();
         lines.lines().map(line).collect()
     };
-    run(&["set", "a", "1", "--add", "json"]);
-    run(&["set", "a", "2", "--header", "unit=oz"]);
+    run(&["set", "a", "1", "--add", "json", "--header", "unit=oz"]);
+    run(&["set", "a", "2"]);
+    let (_, _, cut) = quorate(&profile, &["topics", "history", "a", "--limit", "1"]);
+    assert!(cut.contains("raise --limit"), "{cut}");
     let history = run(&["history", "a", "--json"]);
-    let expected = [serde_json::json!({"unit": "oz"}), Value::Null];
+    let expected = [Value::Null, serde_json::json!({"unit": "oz"})];
     assert_eq!(headers(&history), expected);
     run(&["remove", "a"]);
     let file = dir.path().join("history.ndjson");

@@ -142,6 +142,7 @@ fn log_start(settings: &NodeSettings, configuration: Option<&Path>) {
         pid = std::process::id(),
         name = %settings.name,
         dir = %settings.dir.display(),
+        workers = crate::node::workers(settings),
         configuration = configuration.map(|path| tracing::field::display(path.display())),
         "quorate starts"
     );

@@ -73,7 +73,13 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
         left = left.saturating_sub(u32::try_from(page.values.len()).unwrap_or(u32::MAX));
         match page.next {
             Some(next) if left > 0 => from = Some(HistoryStart::Command(next)),
-            Some(_) => break,
+            Some(_) => {
+                let limit = history.limit;
+                output::note(format!(
+                    "{path} may have more than these {limit} values: raise --limit"
+                ));
+                break;
+            }
             None => {
                 if let Some(first) = page.purged_before {
                     output::note(format!("values before {first} have been purged from this node"));

@@ -55,13 +55,13 @@ pub(super) struct Set {
     #[arg(long, value_name = "TYPE")]
     add: Option<TopicType>,
     /// Publish the value even if the topic has the same one.
-    #[arg(long, conflicts_with_all = ["add", "locked"])]
+    #[arg(long, conflicts_with = "locked")]
     always: bool,
     /// Send the value to subscribers only: the topic keeps the value that it has.
-    #[arg(long, conflicts_with_all = ["add", "locked"])]
+    #[arg(long, conflicts_with = "locked")]
     transient: bool,
     /// Send this with the value, such as content-type=text/csv; may be given several times.
-    #[arg(long = "header", value_name = "KEY=VALUE", value_parser = property, conflicts_with_all = ["add", "locked"])]
+    #[arg(long = "header", value_name = "KEY=VALUE", value_parser = property, conflicts_with = "locked")]
     headers: Vec<(String, String)>,
     /// Only while the lock of `quorate locks run`, which started this command, is still held.
     #[arg(long)]
@@ -259,6 +259,10 @@ async fn set_value(
         if options == UpdateOptions::default() {
             client.set_topic(SetTopic { path, specification, constraint, value }).await
         } else {
+            // No command both adds a topic and has these options.
+            if let Some(specification) = specification {
+                client.add_topic(path, specification).await?;
+            }
             client.set_with(path, value, options).await
         }
     };
