@@ -179,7 +179,7 @@ impl World {
     pub(crate) async fn storm(&mut self, span: Duration) {
         let until = Instant::now() + span;
         while Instant::now() < until {
-            tokio::time::sleep(TICK).await;
+            self.sleep(TICK).await;
             self.observe();
             self.end_due_faults().await;
             for (kind, per_minute) in self.faults.rates.clone() {

@@ -39,6 +39,8 @@ const SPEEDS: (u64, u64) = (85, 115);
 const REST_POLL: Duration = Duration::from_millis(100);
 /// Observations of the nodes for each one of their logs, where these are kept for longer than that.
 const OBSERVATIONS_PER_LOG: u64 = 10;
+/// Between two readings of the logs on small disks: a full one purges entries some milliseconds after their commit.
+const SMALL_LOG_POLL: Duration = Duration::from_millis(2);
 /// Observations of the nodes for each check whether damage has been repaired.
 const OBSERVATIONS_PER_CHECK: u64 = 20;
 
@@ -184,6 +186,20 @@ impl World {
         self.faults.begun.clone()
     }
 
+    /// Lets time pass, so that no committed entry is purged unseen meanwhile.
+    async fn sleep(&mut self, span: Duration) {
+        let end = Instant::now() + span;
+        while self.plan.disks == Disks::Small && Instant::now() < end {
+            tokio::time::sleep_until(end.min(Instant::now() + SMALL_LOG_POLL)).await;
+            for machine in &self.machines {
+                self.witness.read_log(machine, &self.recorder);
+            }
+        }
+        if Instant::now() < end {
+            tokio::time::sleep_until(end).await;
+        }
+    }
+
     /// Observes every running node.
     pub(crate) fn observe(&mut self) {
         self.observations += 1;
@@ -216,7 +232,7 @@ impl World {
     pub(crate) async fn settle(&mut self, patience: Duration, is_idle: impl Fn() -> bool) {
         let until = Instant::now() + patience;
         while Instant::now() < until && !(is_idle() && self.is_at_rest()) {
-            tokio::time::sleep(REST_POLL).await;
+            self.sleep(REST_POLL).await;
             self.observe();
             self.end_due_faults().await;
         }

@@ -109,7 +109,7 @@ impl World {
             if Instant::now() >= end {
                 return false;
             }
-            tokio::time::sleep(MOMENT).await;
+            self.sleep(MOMENT).await;
             if Instant::now() >= tick {
                 tick += TICK;
                 self.observe();
