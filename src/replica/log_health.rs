@@ -20,6 +20,8 @@ const SHORTENING_PATIENCE: Duration = Duration::from_secs(10);
 /// Time from the last removal until the log is written again: readers still hold the removed files, and the writer
 /// retries at intervals.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
+/// The same in flushes, if that is longer: a snapshot and a purge follow the check that has found something to remove.
+const RELEASE_FLUSHES: u32 = 8;
 
 /// Why a node cannot write its log at the moment. It is temporary, or the node exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -72,10 +74,12 @@ impl SpaceReports {
 }
 
 impl Outlook {
-    /// Whether this log may yet free space for a log that has had none since `full_since`.
-    fn may_free_space(&self, full_since: Instant, now: Instant) -> bool {
+    /// Whether this log may yet free space for a log that has had none since `full_since`, on a disk whose flushes
+    /// take `flush`.
+    fn may_free_space(&self, full_since: Instant, now: Instant, flush: Duration) -> bool {
+        let patience = RELEASE_PATIENCE.max(flush * RELEASE_FLUSHES);
         self.checked_at < Some(full_since)
-            || self.shortenable_at.is_some_and(|at| now < at + RELEASE_PATIENCE)
+            || self.shortenable_at.is_some_and(|at| now < at + patience)
     }
 }
 
@@ -135,8 +139,9 @@ impl LogHealth {
             self.on_this_disk().for_each(|space| space.wanted.notify_one());
             Standstill { since: now, durable }
         });
+        let flush = self.flushes.usual();
         let is_waited_for = now < since + SHORTENING_PATIENCE
-            && self.on_this_disk().any(|space| space.outlook().may_free_space(since, now));
+            && self.on_this_disk().any(|space| space.outlook().may_free_space(since, now, flush));
         (!is_waited_for).then_some(DiskTrouble::Full)
     }
 
@@ -267,5 +272,17 @@ mod tests {
             log.disk.set_full(false);
             assert!(matches!(log.writer.step(None), Step::Flushed { .. }));
         }
+    }
+
+    #[test]
+    fn a_slow_disk_has_longer_to_free_space() {
+        let checked = Clock::system().now();
+        let at = Some(checked);
+        let outlook = Outlook { newest: SOMETHING, checked_at: at, shortenable_at: at };
+        let is_waited_for = |flush_ms| {
+            let now = checked + Duration::from_millis(1_250);
+            outlook.may_free_space(checked, now, Duration::from_millis(flush_ms))
+        };
+        assert_eq!([1, 400].map(is_waited_for), [false, true]);
     }
 }
