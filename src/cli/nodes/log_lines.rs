@@ -79,13 +79,14 @@ impl LogLines {
             let rest = text.get(written..).unwrap_or_default();
             let lost = rest.iter().filter(|byte| **byte == b'\n').count() as u64;
             let mut waiting = self.shared.waiting();
-            waiting.is_writing = false;
             waiting.lost += lost;
             let lost = if lost > 0 { 0 } else { std::mem::take(&mut waiting.lost) };
             drop(waiting);
             if lost > 0 {
                 tracing::warn!(event = event::LOG_LINES_LOST, lost, "log lines were lost");
             }
+            // Only now, so that a flush also waits for the count of the lost lines.
+            self.shared.waiting().is_writing = false;
             self.shared.changed.notify_all();
         }
     }
