@@ -20,8 +20,6 @@ const SHORTENING_PATIENCE: Duration = Duration::from_secs(10);
 /// Time from the last removal until the log is written again: readers still hold the removed files, and the writer
 /// retries at intervals.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
-/// The same in flushes, if that is longer: a snapshot and a purge follow the check that has found something to remove.
-const RELEASE_FLUSHES: u32 = 8;
 
 /// Why a node cannot write its log at the moment. It is temporary, or the node exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -63,8 +61,8 @@ struct SpaceReports {
 struct Outlook {
     newest: SpaceCheck,
     checked_at: Option<Instant>,
-    /// Time of the newest check that found something to remove.
-    shortenable_at: Option<Instant>,
+    /// When the space of the last removal can be written at the latest.
+    released_by: Option<Instant>,
 }
 
 impl SpaceReports {
@@ -74,12 +72,22 @@ impl SpaceReports {
 }
 
 impl Outlook {
-    /// Whether this log may yet free space for a log that has had none since `full_since`, on a disk whose flushes
-    /// take `flush`.
-    fn may_free_space(&self, full_since: Instant, now: Instant, flush: Duration) -> bool {
-        let patience = RELEASE_PATIENCE.max(flush * RELEASE_FLUSHES);
+    /// Whether this log may yet free space for a log that has had none since `full_since`. What a check has found is being
+    /// removed until the next check, which comes late on a slow disk.
+    fn may_free_space(&self, full_since: Instant, now: Instant) -> bool {
         self.checked_at < Some(full_since)
-            || self.shortenable_at.is_some_and(|at| now < at + patience)
+            || self.newest.can_be_shortened
+            || Some(now) < self.released_by
+    }
+
+    fn after(self, check: SpaceCheck, now: Instant) -> Self {
+        let released_by = match (self.newest.can_be_shortened, check.can_be_shortened) {
+            (_, true) => Some(now + RELEASE_PATIENCE),
+            // A removal that took long may have ended only just now.
+            (true, false) => self.released_by.max(Some(now + RELEASE_PATIENCE / 2)),
+            (false, false) => self.released_by,
+        };
+        Self { newest: check, checked_at: Some(now), released_by }
     }
 }
 
@@ -139,9 +147,8 @@ impl LogHealth {
             self.on_this_disk().for_each(|space| space.wanted.notify_one());
             Standstill { since: now, durable }
         });
-        let flush = self.flushes.usual();
         let is_waited_for = now < since + SHORTENING_PATIENCE
-            && self.on_this_disk().any(|space| space.outlook().may_free_space(since, now, flush));
+            && self.on_this_disk().any(|space| space.outlook().may_free_space(since, now));
         (!is_waited_for).then_some(DiskTrouble::Full)
     }
 
@@ -151,10 +158,8 @@ impl LogHealth {
 
     /// Records a check of this log's space.
     pub(crate) fn report_space(&self, check: SpaceCheck) {
-        let now = Some(self.clock.now());
         let mut outlook = self.space.outlook.lock().unwrap_or_else(PoisonError::into_inner);
-        let shortenable_at = if check.can_be_shortened { now } else { outlook.shortenable_at };
-        *outlook = Outlook { newest: check, checked_at: now, shortenable_at };
+        *outlook = outlook.after(check, self.clock.now());
     }
 
     /// The newest check of the other log on this disk; the default if there is none.
@@ -274,15 +279,17 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_slow_disk_has_longer_to_free_space() {
-        let checked = Clock::system().now();
-        let at = Some(checked);
-        let outlook = Outlook { newest: SOMETHING, checked_at: at, shortenable_at: at };
-        let is_waited_for = |flush_ms| {
-            let now = checked + Duration::from_millis(1_250);
-            outlook.may_free_space(checked, now, Duration::from_millis(flush_ms))
-        };
-        assert_eq!([1, 400].map(is_waited_for), [false, true]);
+    #[tokio::test(start_paused = true)]
+    async fn a_log_is_not_full_while_a_slow_disk_removes_what_was_found() {
+        let mut log = Fixture::new();
+        log.fill();
+        assert_eq!(log.health.lacks(), None);
+        log.health.report_space(SOMETHING);
+        advance(3 * RELEASE_PATIENCE).await;
+        assert_eq!(log.health.lacks(), None);
+        log.health.report_space(NOTHING);
+        assert_eq!(log.health.lacks(), None, "the writer has not tried again yet");
+        advance(RELEASE_PATIENCE).await;
+        assert_eq!(log.health.lacks(), Some(DiskTrouble::Full));
     }
 }
