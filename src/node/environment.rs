@@ -5,10 +5,11 @@ use std::sync::Arc;
 use quorate_storage::Disk;
 use quorate_storage::disk::RealDisk;
 use quorate_storage::index::IndexLocation;
+use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::config::settings::NodeSettings;
-use crate::replication::BootstrapSettings;
+use crate::replication::{BootstrapSettings, Replication};
 use crate::telemetry::prometheus::Recorder;
 use crate::transport::tls::{Authority, Identity};
 
@@ -56,6 +57,8 @@ pub struct SimulatedNode {
     pub peer_versions: (u16, u16),
     /// A planted fault: see [`Timing`](crate::replication::Timing).
     pub are_deadlines_short: bool,
+    /// Receives the node's replication as soon as that runs: a node may lead before its start has ended.
+    pub replication: watch::Sender<Option<Replication>>,
 }
 
 impl Environment {

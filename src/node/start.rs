@@ -89,7 +89,10 @@ pub(super) async fn build(
 ) -> Result<Node, NodeError> {
     let Environment { disk, clock, network, index } = environment;
     let health = Health::starting(clock.now());
-    let slot: watch::Sender<Option<Replication>> = watch::Sender::new(None);
+    let slot = match &network {
+        Network::System { .. } => watch::Sender::new(None),
+        Network::Simulated(node) => node.replication.clone(),
+    };
     let waiting = Waiting::default();
     let figures: Arc<OnceLock<NodeFigures>> = Arc::default();
     let workers = match network {

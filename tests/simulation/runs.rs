@@ -419,9 +419,7 @@ fn listed(text: &str) -> Vec<u64> {
 #[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
 fn two_runs_of_a_seed_are_identical() {
     let seeds: Vec<u64> = (1_000_001..1_000_011).collect();
-    let mut failed = run_all(&seeds, true);
-    // An open fault, see `docs/internals/testing.md`: on slow disks the first leader comes 0.5 s too late.
-    failed.retain(|seed| *seed != 1_000_008);
+    let failed = run_all(&seeds, true);
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
 }
 

@@ -129,6 +129,8 @@ struct Powered {
     /// Asks the node to stop gracefully.
     stop: watch::Sender<bool>,
     running: Arc<Mutex<Option<Running>>>,
+    /// Known before the node serves.
+    replication: watch::Receiver<Option<Replication>>,
     /// Why the node exited, if it did.
     ended: watch::Receiver<Option<Exit>>,
 }
@@ -280,6 +282,13 @@ impl Machine {
         running.filter(|node| !node.replication.has_stopped())
     }
 
+    /// The term in which the node leads, even if it does not serve yet.
+    pub(crate) fn led_term(&self) -> Option<u64> {
+        let replication = self.power.as_ref()?.replication.borrow();
+        let status = replication.as_ref().filter(|node| !node.has_stopped())?.consensus_status();
+        status.leads.then_some(status.term)
+    }
+
     pub(crate) fn host(&self) -> Option<&Host> {
         self.power.as_ref().map(|power| &power.host)
     }
@@ -331,7 +340,8 @@ impl Machine {
         let host = Host::new(self.node.to_string(), address_of(self.node));
         host.set_step_time(plan.pace.flush.0, plan.pace.flush.1);
         recorder.happened(Happening::Started { node: self.node, life: self.life });
-        let (settings, environment) = (self.settings(plan), self.environment(plan));
+        let (slot, replication) = watch::channel(None);
+        let (settings, environment) = (self.settings(plan), self.environment(plan, slot));
         let (stop, mut stopped) = watch::channel(false);
         let (ending, ended) = watch::channel(None);
         let running: Arc<Mutex<Option<Running>>> = Arc::default();
@@ -372,7 +382,7 @@ impl Machine {
                 ending.send_replace(Some(exit));
             });
         });
-        self.power = Some(Powered { host, process, stop, running, ended });
+        self.power = Some(Powered { host, process, stop, running, replication, ended });
     }
 
     /// Cuts the power. `seed` decides which of the unflushed bytes are on the disk.
@@ -457,7 +467,11 @@ impl Machine {
         Clock::starting_at(clock.wall_ms() + off_ms - WALL_OFF_MS)
     }
 
-    fn environment(&self, plan: Plan) -> Environment {
+    fn environment(
+        &self,
+        plan: Plan,
+        replication: watch::Sender<Option<Replication>>,
+    ) -> Environment {
         let certificates = certificates();
         let own = &certificates.nodes[usize::from(self.node.0) - 1];
         let node = SimulatedNode {
@@ -474,6 +488,7 @@ impl Machine {
                 None => PEER_VERSIONS,
             },
             are_deadlines_short: plan.are_deadlines_short,
+            replication,
         };
         let root = self.disk.clone();
         Environment {

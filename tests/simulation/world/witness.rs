@@ -36,11 +36,14 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    /// Observes a running node.
+    /// Observes a node: whether it leads, and its state once it serves.
     pub(crate) fn observe(&mut self, machine: &Machine, recorder: &Recorder) {
+        let (node, life, at) = (machine.node, machine.life, recorder.now());
+        if let Some(term) = machine.led_term() {
+            recorder.write(|history| history.consensus.leaders.push(Leading { node, term, at }));
+        }
         let Some(running) = machine.running() else { return };
         self.read_newest(machine);
-        let (node, life, at) = (machine.node, machine.life, recorder.now());
         let member = running.replication.member();
         self.cluster = Some((member.cluster.0, member.lineage.0));
         self.ids.insert(member.id, node);
@@ -59,10 +62,6 @@ impl Witness {
         recorder.write(|history| {
             let (entry, hash) = (state.applied(), state.hash());
             history.states.hashes.push(StateHash { node, at, entry, hash });
-            if consensus_status.leads {
-                let term = consensus_status.term;
-                history.consensus.leaders.push(Leading { node, term, at });
-            }
             let progress = Progress {
                 node,
                 life,
