@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::client::Client;
 use crate::client::error::RequestError;
-use crate::client::reading::ReadOptions;
+use crate::client::reading::{ReadOptions, pick};
 use crate::domain::id::{Index, TopicId};
 use crate::protocol::read::{Answer, History, PastUpdate, Query, UpdatePage};
 
@@ -67,9 +67,6 @@ impl Client {
         history: History,
         options: impl Into<ReadOptions>,
     ) -> Result<UpdatePage, RequestError> {
-        match self.read(Query::History(history), options.into()).await?.answer {
-            Answer::History(page) => Ok(page),
-            _ => Err(RequestError::Mismatched),
-        }
+        self.ask(Query::History(history), options, pick!(Answer::History(page) => page)).await
     }
 }

@@ -1,6 +1,6 @@
 //! Metric collectors, and the metrics, settings and log lines of all nodes.
 
-use super::ReadOptions;
+use super::pick;
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
@@ -49,10 +49,8 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn collectors(&self) -> Result<Vec<ListedCollector>, RequestError> {
-        match self.read(Query::Collectors, ReadOptions::default()).await?.answer {
-            Answer::Collectors { collectors } => Ok(collectors),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::Collectors;
+        self.ask(query, Level::Local, pick!(Answer::Collectors { collectors } => collectors)).await
     }
 
     /// The metrics of all members of the cluster, or of the one that the question names: one entry for

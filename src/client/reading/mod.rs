@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
 use crate::client::Client;
@@ -34,6 +35,17 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The items of a page, and the key of the next one.
 type Page<T> = (Vec<T>, Option<String>);
+
+/// A function that takes a value out of one kind of [`Answer`], and is `None` for all other kinds.
+macro_rules! pick {
+    ($kind:pat => $value:expr) => {
+        |answer: Answer| match answer {
+            $kind => Some($value),
+            _ => None,
+        }
+    };
+}
+pub(super) use pick;
 
 /// How current an answer must be, and how long to wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -174,10 +186,7 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn session_info(&self) -> Result<SessionInfo, RequestError> {
-        match self.read(Query::SessionInfo, ReadOptions::default()).await?.answer {
-            Answer::Session(session) => Ok(session),
-            _ => Err(RequestError::Mismatched),
-        }
+        self.ask(Query::SessionInfo, Level::Local, pick!(Answer::Session(session) => session)).await
     }
 
     /// The cluster as the node sees it, as JSON text. Answered without a quorum too.
@@ -185,10 +194,8 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn cluster_status(&self) -> Result<Bytes, RequestError> {
-        match self.read(Query::ClusterStatus, Level::Stale.into()).await?.answer {
-            Answer::ClusterStatus { json } => Ok(json),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::ClusterStatus;
+        self.ask(query, Level::Stale, pick!(Answer::ClusterStatus { json } => json)).await
     }
 
     /// Allows or forbids anonymous sessions in the whole cluster. By default they may only read. Needs
@@ -242,22 +249,31 @@ impl Client {
     }
 
     async fn configure(&self, query: Query) -> Result<(), RequestError> {
-        match self.read(query, ReadOptions::default()).await?.answer {
-            Answer::Configured => Ok(()),
-            _ => Err(RequestError::Mismatched),
-        }
+        self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }
 
-    /// Reads a list page by page. `query` asks for the page after a key; `page` is `None` for an answer of another kind.
+    /// Reads, and returns the value that `pick` takes out of the answer. An answer of another kind is
+    /// [`RequestError::Mismatched`].
+    pub(in crate::client) fn ask<T>(
+        &self,
+        query: Query,
+        options: impl Into<ReadOptions>,
+        pick: fn(Answer) -> Option<T>,
+    ) -> impl Future<Output = Result<T, RequestError>> {
+        // An `async fn` would keep a second copy of the query in every caller's future.
+        let reply = self.read(query, options.into());
+        reply.map(move |reply| pick(reply?.answer).ok_or(RequestError::Mismatched))
+    }
+
+    /// Reads a list page by page. `query` asks for the page after a key.
     async fn all_pages<T>(
         &self,
         query: fn(Option<String>) -> Query,
-        page: fn(Answer) -> Option<Page<T>>,
+        pick: fn(Answer) -> Option<Page<T>>,
     ) -> Result<Vec<T>, RequestError> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let answer = self.read(query(after), ReadOptions::default()).await?.answer;
-            let (items, next) = page(answer).ok_or(RequestError::Mismatched)?;
+            let (items, next) = self.ask(query(after), Level::Local, pick).await?;
             all.extend(items);
             if next.is_none() {
                 return Ok(all);

@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
+use crate::client::reading::pick;
 use crate::protocol::command::ClientCommand;
 use crate::protocol::read::remotes::{ListedRemote, WireRemote};
 use crate::protocol::read::{Answer, Query};
@@ -52,10 +53,7 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn remotes(&self) -> Result<Vec<ListedRemote>, RequestError> {
-        self.all_pages(Query::Remotes, |answer| match answer {
-            Answer::Remotes { remotes, next } => Some((remotes, next)),
-            _ => None,
-        })
-        .await
+        let pick = pick!(Answer::Remotes { remotes, next } => (remotes, next));
+        self.all_pages(Query::Remotes, pick).await
     }
 }

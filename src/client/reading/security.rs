@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::ReadOptions;
+use super::pick;
 use crate::client::Client;
 use crate::client::error::RequestError;
 use crate::clock::milliseconds;
@@ -10,7 +10,7 @@ use crate::protocol::read::security::{
     AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage, SecurityChange,
     SecurityRevision, SecurityRules, TokenRequest,
 };
-use crate::protocol::read::{Answer, Query};
+use crate::protocol::read::{Answer, Level, Query};
 
 /// How a script changes the security store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,10 +57,8 @@ impl Client {
         let _ = crate::entropy::fill(&mut id);
         let (id, script) = (u64::from_le_bytes(id), script.to_owned());
         let change = SecurityChange { id, script, replaces, expected, check };
-        match self.read(Query::ChangeSecurity(change), ReadOptions::default()).await?.answer {
-            Answer::SecurityChanged(version) => Ok(version),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::ChangeSecurity(change);
+        self.ask(query, Level::Local, pick!(Answer::SecurityChanged(version) => version)).await
     }
 
     /// The rules of a version of the security store, or with `None` of the newest version.
@@ -74,9 +72,8 @@ impl Client {
         let mut page = RulesPage { version, from: 0 };
         let mut script = String::new();
         loop {
-            let query = Query::SecurityRules(page);
-            let answer = self.read(query, ReadOptions::default()).await?.answer;
-            let Answer::SecurityRules(rules) = answer else { return Err(RequestError::Mismatched) };
+            let pick = pick!(Answer::SecurityRules(rules) => rules);
+            let rules = self.ask(Query::SecurityRules(page), Level::Local, pick).await?;
             script.push_str(&rules.script);
             let Some(from) = rules.next else { return Ok(SecurityRules { script, ..rules }) };
             // All parts are of one version.
@@ -89,10 +86,8 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn security_revisions(&self) -> Result<Vec<SecurityRevision>, RequestError> {
-        match self.read(Query::SecurityRevisions, ReadOptions::default()).await?.answer {
-            Answer::SecurityRevisions { revisions } => Ok(revisions),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::SecurityRevisions { revisions } => revisions);
+        self.ask(Query::SecurityRevisions, Level::Local, pick).await
     }
 
     /// Whether a principal may do something, and which rule decides that.
@@ -103,10 +98,8 @@ impl Client {
         &self,
         question: PermissionQuestion,
     ) -> Result<PermissionDecision, RequestError> {
-        match self.read(Query::Decide(question), ReadOptions::default()).await?.answer {
-            Answer::Decided(decision) => Ok(decision),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::Decide(question);
+        self.ask(query, Level::Local, pick!(Answer::Decided(decision) => decision)).await
     }
 
     /// The records of the audit trail whose numbers are above `after`, in order. If there is none yet,
@@ -117,10 +110,7 @@ impl Client {
     /// [`RequestError`].
     pub async fn audit(&self, after: u64, wait_ms: u32) -> Result<Vec<AuditEvent>, RequestError> {
         let page = Query::Audit(AuditPage { after, wait_ms });
-        match self.read(page, ReadOptions::default()).await?.answer {
-            Answer::Audit { events } => Ok(events),
-            _ => Err(RequestError::Mismatched),
-        }
+        self.ask(page, Level::Local, pick!(Answer::Audit { events } => events)).await
     }
 
     /// Makes a bearer token, with which a client opens sessions of a principal on any node.
@@ -133,9 +123,7 @@ impl Client {
         valid: Duration,
     ) -> Result<BearerToken, RequestError> {
         let asked = TokenRequest { principal: principal.to_owned(), valid_ms: milliseconds(valid) };
-        match self.read(Query::AddToken(asked), ReadOptions::default()).await?.answer {
-            Answer::Token { token, until_ms } => Ok(BearerToken { token, until_ms }),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::Token { token, until_ms } => BearerToken { token, until_ms });
+        self.ask(Query::AddToken(asked), Level::Local, pick).await
     }
 }

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::client::completion::{Answered, Detail};
 use crate::client::error::RequestError;
-use crate::client::reading::ReadOptions;
+use crate::client::reading::{ReadOptions, pick};
 use crate::client::value::{Value, arguments};
 use crate::domain::id::Index;
 use crate::domain::topic::path::TopicPath;
@@ -99,10 +99,7 @@ impl Client {
         read: TimeSeriesRead,
         options: impl Into<ReadOptions>,
     ) -> Result<TimeSeriesPage, RequestError> {
-        match self.read(Query::TimeSeries(read), options.into()).await?.answer {
-            Answer::TimeSeries(page) => Ok(page),
-            _ => Err(RequestError::Mismatched),
-        }
+        self.ask(Query::TimeSeries(read), options, pick!(Answer::TimeSeries(page) => page)).await
     }
 }
 

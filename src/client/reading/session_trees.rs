@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
+use crate::client::reading::pick;
 use crate::protocol::command::ClientCommand;
 use crate::protocol::read::session_trees::{ListedMapping, MappingRow};
 use crate::protocol::read::{Answer, Query};
@@ -53,10 +54,7 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn branch_mappings(&self) -> Result<Vec<ListedMapping>, RequestError> {
-        self.all_pages(Query::BranchMappings, |answer| match answer {
-            Answer::BranchMappings { mappings, next } => Some((mappings, next)),
-            _ => None,
-        })
-        .await
+        let pick = pick!(Answer::BranchMappings { mappings, next } => (mappings, next));
+        self.all_pages(Query::BranchMappings, pick).await
     }
 }

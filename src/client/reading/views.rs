@@ -1,12 +1,12 @@
 //! Topic views: rules that derive reference topics from source topics and keep them up to date.
 
-use super::ReadOptions;
+use super::pick;
 use crate::client::Client;
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
 use crate::protocol::command::ClientCommand;
 use crate::protocol::read::views::{ListedView, TopicExplanation, ViewPreview, ViewTrial};
-use crate::protocol::read::{Answer, Query};
+use crate::protocol::read::{Answer, Level, Query};
 
 impl Client {
     /// Adds a topic view, or replaces the one of the same name, which keeps its precedence. Returns
@@ -45,11 +45,7 @@ impl Client {
     /// # Errors
     /// [`RequestError`].
     pub async fn views(&self) -> Result<Vec<ListedView>, RequestError> {
-        self.all_pages(Query::Views, |answer| match answer {
-            Answer::Views { views, next } => Some((views, next)),
-            _ => None,
-        })
-        .await
+        self.all_pages(Query::Views, pick!(Answer::Views { views, next } => (views, next))).await
     }
 
     /// Explains a path: which views map a source to it, and which reference topics views derive from
@@ -59,10 +55,8 @@ impl Client {
     /// [`RequestError`].
     pub async fn explain_topic(&self, path: &str) -> Result<TopicExplanation, RequestError> {
         let query = Query::ExplainTopic(path.to_owned());
-        match self.read(query, ReadOptions::default()).await?.answer {
-            Answer::TopicExplained(explanation) => Ok(explanation),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::TopicExplained(explanation) => explanation);
+        self.ask(query, Level::Local, pick).await
     }
 
     /// Previews the reference topics that a view would derive from the current topics, and lists at
@@ -76,9 +70,7 @@ impl Client {
         limit: u32,
     ) -> Result<ViewPreview, RequestError> {
         let trial = ViewTrial { specification: specification.to_owned(), limit };
-        match self.read(Query::TryView(trial), ReadOptions::default()).await?.answer {
-            Answer::ViewTried(preview) => Ok(preview),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::TryView(trial);
+        self.ask(query, Level::Local, pick!(Answer::ViewTried(preview) => preview)).await
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 use crate::client::error::RequestError;
+use crate::client::reading::pick;
 use crate::client::sessions::locks::SessionLock;
 use crate::client::{Client, ReadLevel as Level};
 use crate::protocol::command::LockScope;
@@ -90,10 +91,8 @@ impl Client {
     /// [`RequestError`]; refused with 402 if the credentials are wrong, and with 215 if the session has
     /// a client identifier and the credentials belong to another principal.
     pub async fn reauthenticate(&self, credentials: Credentials) -> Result<(), RequestError> {
-        match self.read(Query::Reauthenticate(credentials), Level::Local.into()).await?.answer {
-            Answer::Configured => Ok(()),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::Reauthenticate(credentials);
+        self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }
 }
 
@@ -203,9 +202,7 @@ impl AuthenticationRequest {
         let handler = self.handler.to_string();
         let decision = CredentialsDecision { handler, id: self.shown.id, verdict };
         let query = Query::DecideCredentials(decision);
-        match self.client.read(query, Level::Local.into()).await?.answer {
-            Answer::CredentialsDecided(waited) => Ok(waited),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::CredentialsDecided(waited) => waited);
+        self.client.ask(query, Level::Local, pick).await
     }
 }

@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 
 use super::calls::Place;
 use crate::client::error::RequestError;
+use crate::client::reading::pick;
 use crate::client::shared::Shared;
 use crate::client::value::{Value, arguments};
 use crate::client::{Client, ReadLevel as Level};
@@ -153,10 +154,8 @@ impl Client {
         &self,
         after: Option<HandlerKey>,
     ) -> Result<(Vec<ListedHandler>, Option<HandlerKey>), RequestError> {
-        match self.read(Query::Handlers(after), Level::Local.into()).await?.answer {
-            Answer::Handlers { handlers, next } => Ok((handlers, next)),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::Handlers { handlers, next } => (handlers, next));
+        self.ask(Query::Handlers(after), Level::Local, pick).await
     }
 
     fn receive(

@@ -6,6 +6,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
+use crate::client::reading::pick;
 use crate::client::value::arguments;
 use crate::client::{Client, ReadLevel as Level};
 use crate::domain::id::Index;
@@ -87,10 +88,8 @@ impl SessionLock {
     /// [`RequestError`] if no node answers in time, or the session is over.
     pub async fn is_held(&self) -> Result<bool, RequestError> {
         let query = Query::Lock(LockWait { name: self.place.name.to_string(), wait_ms: 0 });
-        match self.place.client.read(query, Level::Local.into()).await?.answer {
-            Answer::Lock { sequence, .. } => Ok(sequence == Some(self.sequence)),
-            _ => Err(RequestError::Mismatched),
-        }
+        let pick = pick!(Answer::Lock { sequence, .. } => sequence);
+        Ok(self.place.client.ask(query, Level::Local, pick).await? == Some(self.sequence))
     }
 
     /// Releases the lock; the session that has waited longest gets it. Returns `false` if this session
@@ -214,15 +213,12 @@ impl Client {
     async fn wait_for_lock(&self, name: &TopicPath) -> Result<(Option<Index>, bool), RequestError> {
         let wait_ms = u32::try_from(WAIT.as_millis()).unwrap_or(u32::MAX);
         let query = Query::Lock(LockWait { name: name.as_str().to_owned(), wait_ms });
-        match self.read(query, Level::Local.into()).await {
-            Ok(reply) => match reply.answer {
-                Answer::Lock { sequence, waits } => Ok((sequence, waits)),
-                _ => Err(RequestError::Mismatched),
-            },
+        let pick = pick!(Answer::Lock { sequence, waits } => (sequence, waits));
+        match self.ask(query, Level::Local, pick).await {
             // No node could answer; the session keeps its place.
             Err(RequestError::ReadTimedOut) => Ok((None, true)),
             Err(error) if error.code().is_some_and(|code| code.is_transient()) => Ok((None, true)),
-            Err(error) => Err(error),
+            result => result,
         }
     }
 
@@ -235,9 +231,7 @@ impl Client {
         &self,
         after: Option<String>,
     ) -> Result<(Vec<ListedLock>, Option<String>), RequestError> {
-        match self.read(Query::Locks(after), Level::Local.into()).await?.answer {
-            Answer::Locks { locks, next } => Ok((locks, next)),
-            _ => Err(RequestError::Mismatched),
-        }
+        let query = Query::Locks(after);
+        self.ask(query, Level::Local, pick!(Answer::Locks { locks, next } => (locks, next))).await
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::client::completion::Detail;
 use crate::client::error::RequestError;
-use crate::client::reading::ReadOptions;
+use crate::client::reading::{ReadOptions, pick};
 use crate::client::{Client, ReadLevel as Level};
 use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::limits::PAGE_ITEMS_MAX;
@@ -222,14 +222,12 @@ impl SessionWatch {
             }
             let wait_ms = if end.is_some() { 0 } else { self.page.wait_ms };
             let query = Query::SessionEvents(SessionEventPage { wait_ms, ..self.page.clone() });
-            match self.client.read(query, Level::Local.into()).await {
-                Ok(reply) => match reply.answer {
-                    Answer::SessionEvents { events, next } => {
-                        self.page.after = next;
-                        self.events = events.into();
-                    }
-                    _ => return Err(RequestError::Mismatched),
-                },
+            let pick = pick!(Answer::SessionEvents { events, next } => (events, next));
+            match self.client.ask(query, Level::Local, pick).await {
+                Ok((events, next)) => {
+                    self.page.after = next;
+                    self.events = events.into();
+                }
                 // No node could answer: the session is still there.
                 Err(RequestError::ReadTimedOut) => {}
                 Err(error) if error.code().is_some_and(|code| code.is_transient()) => {}

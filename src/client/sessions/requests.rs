@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::client::error::RequestError;
 use crate::client::outbox::read_refusal;
+use crate::client::reading::pick;
 use crate::client::value::{Value, arguments};
 use crate::client::{Client, ReadLevel as Level};
 use crate::clock::milliseconds;
@@ -152,8 +153,8 @@ impl Client {
     ) -> Result<Responses, RequestError> {
         let (path, value) = (arguments::path(path)?, value.into().to_wire());
         let query = RecipientsQuery { path: path.to_string(), filter: filter.to_owned() };
-        let found = self.read(Query::Recipients(query), Level::Local.into()).await?.answer;
-        let Answer::Recipients(found) = found else { return Err(RequestError::Mismatched) };
+        let pick = pick!(Answer::Recipients(found) => found);
+        let found = self.ask(Query::Recipients(query), Level::Local, pick).await?;
         let (selected, client) = (found.sessions.len(), self.clone());
         let answers = futures::stream::iter(found.sessions).map(move |session| {
             let (client, path) = (client.clone(), path.clone());
