@@ -145,7 +145,7 @@ impl Shared {
         }
         let mut outbox = Outbox::new();
         let last = welcome.local.as_ref().map(|local| local.last_request);
-        outbox.use_local_log(last, (true, 0), &mut Completions::default());
+        outbox.use_local_log(last, true, 0, &mut Completions::default());
         let replicated = welcome.local.as_ref().map(LocalBranches::replicated).unwrap_or_default();
         Self {
             replicated,

@@ -235,7 +235,7 @@ impl Streams<'_> {
                 let message = BulkMessage::decode(kind, body).map_err(broken)?;
                 let is_end = matches!(message, BulkMessage::End { .. });
                 let taken = deliveries.bulk(bulk, position, message).map_err(|_| out_of_place())?;
-                settle(shared, deliveries, (&taken, position.index.is_local()));
+                settle(shared, deliveries, &taken, position.index.is_local());
                 Ok(if is_end { Next::Finished } else { Next::Read(source) })
             }
             Source::Rows(correlation) => {
@@ -263,21 +263,21 @@ fn take_event(
     match taken? {
         Taken::Later(event) => Ok(Some(event)),
         taken => {
-            settle(shared, deliveries, (&taken, is_local));
+            settle(shared, deliveries, &taken, is_local);
             Ok(None)
         }
     }
 }
 
 /// Updates the selections. Lock order: the outbox is locked inside the deliveries, never the other way.
-fn settle(shared: &Shared, deliveries: &mut SubscriptionState, (taken, is_local): (&Taken, bool)) {
+fn settle(shared: &Shared, deliveries: &mut SubscriptionState, taken: &Taken, is_local: bool) {
     match taken {
         Taken::Complete(requests) => {
             let mut outbox = shared.outbox();
             let current = outbox.delivered(requests, is_local);
             let finished = !outbox.selects_of(is_local).is_any_unfinished();
             drop(outbox);
-            deliveries.mark_current(&current, (finished, is_local));
+            deliveries.mark_current(&current, finished, is_local);
         }
         Taken::Reset(position) => shared.outbox().selects_of(is_local).reset(*position),
         Taken::Done | Taken::Later(_) => {}

@@ -100,9 +100,9 @@ fn adopt(shared: &Shared, welcomed: Accepted) -> Result<Link, SessionEnded> {
             outbox.selects.expect_reset();
         }
         let last = welcome.local.as_ref().map(|local| local.last_request);
-        let is_same = (is_same_local_log, welcome.last_request);
         let mut completions = Completions::default();
-        let places = outbox.use_local_log(last, is_same, &mut completions);
+        let places =
+            outbox.use_local_log(last, is_same_local_log, welcome.last_request, &mut completions);
         drop(outbox);
         completions.deliver();
         shared.window.give_back(places as usize);

@@ -111,7 +111,8 @@ impl FailureDetector {
         now: Instant,
         last_seen: Instant,
         waiting_since: Option<Instant>,
-        (listening, quiet): (bool, Duration),
+        listening: bool,
+        quiet: Duration,
     ) -> (Verdict, Option<Instant>) {
         if self.pinged.is_some_and(|pinged| last_seen > pinged) {
             self.pinged = None;
@@ -172,7 +173,7 @@ mod tests {
         let at = |ms| start + MS(ms);
         let mut watcher = watcher();
         let mut check = |ms, last_seen, waiting: Option<u64>| {
-            watcher.check(at(ms), at(last_seen), waiting.map(at), (false, MS(9_000)))
+            watcher.check(at(ms), at(last_seen), waiting.map(at), false, MS(9_000))
         };
         assert_eq!(check(0, 0, None), (Verdict::Well, None));
         assert_eq!(check(100, 0, Some(100)), (Verdict::Well, Some(at(225))));
@@ -192,7 +193,7 @@ mod tests {
         let at = |ms| start + MS(ms);
         let mut watcher = watcher();
         let mut check = |ms, last_seen, listening| {
-            watcher.check(at(ms), at(last_seen), None, (listening, MS(9_000)))
+            watcher.check(at(ms), at(last_seen), None, listening, MS(9_000))
         };
         assert_eq!(check(10_000, 0, false), (Verdict::Well, None));
         assert_eq!(check(10_000, 9_000, true), (Verdict::Well, Some(at(11_500))));
@@ -210,7 +211,7 @@ mod tests {
         }
         assert_eq!(seen.quiet(), QUIET_MIN);
         let (mut watcher, last) = (watcher(), seen.last());
-        let mut check = |ms| watcher.check(last + MS(ms), last, None, (true, seen.quiet())).0;
+        let mut check = |ms| watcher.check(last + MS(ms), last, None, true, seen.quiet()).0;
         assert_eq!(
             [450, 500, 1_050, 1_100].map(&mut check),
             [Verdict::Well, Verdict::Ping, Verdict::Well, Verdict::Suspect]

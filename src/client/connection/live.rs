@@ -275,7 +275,7 @@ async fn write(
             (outbox.waiting_since(), outbox.paused_until())
         };
         let (verdict, next) =
-            watcher.check(now, last_seen.last(), waiting_since, (listening, last_seen.quiet()));
+            watcher.check(now, last_seen.last(), waiting_since, listening, last_seen.quiet());
         let silent = verdict == Verdict::Suspect;
         failover.send_if_modified(|failover| match *failover {
             FailoverReason::None if silent => {

@@ -174,7 +174,7 @@ impl SubscriptionState {
             delivery::Event::Subscribed { topic, .. } if self.log.topics.contains(topic) => {}
             delivery::Event::Subscribed { topic, specification, path } => {
                 let topic = self.log.topics.describe(topic, specification, path);
-                self.introduce(topic, Index::default(), position, (None, Headers::none()));
+                self.introduce(topic, Index::default(), position, None, Headers::none());
             }
             delivery::Event::Unsubscribed { topic, reason } => {
                 self.log.taken_too_slowly.remove(&topic);

@@ -302,7 +302,7 @@ impl SubscriptionState {
 
     /// These local streams have received all initial values or all initial notifications. `finished`: no
     /// change is unfinished in one of the logs, so no other node will repeat its notifications.
-    pub(super) fn mark_current(&mut self, numbers: &[u64], (finished, is_local): (bool, bool)) {
+    pub(super) fn mark_current(&mut self, numbers: &[u64], finished: bool, is_local: bool) {
         self.streams.push_current(numbers, self.log.newest);
         if finished && (is_local || !self.is_replaying()) {
             self.streams.end_of_lists(is_local);
@@ -370,7 +370,7 @@ impl SubscriptionState {
                     let set = Position { index: version, ordinal: 0 };
                     let position = if value.is_some() { set } else { as_of };
                     let topic = self.log.topics.describe(topic, specification, path);
-                    self.introduce(topic, version, position, (value, headers));
+                    self.introduce(topic, version, position, value, headers);
                 }
                 Ok(Taken::Done)
             }
@@ -398,7 +398,8 @@ impl SubscriptionState {
         topic: Topic,
         version: Index,
         position: Position,
-        (value, headers): (Option<Bytes>, Headers),
+        value: Option<Bytes>,
+        headers: Headers,
     ) {
         let id = topic.id;
         let routes = self.log.topics.share_routes(self.streams.routes(&topic.path));

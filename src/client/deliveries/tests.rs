@@ -344,7 +344,7 @@ fn a_reset_starts_over_even_at_lower_positions() {
     event(&mut deliveries, 5, Wire::Initial { request: 0, bulk: 1 });
     deliveries.bulk(1, at(2), item(4, 1, "a", "w")).unwrap();
     assert_eq!(deliveries.bulk(1, at(2), END), Ok(Taken::Complete(vec![0])));
-    deliveries.mark_current(&[number], (true, false));
+    deliveries.mark_current(&[number], true, false);
     event(&mut deliveries, 6, value(1, "v"));
     assert_eq!(
         received(&mut deliveries, &mut all),

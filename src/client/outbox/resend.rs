@@ -44,7 +44,8 @@ impl Outbox {
     pub(in crate::client) fn use_local_log(
         &mut self,
         last: Option<u64>,
-        (is_same, last_request): (bool, u64),
+        is_same: bool,
+        last_request: u64,
         completions: &mut Completions,
     ) -> u32 {
         self.has_local = last.is_some();

@@ -125,7 +125,7 @@ impl Client {
         let weight = self.admit_value(&value)?;
         self.shared().place(weight).await?;
         let (sender, answer) = oneshot::channel();
-        let request = self.write_update(target, (&value, &options), weight, Waiter::One(sender))?;
+        let request = self.write_update(target, &value, &options, weight, Waiter::One(sender))?;
         Ok(Pending { request, answer })
     }
 
@@ -347,7 +347,8 @@ impl Client {
     pub(in crate::client) fn write_update(
         &self,
         target: &Target,
-        (value, options): (&Value<'_>, &UpdateOptions),
+        value: &Value<'_>,
+        options: &UpdateOptions,
         weight: u32,
         waiter: Waiter,
     ) -> Result<u64, RequestError> {

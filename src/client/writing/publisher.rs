@@ -101,7 +101,7 @@ impl Publisher {
         let weight = self.client.admit_value(&value)?;
         let Ok(own) = self.window.acquire().await else { return Err(self.client.shared().over()) };
         self.client.shared().place(weight).await?;
-        let request = self.write(target, (&value, options), weight, tag)?;
+        let request = self.write(target, &value, options, weight, tag)?;
         own.forget();
         Ok(request)
     }
@@ -110,12 +110,13 @@ impl Publisher {
     fn write(
         &self,
         target: &Target,
-        update: (&Value<'_>, &UpdateOptions),
+        value: &Value<'_>,
+        options: &UpdateOptions,
         weight: u32,
         tag: u64,
     ) -> Result<u64, RequestError> {
         let waiter = Waiter::Collector(Arc::clone(&self.collector), tag);
-        self.client.write_update(target, update, weight, waiter)
+        self.client.write_update(target, value, options, weight, waiter)
     }
 
     /// As [`send`](Self::send), without waiting.
@@ -131,7 +132,7 @@ impl Publisher {
         let weight = self.client.admit_value(&value)?;
         let Ok(own) = self.window.try_acquire() else { return Err(RequestError::WindowFull) };
         self.client.shared().try_place(weight)?;
-        let request = self.write(target, (&value, &UpdateOptions::default()), weight, tag)?;
+        let request = self.write(target, &value, &UpdateOptions::default(), weight, tag)?;
         own.forget();
         Ok(request)
     }

@@ -364,8 +364,8 @@ impl EventMessage {
                 let (position, last, topic, value) = (*position, *last, *topic, value.as_deref());
                 match *base {
                     Some(base) => {
-                        let delta = (value.unwrap_or_default(), headers);
-                        put_delta_frame(buffer, position, last, topic, base, delta);
+                        let delta = value.unwrap_or_default();
+                        put_delta_frame(buffer, position, last, topic, base, delta, headers);
                     }
                     None => put_value(buffer, position, last, topic, value, (headers, *transient)),
                 }

@@ -71,7 +71,7 @@ pub fn put_delta(
     if !value_delta::put(&mut delta, former, value) {
         return false;
     }
-    put_delta_frame(buffer, position, last, topic, base, (&delta, headers));
+    put_delta_frame(buffer, position, last, topic, base, &delta, headers);
     true
 }
 
@@ -81,7 +81,8 @@ pub(super) fn put_delta_frame(
     last: bool,
     topic: TopicId,
     base: Index,
-    (delta, headers): (&[u8], &Headers),
+    delta: &[u8],
+    headers: &Headers,
 ) {
     put_frame(buffer, kind::DELTA, |body| {
         put_position(body, position);
