@@ -23,10 +23,11 @@ use crate::domain::topic::value::TypedValue;
 /// The entries that a few bytes describe, and the machine that applied them.
 ///
 /// Each command's origin is made from the machine as it is then, so most commands are admitted.
+/// The limits of its views are low, so that commands leave work to later ones.
 #[must_use]
 pub fn script(input: &[u8]) -> (Vec<Payload>, Machine) {
     let mut choices = Choices::of(input);
-    let mut machine = Machine::new();
+    let mut machine = Machine::new().with_low_limits();
     let mut entries = Vec::new();
     let mut log_time_ms = 0;
     if choices.one_in(2) {
@@ -78,7 +79,7 @@ fn raise_feature_level(machine: &mut Machine) -> [Payload; 2] {
 /// When one of these does not hold.
 pub fn machine_commands(input: &[u8]) {
     let (entries, built) = script(input);
-    let mut machine = Machine::new();
+    let mut machine = Machine::new().with_low_limits();
     let mut history: Vec<(Applied, u64)> = Vec::new();
     let middle = entries.len() / 2;
     let mut restored = None;
@@ -94,7 +95,7 @@ pub fn machine_commands(input: &[u8]) {
         }
     }
     assert_eq!(machine.hash(), built.hash(), "the same entries give the same state");
-    let mut restored = restored.unwrap_or_default();
+    let mut restored = restored.unwrap_or_default().with_low_limits();
     let rest = entries.iter().zip(1..).zip(&history).skip(middle);
     for ((payload, entry), (applied, hash)) in rest {
         assert_eq!(
@@ -180,6 +181,12 @@ pub fn every_command() -> Vec<Command> {
 }
 
 impl Machine {
+    /// The same state with limits of views that a few commands reach. A snapshot does not keep them.
+    pub(in crate::domain) fn with_low_limits(mut self) -> Self {
+        self.views.lower_limits();
+        self
+    }
+
     /// Removes all reference topics, and lets the views begin anew.
     #[cfg(test)]
     pub(in crate::domain) fn forget_references(&mut self) {
@@ -307,7 +314,7 @@ mod tests {
             .take(4_000)
             .collect();
             let (entries, _) = script(&input);
-            let mut machine = Machine::new();
+            let mut machine = Machine::new().with_low_limits();
             for (payload, entry) in entries.iter().zip(1..) {
                 for answered in machine.apply(entry, payload).outcomes {
                     let text = format!("{:?}", answered.outcome);

@@ -21,9 +21,10 @@ use crate::domain::topic::update_options::UpdateOptions;
 
 pub(super) const ADMIN: SessionId = SessionId(9);
 
-/// A session of it may do everything.
+/// The limits of its views are low, and a session of it may do everything.
 pub(super) fn fixture() -> Fixture {
     let mut fixture = Fixture::newest();
+    fixture.machine = fixture.machine.with_low_limits();
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(ADMIN) }));
     fixture
@@ -528,7 +529,7 @@ proptest! {
         }
         let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
         prop_assert_eq!(restored.hash(), fixture.machine.hash());
-        let mut restored = Fixture { machine: restored, ..fixture.clone() };
+        let mut restored = Fixture { machine: restored.with_low_limits(), ..fixture.clone() };
         let commands = finish(&mut fixture, 7);
         prop_assert_eq!(finish(&mut restored, 7), commands);
         prop_assert_eq!(restored.machine.hash(), fixture.machine.hash());

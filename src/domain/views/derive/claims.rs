@@ -15,9 +15,7 @@ use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::record::{DigestedValue, Topic};
 use crate::domain::topic::specification::TopicType;
 use crate::domain::views::map::{Mapped, Missing};
-use crate::domain::views::table::{
-    Claim, Claimed, OF_ALL_BYTES_MAX, Occasion, Outputs, PassedValue, View,
-};
+use crate::domain::views::table::{Claim, Claimed, Occasion, Outputs, PassedValue, View};
 use crate::domain::views::timing::Reading;
 
 impl Derivation<'_, '_> {
@@ -151,7 +149,7 @@ impl Derivation<'_, '_> {
         value: Option<&Bytes>,
     ) -> bool {
         let bytes = value.map_or(0, Bytes::len);
-        if self.topics.reference_bytes() + bytes <= OF_ALL_BYTES_MAX {
+        if self.topics.reference_bytes() + bytes <= self.views.limits.reference_bytes {
             // Beside the former value, too.
             return true;
         }
@@ -162,7 +160,7 @@ impl Derivation<'_, '_> {
         }
         let former = there.and_then(Topic::value).map_or(0, Bytes::len);
         let others = self.topics.reference_bytes().saturating_sub(former);
-        let has_room = bytes <= former || others + bytes <= OF_ALL_BYTES_MAX;
+        let has_room = bytes <= former || others + bytes <= self.views.limits.reference_bytes;
         if !has_room {
             self.withdraw(path);
             self.views.set_full(number);

@@ -16,14 +16,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::map::{Look, Missing, Source, SourceValue, Work};
-use super::table::{
-    FEW_COMPARISONS, Occasion, PassedValue, Postponed, View, ViewTable, comparisons,
-};
+use super::table::{Occasion, PassedValue, Postponed, View, ViewTable, comparisons};
 use super::timing::Reading;
 use crate::domain::context::{Context, Effects};
 use crate::domain::effect::Effect;
 use crate::domain::id::TopicId;
-use crate::domain::limits::{VIEW_CHAIN_MAX, VIEW_WORK_MAX};
+use crate::domain::limits::VIEW_CHAIN_MAX;
 use crate::domain::security::permission::PathPermission;
 use crate::domain::security::revisions::VersionedStore;
 use crate::domain::topic::info::TopicInfo;
@@ -43,8 +41,6 @@ const COMPARED_PER_WORK: usize = 16;
 /// loaded a snapshot or views were put. Without a share in each, thousands of topics could be updated in one entry of the log
 /// then, whose comparisons with thousands of selectors take seconds.
 const UPDATES_PER_SEARCH: usize = 32;
-/// The most work of one command: so little in unit tests that much is left to others.
-const WORK_MAX: usize = if cfg!(test) { 30 } else { VIEW_WORK_MAX };
 
 /// What a command does for the views beside passing its own changes to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +84,7 @@ pub(in crate::domain) fn derive(
         CatchUp::With(work) => work,
         CatchUp::Nothing | CatchUp::WithinEntry => views.work_left(entry),
     };
-    let (open, work) = (BTreeMap::new(), work.min(WORK_MAX));
+    let (open, work) = (BTreeMap::new(), work.min(views.limits.command_work));
     let mut derivation =
         Derivation { topics, views, context, effects, open, work, done: 0, compared: 0 };
     derivation.take_in();
@@ -205,14 +201,16 @@ impl Derivation<'_, '_> {
     /// Passes a topic to the views that select it, from a number on. Gives the next one when the work is done.
     fn visit(&mut self, path: &TopicPath, from: u64, occasion: Occasion) -> Option<u64> {
         let comparisons = self.views.selectors.comparisons(path);
+        let few = self.views.limits.few_comparisons;
         // Another topic is compared with all selectors. Afterwards the result is remembered, or found again by a node that
         // has loaded a snapshot: it counts the same.
         self.compare(match occasion.is_new && from == 0 {
             true => 1 + comparisons,
-            false => 1 + comparisons.min(FEW_COMPARISONS) + comparisons / UPDATES_PER_SEARCH,
+            false => 1 + comparisons.min(few) + comparisons / UPDATES_PER_SEARCH,
         });
         let topic = self.topics.at(path).map(|topic| topic.info().id);
-        let views = self.views.selectors.selecting(path, topic, from, usize::MAX);
+        let views =
+            self.views.selectors.selecting(path, topic, from, usize::MAX, &self.views.limits);
         for (done, number) in views.into_iter().enumerate() {
             // One at least, so that there is an end.
             if self.work == 0 && done > 0 {
@@ -347,7 +345,8 @@ mod tests {
         fixture.send_all(ADMIN, (0..30).map(add));
         finish(&mut fixture, 2_000);
         let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
-        let mut both = [Fixture { machine: restored, ..fixture.clone() }, fixture];
+        let mut both =
+            [Fixture { machine: restored.with_low_limits(), ..fixture.clone() }, fixture];
         for round in 0..3 {
             for one in &mut both {
                 if round == 1 {

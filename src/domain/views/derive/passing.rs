@@ -20,7 +20,9 @@ impl Derivation<'_, '_> {
             }
             let topic = self.topics.at(&turn.topic).map(|topic| topic.info().id);
             let views = match topic {
-                Some(_) => self.views.selectors.selecting(&turn.topic, topic, next, 2),
+                Some(_) => {
+                    self.views.selectors.selecting(&turn.topic, topic, next, 2, &self.views.limits)
+                }
                 // It was removed: nobody gets its value.
                 None => Vec::new(),
             };
@@ -175,7 +177,7 @@ mod tests {
         assert!((100..500).contains(&done), "an entry does a bounded amount of work: {done}");
         let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
         assert!(restored.to_records().eq(fixture.machine.to_records()));
-        let mut restored = Fixture { machine: restored, ..fixture.clone() };
+        let mut restored = Fixture { machine: restored.with_low_limits(), ..fixture.clone() };
         let rest: Vec<String> = (done + 1..=600).map(|number| number.to_string()).collect();
         assert_eq!(follow(&mut fixture, "c"), rest);
         assert_eq!(follow(&mut restored, "c"), rest);

@@ -3,14 +3,14 @@
 use imbl::OrdSet;
 
 use super::items::outputs_item;
-use super::{Claim, Claimed, Contest, OF_ALL_MAX, OF_VIEW_MAX, Outputs, View, ViewTable};
+use super::{Claim, Claimed, Contest, Outputs, View, ViewTable};
 use crate::domain::topic::path::TopicPath;
 
 impl ViewTable {
     /// Whether there is room for one more reference topic of a view.
     pub(in crate::domain::views) fn has_room(&self, number: u64) -> bool {
         let of_view = self.views.get(&number).map_or(0, View::references);
-        self.references < OF_ALL_MAX && of_view < OF_VIEW_MAX
+        self.references < self.limits.references && of_view < self.limits.references_of_view
     }
 
     /// Records what a view makes of a source; none: nothing.

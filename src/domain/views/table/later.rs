@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use super::items::{postponed_item, waiting_item};
-use super::{
-    BACKLOG_MAX, OF_ALL_BYTES_MAX, OF_ALL_MAX, OF_VIEW_MAX, Postponed, Progress, ViewTable,
-    WAITING_MAX,
-};
+use super::{Postponed, Progress, ViewTable};
 use crate::domain::id::Index;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::views::timing::{Reading, Waiting, WaitingChange};
@@ -32,10 +29,10 @@ impl ViewTable {
     pub(super) fn can_continue(&self, number: u64) -> bool {
         let Some(view) = self.views.get(&number) else { return false };
         let has_delay = view.definition.specification.options.delay_ms.is_some();
-        let has_room = self.references < OF_ALL_MAX / 10 * 9
-            && view.references < OF_VIEW_MAX / 10 * 9
-            && self.reference_bytes < OF_ALL_BYTES_MAX / 10 * 9
-            && !(has_delay && self.delayed_bytes > WAITING_MAX / 2);
+        let has_room = self.references < self.limits.references / 10 * 9
+            && view.references < self.limits.references_of_view / 10 * 9
+            && self.reference_bytes < self.limits.reference_bytes / 10 * 9
+            && !(has_delay && self.delayed_bytes > self.limits.waiting_bytes / 2);
         view.progress != Progress::Complete || view.is_full && has_room
     }
 
@@ -53,7 +50,7 @@ impl ViewTable {
                 let occasion = before.occasion.and(postponed.occasion);
                 Postponed { again: true, occasion, ..before }
             }
-            None if self.backlog.len() >= BACKLOG_MAX => return self.begin_again(),
+            None if self.backlog.len() >= self.limits.backlog => return self.begin_again(),
             None => postponed,
         };
         self.sum.add(postponed_item(&place, postponed));
@@ -85,7 +82,7 @@ impl ViewTable {
 
     /// Records a change that is due at a log time; false if there is no room.
     pub(in crate::domain::views) fn wait(&mut self, due_ms: u64, waiting: Waiting) -> bool {
-        if *self.bytes_like(&waiting.change) + waiting.bytes() > WAITING_MAX {
+        if *self.bytes_like(&waiting.change) + waiting.bytes() > self.limits.waiting_bytes {
             return false;
         }
         self.newest_waiting += 1;

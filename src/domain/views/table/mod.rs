@@ -6,6 +6,7 @@ mod later;
 mod passing;
 mod restore;
 mod selectors;
+mod view_limits;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use imbl::{OrdMap, OrdSet};
 
 pub(in crate::domain) use self::passing::{PassedValue, Passing, Turn};
 use self::selectors::ViewSelectors;
-pub(super) use self::selectors::{FEW_COMPARISONS, comparisons};
+pub(super) use self::selectors::comparisons;
+use self::view_limits::ViewLimits;
 use super::specification::ViewSpecification;
 use super::timing::{Reading, Waiting, Window};
 use crate::domain::hash::ItemSum;
@@ -24,15 +26,6 @@ use crate::domain::outcome::Rejection;
 use crate::domain::security::revisions::VersionedStore;
 use crate::domain::security::rights::Rights;
 use crate::domain::topic::path::TopicPath;
-
-// The limits are low in unit tests, so that they are reached.
-const OF_VIEW_MAX: usize = if cfg!(test) { 2_000 } else { limits::VIEW_REFERENCES_MAX };
-const OF_ALL_MAX: usize = if cfg!(test) { 3_000 } else { limits::REFERENCES_MAX };
-pub(super) const OF_ALL_BYTES_MAX: usize =
-    if cfg!(test) { 640 * 1024 } else { limits::REFERENCES_BYTES_MAX };
-const WAITING_MAX: usize = if cfg!(test) { 256 * 1024 } else { limits::VIEWS_WAITING_BYTES_MAX };
-const ENTRY_WORK_MAX: usize = if cfg!(test) { 1_000 } else { limits::VIEW_ENTRY_WORK_MAX };
-const BACKLOG_MAX: usize = if cfg!(test) { 1_000 } else { limits::VIEWS_BACKLOG_MAX };
 
 /// What never changes until the view is put again.
 #[derive(Debug, PartialEq, Eq)]
@@ -167,6 +160,7 @@ pub struct ViewTable {
     /// The newest entry of the log with commands of clients that have changed topics, and the work that they were.
     entry_work: (u64, usize),
     sum: ItemSum,
+    pub(super) limits: ViewLimits,
 }
 
 impl View {
@@ -283,6 +277,12 @@ impl Progress {
 }
 
 impl ViewTable {
+    /// Replaces the limits by ones that tests reach.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(in crate::domain) fn lower_limits(&mut self) {
+        self.limits = ViewLimits::LOW;
+    }
+
     /// There are no views.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -391,8 +391,15 @@ impl ViewTable {
         self.take(number);
         if self.views.is_empty() {
             // What was left to do was for views.
-            let Self { newest, newest_waiting, rights_version, entry_work, .. } = *self;
-            *self = Self { newest, newest_waiting, rights_version, entry_work, ..Self::default() };
+            let Self { newest, newest_waiting, rights_version, entry_work, limits, .. } = *self;
+            *self = Self {
+                newest,
+                newest_waiting,
+                rights_version,
+                entry_work,
+                limits,
+                ..Self::default()
+            };
         }
     }
 
@@ -419,7 +426,7 @@ impl ViewTable {
     /// How much work further commands of an entry may do.
     pub(super) fn work_left(&self, entry: u64) -> usize {
         let (of, done) = self.entry_work;
-        ENTRY_WORK_MAX.saturating_sub(if of == entry { done } else { 0 })
+        self.limits.entry_work.saturating_sub(if of == entry { done } else { 0 })
     }
 
     /// Counts the work of a command.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{ViewTable, WAITING_MAX};
+use super::ViewTable;
 use crate::domain::hash::{ItemKind, digest, item};
 use crate::domain::id::Index;
 use crate::domain::topic::headers::Headers;
@@ -104,7 +104,7 @@ impl ViewTable {
         });
         let turn = Turn { number, depth: Reverse(topic.derivation), topic: topic.path.clone() };
         let passing = Passing { next: 0, value: Arc::new(value()) };
-        while self.passing_bytes + passing.bytes(&turn) > WAITING_MAX
+        while self.passing_bytes + passing.bytes(&turn) > self.limits.waiting_bytes
             && let Some(oldest) = self.passing.get_min().map(|(turn, _)| turn.clone())
         {
             self.set_passing(&oldest, None);

@@ -67,7 +67,7 @@ impl ViewTable {
     /// The same views before they were applied to any topic.
     #[cfg(test)]
     pub(in crate::domain) fn anew(&self) -> Self {
-        let mut anew = Self { newest: self.newest, ..Self::default() };
+        let mut anew = Self { newest: self.newest, limits: self.limits, ..Self::default() };
         for view in self.iter() {
             let ViewDefinition { number, name, specification, principal, roles, put } =
                 &*view.definition;

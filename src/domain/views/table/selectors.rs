@@ -4,19 +4,14 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::ViewLimits;
 use crate::domain::id::TopicId;
-use crate::domain::limits;
 use crate::domain::selector::Selector;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::tree::TopicTree;
 
-/// Comparisons that are made again for each change of a topic, since a search for their result takes as long. So few in
-/// unit tests that results are remembered.
-pub(in crate::domain::views) const FEW_COMPARISONS: usize = if cfg!(test) { 1 } else { 16 };
 /// Estimated memory of compiled expressions whose comparison takes as long as that of a plain selector, in bytes.
 const COMPILED_PER_COMPARISON: usize = 256;
-const REMEMBERED_BYTES_MAX: usize =
-    if cfg!(test) { 32 * 1024 } else { limits::VIEWS_REMEMBERED_BYTES_MAX };
 /// Estimated memory of what is remembered of one topic, in bytes.
 const TOPIC_BYTES: usize = 48;
 /// Estimated memory of a list of views without their numbers, in bytes.
@@ -24,7 +19,7 @@ const LIST_BYTES: usize = 64;
 
 /// The selectors of all views that are not being removed, and which of them select a topic.
 ///
-/// That follows from the topic's path and the selectors alone. Where it takes more than [`FEW_COMPARISONS`], the result is
+/// That follows from the topic's path and the selectors alone. Where it takes more than a few comparisons, the result is
 /// remembered until the topic is removed, and completed when views have been put since. A node that has loaded a snapshot
 /// remembers nothing at first, and has the same results. So the replicated state may depend on results, but never on
 /// whether one was remembered: the work of a command is counted by [`Self::comparisons`]. What is compared at the first
@@ -142,12 +137,13 @@ impl ViewSelectors {
         topic: Option<TopicId>,
         from: u64,
         limit: usize,
+        limits: &ViewLimits,
     ) -> Vec<u64> {
-        let Some(topic) = topic.filter(|_| self.comparisons(path) > FEW_COMPARISONS) else {
+        let Some(topic) = topic.filter(|_| self.comparisons(path) > limits.few_comparisons) else {
             let views = self.compare(path).into_iter();
             return views.filter(|view| *view >= from).take(limit).collect();
         };
-        let views = self.recall(path, topic);
+        let views = self.recall(path, topic, limits.remembered_bytes);
         let later = views.get(views.partition_point(|view| *view < from)..).unwrap_or_default();
         let present = later.iter().filter(|view| self.selectors.contains_key(*view));
         present.take(limit).copied().collect()
@@ -169,7 +165,7 @@ impl ViewSelectors {
     }
 
     /// The same as remembered, which may include some that have been removed. What is missing is found now.
-    fn recall(&mut self, path: &TopicPath, topic: TopicId) -> Arc<[u64]> {
+    fn recall(&mut self, path: &TopicPath, topic: TopicId, bytes_max: usize) -> Arc<[u64]> {
         let views = match self.remembered.get(&topic) {
             Some(known) if known.until == self.newest => return Arc::clone(&known.views),
             Some(known) => {
@@ -188,13 +184,13 @@ impl ViewSelectors {
             }
             None => self.compare(path),
         };
-        self.remember(topic, &views)
+        self.remember(topic, &views, bytes_max)
     }
 
-    fn remember(&mut self, topic: TopicId, views: &[u64]) -> Arc<[u64]> {
+    fn remember(&mut self, topic: TopicId, views: &[u64], bytes_max: usize) -> Arc<[u64]> {
         self.forget(topic);
         let bytes = self.remembered.len() * TOPIC_BYTES + self.list_bytes;
-        if bytes + TOPIC_BYTES + list_bytes(views) > REMEMBERED_BYTES_MAX {
+        if bytes + TOPIC_BYTES + list_bytes(views) > bytes_max {
             // What is needed is found again.
             (self.remembered, self.lists, self.list_bytes) = (OrdMap::new(), OrdMap::new(), 0);
         }
@@ -349,10 +345,10 @@ mod tests {
                         });
                         let matching = views.iter().filter(|(_, selector)| selector.matches(&at));
                         let expected: Vec<u64> = matching.map(|(view, _)| *view).collect();
-                        let found = selectors.selecting(&at, topic, 0, usize::MAX);
+                        let found = selectors.selecting(&at, topic, 0, usize::MAX, &ViewLimits::LOW);
                         prop_assert_eq!(&found, &expected);
                         let expected = expected.into_iter().filter(|one| *one >= view).take(2);
-                        let found = selectors.selecting(&at, topic, view, 2);
+                        let found = selectors.selecting(&at, topic, view, 2, &ViewLimits::LOW);
                         prop_assert_eq!(found, expected.collect::<Vec<_>>());
                     }
                 }
@@ -451,12 +447,12 @@ mod tests {
         let mut selectors = ViewSelectors::default();
         let (all, some) = (Selector::everything(), Selector::parse("?a/.*7").unwrap());
         selectors.insert(1, &all);
-        selectors.selecting(&path("a/7"), Some(TopicId(7)), 0, 1);
+        selectors.selecting(&path("a/7"), Some(TopicId(7)), 0, 1, &ViewLimits::LOW);
         assert!(selectors.remembered.is_empty(), "one comparison is made again");
         selectors.insert(2, &some);
         for number in 0..100 {
             let at = path(&format!("a/{number}"));
-            selectors.selecting(&at, Some(TopicId(number)), 0, usize::MAX);
+            selectors.selecting(&at, Some(TopicId(number)), 0, usize::MAX, &ViewLimits::LOW);
         }
         assert_eq!((selectors.remembered.len(), selectors.lists.len()), (100, 2));
     }
@@ -470,10 +466,11 @@ mod tests {
         let mut most = 0;
         for number in 0..5_000 {
             let at = path(&format!("a/{number}"));
-            let found = selectors.selecting(&at, Some(TopicId(number)), 0, usize::MAX);
+            let found =
+                selectors.selecting(&at, Some(TopicId(number)), 0, usize::MAX, &ViewLimits::LOW);
             assert_eq!(found, selectors.compare(&at));
             let bytes = selectors.remembered.len() * TOPIC_BYTES + selectors.list_bytes;
-            assert!(bytes <= REMEMBERED_BYTES_MAX);
+            assert!(bytes <= ViewLimits::LOW.remembered_bytes);
             most = most.max(selectors.remembered.len());
         }
         assert!((100..5_000).contains(&most), "{most}");
