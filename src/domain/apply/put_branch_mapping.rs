@@ -239,7 +239,7 @@ mod tests {
         let profile = machine.session(ONE).unwrap().profile();
         for (missed, (topic, count)) in had.iter().enumerate() {
             let missed = &changes[missed..];
-            let past = machine.configuration().trees().before((ONE, profile), missed).unwrap();
+            let past = machine.configuration().trees().before(ONE, profile, missed).unwrap();
             let found =
                 past.tree.map_or_else(|| Some(path("a")), |tree| tree.topic_path(&path("a")));
             assert_eq!(found, Some(path(topic)), "{missed:?}");
@@ -250,8 +250,8 @@ mod tests {
         }
         let trees = machine.configuration().trees();
         let many = |count| vec![TreeChange::Mappings(Arc::new(trees.clone())); count];
-        assert!(trees.before((ONE, profile), &many(16)).is_some());
-        assert!(trees.before((ONE, profile), &many(17)).is_none());
+        assert!(trees.before(ONE, profile, &many(16)).is_some());
+        assert!(trees.before(ONE, profile, &many(17)).is_none());
     }
 
     #[test]

@@ -299,7 +299,7 @@ async fn selections_changed(
     }
     let past = match profile {
         Some(profile) => {
-            let find = move || trees.before((session, &profile), &tree_changes);
+            let find = move || trees.before(session, &profile, &tree_changes);
             context.supervisor.blocking("session tree", find).await.ok().flatten()
         }
         None => Some(PastTree::default()),

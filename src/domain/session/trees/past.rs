@@ -61,7 +61,8 @@ impl SessionTrees {
     #[must_use]
     pub fn before(
         &self,
-        (session, profile): (SessionId, &Arc<Profile>),
+        session: SessionId,
+        profile: &Arc<Profile>,
         changes: &[TreeChange],
     ) -> Option<PastTree> {
         // No mapping depends on the node.
