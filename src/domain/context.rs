@@ -13,7 +13,6 @@ pub(super) type Decision = Result<Outcome, Rejection>;
 pub(super) struct Context {
     /// The command's index in the log.
     pub(super) index: Index,
-    /// Who sent it.
     pub(super) origin: Origin,
     /// Log time of its entry.
     pub(super) log_time_ms: u64,

@@ -124,10 +124,7 @@ pub enum SessionChange {
     /// Its client is gone; it waits until its reconnect timeout runs out.
     Detached,
     /// Its roles or properties were changed.
-    Changed {
-        /// What they were.
-        before: Arc<Profile>,
-    },
+    Changed { before: Arc<Profile> },
     /// Ended, for this reason.
     Closed(CloseReason),
 }

@@ -65,11 +65,9 @@ pub(in crate::domain) enum ItemKind {
     PolicyAuthor = 26,
     /// A session that has ended unused.
     UnusedSession = 27,
-    /// A metric collector.
     Collector = 31,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,
-    /// A topic view.
     View = 41,
     /// What a view makes of one source.
     ViewOutputs = 42,
@@ -89,7 +87,6 @@ pub(in crate::domain) enum ItemKind {
     SeriesEvent = 50,
     /// How often branch mappings have changed.
     SessionTrees = 60,
-    /// A branch mapping.
     BranchMapping = 61,
     /// A remote server, and how far it has been copied.
     Remote = 62,

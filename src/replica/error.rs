@@ -54,16 +54,10 @@ pub(crate) enum StorageError {
     Snapshots(#[from] CatalogueError),
     /// The log was begun and is empty now: it may have held entries that no other node has.
     #[error("the log in {} is empty, though this node had begun one", dir.display())]
-    LogMissing {
-        /// The node's directory.
-        dir: PathBuf,
-    },
+    LogMissing { dir: PathBuf },
     /// The newest vote cannot be proven: this node might vote twice in a term.
     #[error("the newest vote in {} cannot be proven", dir.display())]
-    VoteUnproven {
-        /// The node's directory.
-        dir: PathBuf,
-    },
+    VoteUnproven { dir: PathBuf },
     /// A thread cannot be started.
     #[error(transparent)]
     Thread(#[from] SpawnError),

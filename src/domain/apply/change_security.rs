@@ -37,7 +37,6 @@ pub struct ChangeSecurity {
     pub expected: u64,
     /// The script makes the whole store; otherwise it changes parts of it.
     pub replaces: bool,
-    /// Who changes it.
     pub principal: String,
     /// From which address; empty if it is not known.
     pub address: String,

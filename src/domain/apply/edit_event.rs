@@ -29,7 +29,6 @@ pub struct EditEvent {
     pub path: TopicPath,
     /// The event, which is no edit and is still kept.
     pub original: u64,
-    /// Its new value.
     pub value: TypedValue,
 }
 

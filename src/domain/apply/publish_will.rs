@@ -28,7 +28,6 @@ use crate::domain::topic::tree::TopicTree;
 /// other command that sets one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PublishWill {
-    /// Whose will.
     pub session: SessionId,
     /// The will as the leader has seen it.
     pub will: Will,

@@ -23,9 +23,7 @@ pub struct UpdateWith {
 /// An update by identifier or by path.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AnyUpdate {
-    /// By identifier.
     ById(Update),
-    /// By path.
     ByPath(SetByPath),
 }
 

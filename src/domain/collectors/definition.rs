@@ -44,7 +44,6 @@ pub enum Counted {
 pub enum TopicGrouping {
     /// One group.
     All,
-    /// By their types.
     Type,
     /// By the topic views that have made them.
     View,

@@ -24,7 +24,6 @@ pub const ORIGIN_BYTES: usize = 8 + 4 + 4 + 8 + 8 + 4;
 /// One command as it is sent to the leader and stored in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
-    /// Who sent it.
     pub origin: Origin,
     /// The command's bytes, checked by the node that received them.
     pub command: Bytes,

@@ -54,7 +54,6 @@ impl LockScope {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
     pub session: SessionId,
-    /// How long.
     pub scope: LockScope,
     /// Number of the session's request that asked for it last.
     pub request: u64,
@@ -65,7 +64,6 @@ pub struct Holder {
 pub struct Lock {
     /// The command that gave it to its holder.
     pub sequence: Index,
-    /// Who holds it.
     pub holder: Holder,
     /// Who gets it next, in the order of the commands that asked for it.
     pub waiting: OrdMap<Index, Holder>,

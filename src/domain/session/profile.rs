@@ -80,9 +80,7 @@ pub struct ProfileChange {
     pub set: BTreeMap<String, String>,
     /// Keys of properties to remove.
     pub remove: BTreeSet<String>,
-    /// Roles to add.
     pub add_roles: BTreeSet<String>,
-    /// Roles to remove.
     pub remove_roles: BTreeSet<String>,
 }
 

@@ -46,7 +46,6 @@ pub struct Session {
 pub struct Usage {
     /// Sessions, active and detached.
     pub sessions: usize,
-    /// Detached sessions.
     pub detached: usize,
     /// Estimated memory without the next field, in bytes.
     pub bytes: usize,

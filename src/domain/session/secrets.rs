@@ -30,7 +30,6 @@ pub(in crate::domain) struct Claim {
     pub(in crate::domain) next: [u8; 32],
     /// The epoch that the claiming node saw; none in logs of earlier versions.
     pub(in crate::domain) from_epoch: Option<u32>,
-    /// Who claims it.
     pub(in crate::domain) host: Host,
 }
 

@@ -38,7 +38,6 @@ pub(in crate::domain) enum SessionInput {
 pub(in crate::domain) enum Transition {
     /// The session is in this state now.
     State(SessionState),
-    /// It has ended.
     Ended,
     /// The input does not apply in this state; nothing changes.
     Unchanged,

@@ -27,7 +27,6 @@ const WILL_BYTES: usize = 256;
 /// A value that is published when the client is lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Will {
-    /// To which topic.
     pub path: TopicPath,
     pub value: TypedValue,
     /// How long after the loss, in milliseconds of log time.

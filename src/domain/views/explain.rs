@@ -46,7 +46,6 @@ pub struct Made {
 pub struct Preview {
     /// Topics that it selects.
     pub sources: usize,
-    /// Reference topics.
     pub references: usize,
     /// Some of them.
     pub topics: Vec<PreviewedTopic>,

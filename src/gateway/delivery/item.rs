@@ -68,7 +68,6 @@ pub enum Item<'a> {
         topic: TopicId,
         reason: UnsubscribeReason,
     },
-    /// A topic notification.
     Notified {
         /// Position of the event.
         position: Position,

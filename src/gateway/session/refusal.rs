@@ -18,7 +18,6 @@ pub(in crate::gateway) const SUSPENDED_RETRY_MS: u32 = 200;
 /// Why no session was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenRefused {
-    /// The error code.
     pub code: ErrorCode,
     /// For people.
     pub text: String,
@@ -34,7 +33,6 @@ pub struct OpenRefused {
 pub(in crate::gateway) enum Answer {
     /// No more than a code.
     Plain(Acknowledged),
-    /// With detail.
     Detailed(Reply),
 }
 

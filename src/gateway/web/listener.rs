@@ -86,7 +86,6 @@ pub enum WebListenError {
     /// The address is not available.
     #[error("cannot listen on TCP {address}")]
     Bind {
-        /// The requested address.
         address: SocketAddr,
         /// What the operating system says.
         source: io::Error,

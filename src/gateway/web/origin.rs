@@ -29,7 +29,6 @@ const REMEMBERED_S: &str = "600";
 /// What encrypts the connections of browsers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encryption {
-    /// Nothing.
     None,
     /// A proxy before the node.
     Proxy,

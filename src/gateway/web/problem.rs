@@ -15,7 +15,6 @@ pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 /// Why a request has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::gateway) struct Problem {
-    /// The HTTP status.
     pub(super) status: StatusCode,
     /// The wire error.
     pub(super) code: ErrorCode,

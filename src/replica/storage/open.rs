@@ -42,7 +42,6 @@ const SEGMENTS_FREE_MIN: u64 = 4;
 #[derive(Debug, Clone)]
 pub(crate) struct StorageOptions {
     pub(crate) disk: Arc<dyn Disk>,
-    /// The node's directory.
     pub(crate) dir: PathBuf,
     /// The log that the files must belong to.
     pub(crate) owner: Owner,

@@ -36,7 +36,6 @@ pub(in crate::replication) enum CodecError {
     Illegal {
         /// What was being read.
         what: &'static str,
-        /// What was found.
         value: u64,
     },
 }

@@ -63,12 +63,7 @@ pub(in crate::replication) enum LeaderRoute {
         term: u64,
     },
     /// To the leader.
-    Forward {
-        /// Its node id.
-        leader: u64,
-        /// Its term.
-        term: u64,
-    },
+    Forward { leader: u64, term: u64 },
 }
 
 /// The current route, as the Raft library sees it.

@@ -44,7 +44,6 @@ const ENTRIES_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Clone)]
 pub(in crate::replication) struct Repair {
     pub(in crate::replication) disk: Arc<dyn Disk>,
-    /// The node's folder.
     pub(in crate::replication) dir: PathBuf,
     pub(in crate::replication) options: LogOptions,
     pub(in crate::replication) peers: Peers,

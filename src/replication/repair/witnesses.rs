@@ -21,7 +21,6 @@ const ASK_PATIENCE: Duration = Duration::from_millis(500);
 /// A state that more than half of all voters hold, this node not counted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::replication) struct Majority {
-    /// Its hash.
     pub(in crate::replication) hash: u64,
     /// The members that hold it.
     pub(in crate::replication) members: Vec<u64>,

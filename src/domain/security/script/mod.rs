@@ -54,7 +54,6 @@ pub struct ScriptLine {
     pub line: usize,
     /// Of the name that the statement is about, in characters from 1.
     pub column: usize,
-    /// What it changes.
     pub statement: Statement,
 }
 
@@ -156,11 +155,7 @@ pub enum Problem {
     },
     /// Not a legal topic path.
     #[error("{path:?} is not a topic path: {reason}")]
-    Path {
-        path: String,
-        /// Why not.
-        reason: String,
-    },
+    Path { path: String, reason: String },
     /// A name that is empty or too long.
     #[error("a {what} has 1 to {limit} bytes, and this has {bytes}")]
     Length {

@@ -18,12 +18,7 @@ pub enum TreeChange {
     /// Branch mappings have changed; these were there before.
     Mappings(Arc<SessionTrees>),
     /// Its properties have changed.
-    Profile {
-        /// What they were.
-        before: Arc<Profile>,
-        /// What they became.
-        after: Arc<Profile>,
-    },
+    Profile { before: Arc<Profile>, after: Arc<Profile> },
 }
 
 impl TreeChange {

@@ -45,7 +45,6 @@ const UPDATES_PER_SEARCH: usize = 32;
 /// What a command does for the views beside passing its own changes to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::domain) enum CatchUp {
-    /// Nothing.
     Nothing,
     /// It continues what earlier commands have left, with the work that its entry may still do.
     WithinEntry,

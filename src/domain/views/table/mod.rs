@@ -33,7 +33,6 @@ pub struct ViewDefinition {
     /// Its place in the order of precedence: the lower number is the older view.
     pub number: u64,
     pub name: String,
-    /// What it does.
     pub specification: ViewSpecification,
     /// Who has put it; empty is anonymous.
     pub principal: String,
@@ -122,7 +121,6 @@ pub(in crate::domain) struct Occasion {
 /// A changed topic that has not been passed to all views.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::domain) struct Postponed {
-    /// The next view.
     pub(in crate::domain) next: u64,
     /// It has changed since: all views follow once more.
     pub(in crate::domain) again: bool,

@@ -68,7 +68,6 @@ struct Member {
 /// What a block holds for the node itself.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Sessions that changed.
     pub sessions: Vec<Arc<ChangedSession>>,
     /// Sessions that waited for a lock and hold it now.
     pub locked: Vec<SessionId>,

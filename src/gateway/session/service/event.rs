@@ -56,7 +56,6 @@ pub enum SessionEvent {
 pub enum RequestedCommand {
     /// An update record: the bytes that go into the log.
     Update(Bytes),
-    /// Any other command.
     Other(Box<ClientCommand>),
     /// The same, as [`ClientCommand`] is encoded. It is decoded once its number has been admitted.
     Encoded(Bytes),

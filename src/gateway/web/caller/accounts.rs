@@ -42,9 +42,7 @@ const ACCOUNTS_MAX: usize = 4_096;
 /// Something of which a principal may take so much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::gateway::web) enum Taken {
-    /// An HTTP request.
     Request,
-    /// A ticket.
     Ticket,
     /// A token of the console.
     LogIn,

@@ -51,7 +51,6 @@ pub(super) struct Start {
 pub(super) enum Asked {
     /// Nothing. It is answered when the credentials have been accepted.
     Open(Answer<()>),
-    /// A change.
     Change(Order, Option<ValueRoom>, Answer<CommandAnswer>),
     /// A read of topics.
     Fetch(Box<Fetch>, Answer<Page>),
@@ -60,7 +59,6 @@ pub(super) enum Asked {
 /// What is to be changed.
 #[derive(Debug, Clone)]
 pub(in crate::gateway::web) enum Order {
-    /// By a command.
     Command(Box<ClientCommand>),
     /// By an [update record](crate::protocol::record).
     Update(Bytes),

@@ -222,7 +222,6 @@ pub(super) fn conditional_removal() -> Problem {
 /// The outcome of a removal.
 #[derive(Serialize)]
 pub(super) struct Removed {
-    /// How many topics.
     pub(super) removed: u64,
 }
 

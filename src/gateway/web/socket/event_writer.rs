@@ -16,9 +16,7 @@ use crate::gateway::delivery::write_buffer::WriteBuffer;
 /// Lines for the socket.
 #[derive(Debug)]
 pub(super) enum Piece {
-    /// Events.
     Events(Bytes),
-    /// Initial values.
     Values(Bytes),
 }
 
