@@ -22,7 +22,7 @@
 //! | `topic` | paths, specifications, values, the topic tree |
 //! | `outcome` | the answers to commands |
 //! | `node` | names, addresses, members, feature levels |
-//! | `hash`, `id`, `limits` | the state hash, identifiers, limits |
+//! | `hash`, `id`, `limits`, `reader` | the state hash, identifiers, limits, the text reader |
 //!
 //! The state machine is behind the feature `machine`; clients use identifiers, limits, paths and
 //! selectors only.
@@ -59,6 +59,8 @@ pub mod machine;
 pub mod node;
 #[cfg(feature = "machine")]
 pub mod outcome;
+#[cfg(feature = "machine")]
+mod reader;
 #[cfg(feature = "machine")]
 #[expect(missing_docs, reason = "no interface for applications")]
 pub mod removal;

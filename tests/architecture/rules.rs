@@ -100,7 +100,7 @@ pub(crate) const LOWEST: &[&str] = &[
 /// The floors of `src/domain`, from the lowest. Product code may name its own room and the rooms on
 /// lower floors; tests may name all.
 pub(crate) const FLOORS: &[&[&str]] = &[
-    &["hash", "id", "limits"],
+    &["hash", "id", "limits", "reader"],
     &["node"],
     &["outcome"],
     &["topic"],

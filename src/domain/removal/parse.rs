@@ -5,6 +5,8 @@ use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use super::{Condition, ConditionKind, Formula, RemovalPolicy};
 use crate::domain::limits;
+pub use crate::domain::reader::TextError as RemovalPolicyError;
+use crate::domain::reader::{Parsed, Reader, one_or};
 use crate::domain::selector::Selector;
 use crate::domain::session::filter::SessionFilter;
 
@@ -14,37 +16,27 @@ const NESTING_MAX: usize = 16;
 /// What makes expressions costly. Policies are read again and again, on every node.
 const COSTLY: [char; 3] = ['{', '\\', '('];
 
-/// The first error of a removal policy.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("at byte {at}: {text}")]
-pub struct RemovalPolicyError {
-    /// The byte of the text at which it starts.
-    pub at: usize,
-    pub text: String,
-}
-
-type Parsed<T> = Result<T, RemovalPolicyError>;
-
 impl RemovalPolicy {
     /// Reads a policy of at most [`limits::REMOVAL_POLICY_BYTES_MAX`].
     ///
     /// # Errors
     /// The first thing that is wrong with the text.
     pub fn parse(text: &str) -> Parsed<Self> {
-        let mut parser = Parser { text, at: 0, depth: 0, conditions: Vec::new() };
+        let reader = Reader::new(text, |letter| letter.is_ascii_alphanumeric());
+        let mut parser = Parser { reader, depth: 0, conditions: Vec::new() };
         if text.len() > limits::REMOVAL_POLICY_BYTES_MAX {
             let most = limits::REMOVAL_POLICY_BYTES_MAX;
-            return Err(parser.error(0, format!("a policy has at most {most} bytes")));
+            return Err(parser.reader.error(0, format!("a policy has at most {most} bytes")));
         }
-        parser.expect("when")?;
+        parser.reader.expect("when")?;
         let formula = parser.any()?;
-        let target = match parser.take("remove") {
+        let target = match parser.reader.take("remove") {
             true => Some(parser.selector()?),
             false => None,
         };
-        if !parser.rest().is_empty() {
+        if !parser.reader.rest().is_empty() {
             let text = "expected and, or, remove or the end";
-            return Err(parser.error(parser.at, text));
+            return Err(parser.reader.error(parser.reader.at, text));
         }
         Ok(Self { conditions: parser.conditions, formula, target })
     }
@@ -65,16 +57,15 @@ impl RemovalPolicy {
 
 /// Reads by recursive descent.
 struct Parser<'a> {
-    text: &'a str,
-    at: usize,
+    reader: Reader<'a>,
     depth: usize,
     conditions: Vec<Condition>,
 }
 
-impl<'a> Parser<'a> {
+impl Parser<'_> {
     fn any(&mut self) -> Parsed<Formula> {
         let mut parts = vec![self.every()?];
-        while self.take("or") {
+        while self.reader.take("or") {
             parts.push(self.every()?);
         }
         Ok(one_or(parts, Formula::Any))
@@ -82,92 +73,89 @@ impl<'a> Parser<'a> {
 
     fn every(&mut self) -> Parsed<Formula> {
         let mut parts = vec![self.part()?];
-        while self.take("and") {
+        while self.reader.take("and") {
             parts.push(self.part()?);
         }
         Ok(one_or(parts, Formula::Every))
     }
 
     fn part(&mut self) -> Parsed<Formula> {
-        let (rest, start) = (self.rest(), self.at);
+        let (rest, start) = (self.reader.rest(), self.reader.at);
         if !rest.starts_with('(') {
             let condition = self.condition()?;
             if self.conditions.len() == limits::REMOVAL_CONDITIONS_MAX {
                 let most = limits::REMOVAL_CONDITIONS_MAX;
-                return Err(self.error(start, format!("a policy has at most {most} conditions")));
+                let message = format!("a policy has at most {most} conditions");
+                return Err(self.reader.error(start, message));
             }
             self.conditions.push(condition);
             return Ok(Formula::Condition(self.conditions.len() - 1));
         }
-        self.at += 1;
+        self.reader.at += 1;
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(
-                self.error(start, format!("at most {NESTING_MAX} parentheses can be nested"))
-            );
+            let message = format!("at most {NESTING_MAX} parentheses can be nested");
+            return Err(self.reader.error(start, message));
         }
         let formula = self.any()?;
         self.depth -= 1;
-        if !self.rest().starts_with(')') {
-            return Err(self.error(self.at, "expected and, or or a closing parenthesis"));
+        if !self.reader.take_sign(")") {
+            let message = "expected and, or or a closing parenthesis";
+            return Err(self.reader.error(self.reader.at, message));
         }
-        self.at += 1;
         Ok(formula)
     }
 
     fn condition(&mut self) -> Parsed<Condition> {
-        self.rest();
-        let start = self.at;
-        if self.take("time") {
-            self.expect("after")?;
+        self.reader.rest();
+        let start = self.reader.at;
+        if self.reader.take("time") {
+            self.reader.expect("after")?;
             let kind = ConditionKind::TimeAfter(self.time()?);
             self.once(start, |kind| matches!(kind, ConditionKind::TimeAfter(_)))?;
             return Ok(Condition { kind, lasts_ms: 0, after_ms: 0 });
         }
-        if self.take("this") {
-            self.expect("session")?;
-            self.expect("closes")?;
+        if self.reader.take("this") {
+            self.reader.expect("session")?;
+            self.reader.expect("closes")?;
             let kind = ConditionKind::OwnSessionsClosed;
             return Ok(Condition { kind, lasts_ms: 0, after_ms: 0 });
         }
-        let (kind, has_period) = if self.take("no") {
-            let is_local = self.take("local");
-            if !is_local && self.take("updates") {
+        let (kind, has_period) = if self.reader.take("no") {
+            let is_local = self.reader.take("local");
+            if !is_local && self.reader.take("updates") {
                 self.once(start, |kind| matches!(kind, ConditionKind::NoUpdates))?;
                 (ConditionKind::NoUpdates, true)
             } else {
-                self.expect("session")?;
-                self.expect("has")?;
+                self.reader.expect("session")?;
+                self.reader.expect("has")?;
                 (self.no_session()?, false)
             }
         } else {
-            let is_local = self.take("local");
-            if !self.take("subscriptions") {
+            let is_local = self.reader.take("local");
+            if !self.reader.take("subscriptions") {
                 let text = match is_local {
                     true => "expected subscriptions",
                     false => "expected time, subscriptions, no, this or a parenthesis",
                 };
-                return Err(self.error(self.at, text));
+                return Err(self.reader.error(self.reader.at, text));
             }
-            if !self.rest().starts_with('<') {
-                return Err(self.error(self.at, "expected <"));
-            }
-            self.at += 1;
+            self.reader.expect_sign("<")?;
             self.once(start, |kind| matches!(kind, ConditionKind::SubscriptionsBelow(_)))?;
             (ConditionKind::SubscriptionsBelow(self.number("a number of subscriptions")?), true)
         };
         if has_period {
-            self.expect("for")?;
+            self.reader.expect("for")?;
         }
-        let lasts_ms = if has_period || self.take("for") { self.period()? } else { 0 };
-        let after_ms = if self.take("after") { self.period()? } else { 0 };
+        let lasts_ms = if has_period || self.reader.take("for") { self.period()? } else { 0 };
+        let after_ms = if self.reader.take("after") { self.period()? } else { 0 };
         Ok(Condition { kind, lasts_ms, after_ms })
     }
 
     /// Refuses a second condition of a kind that a policy has once.
     fn once(&self, start: usize, is_same: fn(&ConditionKind) -> bool) -> Parsed<()> {
         match self.conditions.iter().any(|condition| is_same(&condition.kind)) {
-            true => Err(self.error(start, "a policy has such a condition only once")),
+            true => Err(self.reader.error(start, "a policy has such a condition only once")),
             false => Ok(()),
         }
     }
@@ -175,10 +163,11 @@ impl<'a> Parser<'a> {
     fn no_session(&mut self) -> Parsed<ConditionKind> {
         let (start, text) = self.quoted("a session filter")?;
         if text.to_ascii_lowercase().contains("matches") && text.contains(COSTLY) {
-            return Err(self.error(start, "a filter with matches is without {, \\ and ( here"));
+            let message = "a filter with matches is without {, \\ and ( here";
+            return Err(self.reader.error(start, message));
         }
         let filter = SessionFilter::parse(&text).map_err(|error| {
-            self.error(start, format!("the session filter is not legal: {error}"))
+            self.reader.error(start, format!("the session filter is not legal: {error}"))
         })?;
         Ok(ConditionKind::NoSession { text, filter })
     }
@@ -186,15 +175,17 @@ impl<'a> Parser<'a> {
     fn selector(&mut self) -> Parsed<Selector> {
         let (start, text) = self.quoted("a selector")?;
         if !Selector::is_quick(&text) {
-            return Err(self.error(start, "the selector is short and without {, \\ and ( here"));
+            let message = "the selector is short and without {, \\ and ( here";
+            return Err(self.reader.error(start, message));
         }
-        Selector::parse(&text)
-            .map_err(|error| self.error(start, format!("the selector is not legal: {error}")))
+        Selector::parse(&text).map_err(|error| {
+            self.reader.error(start, format!("the selector is not legal: {error}"))
+        })
     }
 
     /// Milliseconds since 1970.
     fn time(&mut self) -> Parsed<u64> {
-        if self.rest().starts_with(|first: char| first.is_ascii_digit()) {
+        if self.reader.rest().starts_with(|first: char| first.is_ascii_digit()) {
             return self.number("milliseconds since 1970");
         }
         let (start, text) = self.quoted("milliseconds since 1970 or a date")?;
@@ -203,43 +194,43 @@ impl<'a> Parser<'a> {
         let ms = time.ok().and_then(|time| u64::try_from(time.unix_timestamp()).ok());
         ms.and_then(|seconds| seconds.checked_mul(1_000)).ok_or_else(|| {
             let legal = "expected a date such as \"Tue, 03 Jun 2025 11:05:30 GMT\"";
-            self.error(start, legal)
+            self.reader.error(start, legal)
         })
     }
 
     fn period(&mut self) -> Parsed<u64> {
-        self.rest();
-        let start = self.at;
+        self.reader.rest();
+        let start = self.reader.at;
         let legal = "expected a period such as 30s, 10m, 12h or 7d";
-        let number: u64 = self.number(legal).map_err(|_| self.error(start, legal))?;
-        let seconds = match self.text.as_bytes().get(self.at) {
-            Some(b's') => 1,
-            Some(b'm') => 60,
-            Some(b'h') => 3_600,
-            Some(b'd') => 86_400,
-            _ => return Err(self.error(start, legal)),
+        let number: u64 = self.number(legal).map_err(|_| self.reader.error(start, legal))?;
+        let seconds = match self.reader.next() {
+            Some('s') => 1,
+            Some('m') => 60,
+            Some('h') => 3_600,
+            Some('d') => 86_400,
+            _ => return Err(self.reader.error(start, legal)),
         };
-        self.at += 1;
-        let is_over = self.word().is_empty();
+        let is_over = !self.reader.ahead().starts_with(|next: char| next.is_ascii_alphanumeric());
         let ms = number.checked_mul(seconds * 1_000).filter(|_| is_over);
-        ms.ok_or_else(|| self.error(start, legal))
+        ms.ok_or_else(|| self.reader.error(start, legal))
     }
 
     fn number<T: std::str::FromStr>(&mut self, what: &str) -> Parsed<T> {
-        let rest = self.rest();
+        let rest = self.reader.rest();
         let digits =
             rest.len() - rest.trim_start_matches(|digit: char| digit.is_ascii_digit()).len();
         let number = rest.get(..digits).and_then(|digits| digits.parse().ok());
-        let number = number.ok_or_else(|| self.error(self.at, format!("expected {what}")))?;
-        self.at += digits;
+        let number =
+            number.ok_or_else(|| self.reader.error(self.reader.at, format!("expected {what}")))?;
+        self.reader.at += digits;
         Ok(number)
     }
 
     /// A text in quotes, and where it begins.
     fn quoted(&mut self, what: &str) -> Parsed<(usize, String)> {
-        let (rest, start) = (self.rest(), self.at);
+        let (rest, start) = (self.reader.rest(), self.reader.at);
         let Some(quote) = rest.chars().next().filter(|first| matches!(first, '\'' | '"')) else {
-            return Err(self.error(start, format!("expected {what} in quotes")));
+            return Err(self.reader.error(start, format!("expected {what} in quotes")));
         };
         let (mut text, mut is_escaped) = (String::new(), false);
         for (place, character) in rest.char_indices().skip(1) {
@@ -252,57 +243,13 @@ impl<'a> Parser<'a> {
             } else if character == '\\' {
                 is_escaped = true;
             } else if character == quote {
-                self.at = start + place + 1;
+                self.reader.at = start + place + 1;
                 return Ok((start, text));
             } else {
                 text.push(character);
             }
         }
-        Err(self.error(start, "the text has no closing quote"))
-    }
-
-    fn expect(&mut self, word: &str) -> Parsed<()> {
-        match self.take(word) {
-            true => Ok(()),
-            false => Err(self.error(self.at, format!("expected {word}"))),
-        }
-    }
-
-    /// The text after white space, which is skipped.
-    fn rest(&mut self) -> &'a str {
-        let rest = self.text.get(self.at..).unwrap_or("");
-        let trimmed = rest.trim_start();
-        self.at += rest.len() - trimmed.len();
-        trimmed
-    }
-
-    /// The letters that come next, without white space before them.
-    fn word(&self) -> &'a str {
-        let rest = self.text.get(self.at..).unwrap_or("");
-        rest.split(|next: char| !next.is_ascii_alphanumeric()).next().unwrap_or("")
-    }
-
-    fn take(&mut self, word: &str) -> bool {
-        self.rest();
-        let is_next = self.word().eq_ignore_ascii_case(word);
-        self.at += if is_next { word.len() } else { 0 };
-        is_next
-    }
-
-    fn error(&self, at: usize, text: impl Into<String>) -> RemovalPolicyError {
-        RemovalPolicyError { at, text: text.into() }
-    }
-}
-
-/// The only part, or all of them combined.
-fn one_or(mut parts: Vec<Formula>, combine: fn(Vec<Formula>) -> Formula) -> Formula {
-    match parts.pop() {
-        Some(only) if parts.is_empty() => only,
-        Some(last) => {
-            parts.push(last);
-            combine(parts)
-        }
-        None => combine(parts),
+        Err(self.reader.error(start, "the text has no closing quote"))
     }
 }
 

@@ -24,6 +24,7 @@ use regex::Regex;
 use crate::domain::id::SessionId;
 use crate::domain::limits;
 use crate::domain::node::members::Members;
+use crate::domain::reader::{Reader, one_or};
 use crate::domain::selector::whole_value;
 use crate::domain::session::profile::Profile;
 use crate::domain::session::record::Session;
@@ -105,8 +106,9 @@ impl SessionFilter {
     /// # Errors
     /// Everything that is wrong with the text.
     pub fn parse(text: &str) -> Result<Self, SessionFilterError> {
-        let problems = Vec::new();
-        let mut parser = Parser { text, at: 0, depth: 0, is_cut: false, compiled: 0, problems };
+        let reader = Reader::new(text, |letter| !ends_key(letter) && letter != '[');
+        let mut parser =
+            Parser { reader, depth: 0, is_cut: false, compiled: 0, problems: Vec::new() };
         if text.len() > limits::SELECTOR_BYTES_MAX {
             parser.problem(0, format!("a filter has at most {} bytes", limits::SELECTOR_BYTES_MAX));
         } else if text.trim().is_empty() {
@@ -287,8 +289,7 @@ impl std::error::Error for SessionFilterError {}
 /// Reads a filter by recursive descent. After an error it continues behind the next operator, so
 /// that one reading finds all errors.
 struct Parser<'a> {
-    text: &'a str,
-    at: usize,
+    reader: Reader<'a>,
     depth: usize,
     /// An error has made the rest unreadable.
     is_cut: bool,
@@ -300,12 +301,12 @@ struct Parser<'a> {
 /// The clause has an error, which has been recorded.
 struct Skipped;
 
-impl<'a> Parser<'a> {
+impl Parser<'_> {
     fn whole(&mut self) -> Condition {
         let condition = self.group();
-        while self.take(')') {
-            self.problem(self.at - 1, "no parenthesis is open here");
-            if self.take_word("and") || self.take_word("or") {
+        while self.reader.take_sign(")") {
+            self.problem(self.reader.at - 1, "no parenthesis is open here");
+            if self.reader.take("and") || self.reader.take("or") {
                 self.group();
             }
         }
@@ -315,10 +316,10 @@ impl<'a> Parser<'a> {
     /// Everything up to a closing parenthesis or the end.
     fn group(&mut self) -> Condition {
         let condition = self.any();
-        while !self.rest().is_empty() && !self.rest().starts_with(')') {
-            self.problem(self.at, "expected and, or, a closing parenthesis or the end");
+        while !self.reader.rest().is_empty() && !self.reader.rest().starts_with(')') {
+            self.problem(self.reader.at, "expected and, or, a closing parenthesis or the end");
             self.skip_clause();
-            if self.take_word("and") || self.take_word("or") {
+            if self.reader.take("and") || self.reader.take("or") {
                 self.any();
             }
         }
@@ -327,7 +328,7 @@ impl<'a> Parser<'a> {
 
     fn any(&mut self) -> Condition {
         let mut parts = vec![self.every()];
-        while self.take_word("or") {
+        while self.reader.take("or") {
             parts.push(self.every());
         }
         one_or(parts, Condition::Any)
@@ -335,7 +336,7 @@ impl<'a> Parser<'a> {
 
     fn every(&mut self) -> Condition {
         let mut parts = vec![self.unary()];
-        while self.take_word("and") {
+        while self.reader.take("and") {
             parts.push(self.unary());
         }
         one_or(parts, Condition::Every)
@@ -343,11 +344,11 @@ impl<'a> Parser<'a> {
 
     fn unary(&mut self) -> Condition {
         let mut is_negated = false;
-        while self.take_word("not") {
+        while self.reader.take("not") {
             is_negated = !is_negated;
         }
-        let start = self.at;
-        let condition = if self.take('(') {
+        let start = self.reader.at;
+        let condition = if self.reader.take_sign("(") {
             self.nested(start)
         } else {
             self.clause().unwrap_or_else(|Skipped| {
@@ -368,72 +369,72 @@ impl<'a> Parser<'a> {
         }
         let condition = self.group();
         self.depth -= 1;
-        if !self.take(')') && !self.is_cut {
+        if !self.reader.take_sign(")") && !self.is_cut {
             self.problem(start, "the parenthesis is not closed");
         }
         condition
     }
 
     fn clause(&mut self) -> Result<Condition, Skipped> {
-        if self.take_word("all") {
+        if self.reader.take("all") {
             return Ok(Condition::All);
         }
-        if self.take_word("hasRoles") {
+        if self.reader.take("hasRoles") {
             return self.values().map(Condition::HasRoles);
         }
-        if self.take_word("has") {
+        if self.reader.take("has") {
             return self.key().map(Condition::Has);
         }
         let key = self.key()?;
-        if self.take_word("is") || self.take_word("eq") {
+        if self.reader.take("is") || self.reader.take("eq") {
             return Ok(Condition::In(key, vec![self.value()?]));
         }
-        if self.take_word("ne") {
+        if self.reader.take("ne") {
             return Ok(Condition::Not(Box::new(Condition::In(key, vec![self.value()?]))));
         }
-        if self.take_word("in") {
-            if !self.rest().starts_with('[') {
-                return Err(self.problem(self.at, "expected a list: ['a', 'b']"));
+        if self.reader.take("in") {
+            if !self.reader.rest().starts_with('[') {
+                return Err(self.problem(self.reader.at, "expected a list: ['a', 'b']"));
             }
             return self.values().map(|values| Condition::In(key, values));
         }
-        if self.take_word("matches") {
+        if self.reader.take("matches") {
             return self.expression().map(|regex| Condition::Matches(key, regex));
         }
         let text = format!("expected is, eq, ne, in or matches after the property {key:?}");
-        Err(self.problem(self.at, text))
+        Err(self.problem(self.reader.at, text))
     }
 
     /// The name of a property.
     fn key(&mut self) -> Result<String, Skipped> {
-        let rest = self.rest();
+        let rest = self.reader.rest();
         if rest.starts_with(['\'', '"']) {
             return self.value();
         }
         let key = rest.split(ends_key).next().unwrap_or("");
         if key.is_empty() {
-            return Err(self.problem(self.at, "expected the name of a property"));
+            return Err(self.problem(self.reader.at, "expected the name of a property"));
         }
-        self.at += key.len();
+        self.reader.at += key.len();
         Ok(key.to_owned())
     }
 
     /// One value, or several in brackets.
     fn values(&mut self) -> Result<Vec<String>, Skipped> {
-        if !self.take('[') {
+        if !self.reader.take_sign("[") {
             return Ok(vec![self.value()?]);
         }
         let mut values = vec![self.value()?];
-        while !self.take(']') {
-            self.take(',');
+        while !self.reader.take_sign("]") {
+            self.reader.take_sign(",");
             values.push(self.value()?);
         }
         Ok(values)
     }
 
     fn value(&mut self) -> Result<String, Skipped> {
-        let rest = self.rest();
-        let start = self.at;
+        let rest = self.reader.rest();
+        let start = self.reader.at;
         let Some(quote) = rest.chars().next().filter(|first| matches!(first, '\'' | '"')) else {
             return Err(self.problem(start, "expected a value in quotes"));
         };
@@ -448,7 +449,7 @@ impl<'a> Parser<'a> {
             } else if character == '\\' {
                 is_escaped = true;
             } else if character == quote {
-                self.at = start + place + 1;
+                self.reader.at = start + place + 1;
                 return Ok(value);
             } else {
                 value.push(character);
@@ -459,8 +460,8 @@ impl<'a> Parser<'a> {
     }
 
     fn expression(&mut self) -> Result<Regex, Skipped> {
-        self.rest();
-        let start = self.at;
+        self.reader.rest();
+        let start = self.reader.at;
         let value = self.value()?;
         let (regex, bytes) =
             whole_value(&value).map_err(|problem| self.problem(start, problem.to_string()))?;
@@ -473,43 +474,19 @@ impl<'a> Parser<'a> {
         Ok(regex)
     }
 
-    /// The text after white space, which is skipped.
-    fn rest(&mut self) -> &'a str {
-        let rest = self.text.get(self.at..).unwrap_or("");
-        let trimmed = rest.trim_start();
-        self.at += rest.len() - trimmed.len();
-        trimmed
-    }
-
-    fn take(&mut self, character: char) -> bool {
-        let is_next = self.rest().starts_with(character);
-        self.at += if is_next { character.len_utf8() } else { 0 };
-        is_next
-    }
-
-    fn next_is(&mut self, word: &str) -> bool {
-        let Some((first, after)) = self.rest().split_at_checked(word.len()) else { return false };
-        first.eq_ignore_ascii_case(word)
-            && after.chars().next().is_none_or(|next| ends_key(next) || next == '[')
-    }
-
-    fn take_word(&mut self, word: &str) -> bool {
-        let is_next = self.next_is(word);
-        self.at += if is_next { word.len() } else { 0 };
-        is_next
-    }
-
     /// Ends the reading, since the rest has no meaning after this error.
     fn cut(&mut self) {
-        (self.at, self.is_cut) = (self.text.len(), true);
+        self.reader.at += self.reader.ahead().len();
+        self.is_cut = true;
     }
 
     /// Continues at the operator, or the closing parenthesis, behind a clause with an error.
     fn skip_clause(&mut self) {
         let mut depth = 0_usize;
         loop {
-            let Some(next) = self.rest().chars().next() else { return };
-            let is_operator = self.next_is("and") || self.next_is("or");
+            let Some(next) = self.reader.rest().chars().next() else { return };
+            let word = self.reader.word();
+            let is_operator = word.eq_ignore_ascii_case("and") || word.eq_ignore_ascii_case("or");
             if depth == 0 && (next == ')' || is_operator) {
                 return;
             }
@@ -520,8 +497,8 @@ impl<'a> Parser<'a> {
                     self.problems.truncate(known);
                 }
                 _ => {
-                    let word = self.rest().split(ends_key).next().unwrap_or("");
-                    self.at += if word.is_empty() { next.len_utf8() } else { word.len() };
+                    let word = self.reader.rest().split(ends_key).next().unwrap_or("");
+                    self.reader.at += if word.is_empty() { next.len_utf8() } else { word.len() };
                     match next {
                         '(' => depth += 1,
                         ')' => depth -= 1,
@@ -538,20 +515,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Whether a character ends the name of a property that is not in quotes.
-/// Whether a property's key cannot have this character.
+/// Whether a character ends the name of a property that is not in quotes. No key may contain it.
 pub(super) fn ends_key(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\'' | '"' | '(' | ')')
-}
-
-/// The only part, or all of them combined.
-fn one_or(mut parts: Vec<Condition>, combine: fn(Vec<Condition>) -> Condition) -> Condition {
-    match parts.pop() {
-        Some(only) if parts.is_empty() => only,
-        Some(last) => {
-            parts.push(last);
-            combine(parts)
-        }
-        None => Condition::All,
-    }
 }

@@ -8,7 +8,7 @@ mod template;
 use self::options::options;
 use self::process::{Steps, constant, patch, process};
 pub use self::reader::ViewError;
-use self::reader::{Parsed, Reader};
+use self::reader::{Parsed, Reader, is_letter};
 use self::template::template;
 use super::specification::{Insertion, Transformation, ViewSpecification};
 use crate::domain::limits;
@@ -24,7 +24,7 @@ impl ViewSpecification {
     }
 
     fn read(text: &str) -> Result<Self, ViewError> {
-        let mut reader = Reader::new(text);
+        let mut reader = Reader::new(text, is_letter);
         if text.len() > limits::VIEW_BYTES_MAX {
             let most = limits::VIEW_BYTES_MAX;
             return Err(reader.error(0, format!("a specification has at most {most} bytes")));

@@ -1,15 +1,8 @@
-//! Reads a text from its start to its end, word by word.
+//! The words, numbers, quotes and pointers of a view's specification.
 
+pub use crate::domain::reader::TextError as ViewError;
+pub(super) use crate::domain::reader::{Parsed, Reader};
 use crate::domain::topic::json::Pointer;
-
-/// The first error of a view's specification.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("at byte {at}: {text}")]
-pub struct ViewError {
-    /// The byte of the text at which it starts.
-    pub at: usize,
-    pub text: String,
-}
 
 /// Characters of the specification that an error repeats.
 const SHOWN_MAX: usize = 40;
@@ -31,17 +24,6 @@ impl ViewError {
     }
 }
 
-/// What was read, or the first error.
-pub(super) type Parsed<T> = Result<T, ViewError>;
-
-/// A place in a text.
-pub(super) struct Reader<'a> {
-    text: &'a str,
-    pub(super) at: usize,
-    /// Where the text begins in the one that errors are about.
-    offset: usize,
-}
-
 /// A text in quotes, and where it begins.
 pub(super) struct Quoted {
     pub(super) at: usize,
@@ -49,72 +31,11 @@ pub(super) struct Quoted {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
-        Self { text, at: 0, offset: 0 }
-    }
-
     /// Reads a text that was in quotes.
     pub(super) fn inside(quoted: &'a Quoted) -> Self {
-        Self { text: &quoted.text, at: 0, offset: quoted.at }
-    }
-
-    /// An error at a place of this text.
-    pub(super) fn error(&self, at: usize, text: impl Into<String>) -> ViewError {
-        ViewError { at: self.offset + at, text: text.into() }
-    }
-
-    /// What comes next, white space included.
-    pub(super) fn ahead(&self) -> &'a str {
-        self.text.get(self.at..).unwrap_or("")
-    }
-
-    /// What comes next without white space, which is skipped.
-    pub(super) fn rest(&mut self) -> &'a str {
-        let trimmed = self.ahead().trim_start();
-        self.at = self.text.len() - trimmed.len();
-        trimmed
-    }
-
-    /// The next character.
-    pub(super) fn next(&mut self) -> Option<char> {
-        let next = self.ahead().chars().next()?;
-        self.at += next.len_utf8();
-        Some(next)
-    }
-
-    /// The letters, digits and underscores that come next, after white space.
-    pub(super) fn word(&mut self) -> &'a str {
-        let rest = self.rest();
-        let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-        rest.split(|letter| !is_letter(letter)).next().unwrap_or("")
-    }
-
-    /// Skips a word, in any case, if it is the next.
-    pub(super) fn take(&mut self, word: &str) -> bool {
-        let is_next = self.word().eq_ignore_ascii_case(word);
-        self.at += if is_next { word.len() } else { 0 };
-        is_next
-    }
-
-    pub(super) fn expect(&mut self, word: &str) -> Parsed<()> {
-        match self.take(word) {
-            true => Ok(()),
-            false => Err(self.error(self.at, format!("expected {word}"))),
-        }
-    }
-
-    /// Skips a sign if it is the next, after white space.
-    pub(super) fn take_sign(&mut self, sign: &str) -> bool {
-        let is_next = self.rest().starts_with(sign);
-        self.at += if is_next { sign.len() } else { 0 };
-        is_next
-    }
-
-    pub(super) fn expect_sign(&mut self, sign: &str) -> Parsed<()> {
-        match self.take_sign(sign) {
-            true => Ok(()),
-            false => Err(self.error(self.at, format!("expected {sign}"))),
-        }
+        let mut reader = Self::new(&quoted.text, is_letter);
+        reader.offset = quoted.at;
+        reader
     }
 
     /// A number without a sign.
@@ -125,11 +46,6 @@ impl<'a> Reader<'a> {
             number.flatten().ok_or_else(|| self.error(self.at, format!("expected {what}")))?;
         self.at += word.len();
         Ok(number)
-    }
-
-    /// Whether a quote comes next, after white space.
-    pub(super) fn is_quoted(&mut self) -> bool {
-        self.rest().starts_with(['\'', '"'])
     }
 
     /// A text in quotes. Only a backslash before the same quote is left out: what is inside has its own rules.
@@ -200,6 +116,11 @@ impl<'a> Reader<'a> {
         self.at += text.len();
         pointer(self.offset + start, text)
     }
+}
+
+/// Whether a character is part of a word.
+pub(super) fn is_letter(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
 }
 
 fn pointer(at: usize, text: &str) -> Parsed<Pointer> {
