@@ -116,34 +116,7 @@ impl Reader {
     fn item(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let (kind, after) = (body.kind, self.after);
         let of_session = matches!(kind, kind::SELECTION | kind::LISTENING | kind::ANSWER);
-        let in_order = match (after, kind) {
-            (0, kind::HEAD) => true,
-            (0 | kind::END, _) | (_, kind::HEAD) => false,
-            (_, kind::EVENT) => after == kind::TOPIC && self.version >= WITH_VIEWS,
-            (_, kind::COLLECTOR) => after <= kind::COLLECTOR && self.version >= WITH_VIEWS,
-            (kind::VIEWS.., kind) => kind >= after || kind == kind::END,
-            (_, kind::VIEWS | kind::MAPPING | kind::REMOTE | kind::UNUSED) => {
-                self.version >= WITH_VIEWS
-            }
-            (_, kind::VIEW..) => false,
-            (_, kind::HANDLER) => self.version >= WITH_VIEWS,
-            (kind::HANDLER, _) => kind == kind::END,
-            (_, kind::SECURITY) => after < kind::SECURITY && self.version >= WITH_SECURITY,
-            (kind::SECURITY | kind::RULE, _) => matches!(kind, kind::RULE | kind::REVISION),
-            (kind::REVISION, _) => matches!(kind, kind::REVISION | kind::AUDIT | kind::END),
-            (kind::AUDIT, _) => matches!(kind, kind::AUDIT | kind::END),
-            (_, kind::AUDIT) => self.version >= WITH_SECURITY,
-            (kind::WILL, _) => matches!(kind, kind::WILL | kind::END),
-            (kind::REMOVAL, _) => matches!(kind, kind::REMOVAL | kind::WILL | kind::END),
-            (_, kind::REMOVAL | kind::WILL) => self.version >= WITH_REMOVALS,
-            (kind::LOCK, _) => matches!(kind, kind::LOCK | kind::END),
-            (_, kind::SESSION) => after >= kind::HEAD,
-            _ if of_session => after >= kind::SESSION && after <= kind,
-            (_, kind::IDENTITY..=kind::TOPIC) => after <= kind,
-            (_, kind::LOCK) => self.version >= WITH_LOCKS,
-            (_, kind) => kind == kind::END,
-        };
-        if !in_order {
+        if !may_follow(kind, after, self.version) {
             return Err(RestoreError::Kind { kind, after });
         }
         if !of_session {
@@ -194,4 +167,30 @@ impl Reader {
         }
         Ok(())
     }
+}
+
+/// Whether an item may follow one of the kind `after`, which is zero at the beginning.
+fn may_follow(kind: u8, after: u8, version: u8) -> bool {
+    // The first version with the kind, and the kinds that may precede it.
+    let (since, predecessors) = match kind {
+        kind::HEAD => (VERSION_OLDEST, 0..=0),
+        kind::IDENTITY..=kind::TOPIC => (VERSION_OLDEST, kind::HEAD..=kind),
+        kind::EVENT => (WITH_VIEWS, kind::TOPIC..=kind::TOPIC),
+        kind::SESSION => (VERSION_OLDEST, kind::HEAD..=kind::ANSWER),
+        kind::SELECTION..=kind::ANSWER => (VERSION_OLDEST, kind::SESSION..=kind),
+        kind::LOCK => (WITH_LOCKS, kind::HEAD..=kind),
+        kind::REMOVAL | kind::WILL => (WITH_REMOVALS, kind::HEAD..=kind),
+        kind::SECURITY => (WITH_SECURITY, kind::HEAD..=kind::WILL),
+        kind::RULE | kind::REVISION => (WITH_SECURITY, kind::SECURITY..=kind),
+        // A security store ends with a revision.
+        kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
+        kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
+        kind::HANDLER | kind::VIEWS | kind::COLLECTOR..=kind::REMOTE | kind::UNUSED => {
+            (WITH_VIEWS, kind::HEAD..=kind)
+        }
+        kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
+        kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
+        _ => return false,
+    };
+    version >= since && after != kind::END && predecessors.contains(&after)
 }
