@@ -24,8 +24,8 @@
 //! | `node` | names, addresses, members, feature levels |
 //! | `hash`, `id`, `limits`, `reader` | the state hash, identifiers, limits, the text reader |
 //!
-//! The state machine is behind the feature `machine`; clients use identifiers, limits, paths and
-//! selectors only.
+//! The state machine is behind the feature `machine`; clients use identifiers, limits, paths,
+//! selectors and comparison operators only.
 
 #[cfg(feature = "machine")]
 #[expect(missing_docs, reason = "no interface for applications")]
@@ -39,8 +39,7 @@ pub mod command;
 #[cfg(feature = "machine")]
 #[expect(missing_docs, reason = "no interface for applications")]
 pub mod configuration;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
+#[cfg_attr(feature = "machine", expect(missing_docs, reason = "no interface for applications"))]
 pub mod constraint;
 #[cfg(feature = "machine")]
 mod context;

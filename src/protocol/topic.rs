@@ -12,6 +12,7 @@ use super::DecodeError;
 use super::codec::cbor;
 use super::codec::cbor::{blob, blob_option};
 use super::codec::fixed::{FixedReader, put_text};
+pub use crate::domain::constraint::Operator;
 use crate::domain::id::Index;
 use crate::domain::limits;
 
@@ -134,34 +135,6 @@ pub struct JsonCondition {
     #[cbor(n(2), with = "blob", default)]
     #[cfg_attr(feature = "server", serde(default, with = "crate::protocol::json::values::inline"))]
     pub value: Bytes,
-}
-
-/// Comparison operator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
-#[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
-#[cbor(index_only)]
-pub enum Operator {
-    /// Equal bytes.
-    #[n(1)]
-    Is,
-    /// Equal as text or number.
-    #[n(2)]
-    Equal,
-    /// Not equal.
-    #[n(3)]
-    NotEqual,
-    /// Greater.
-    #[n(4)]
-    Greater,
-    /// Greater or equal.
-    #[n(5)]
-    GreaterOrEqual,
-    /// Less.
-    #[n(6)]
-    Less,
-    /// Less or equal.
-    #[n(7)]
-    LessOrEqual,
 }
 
 /// Fixed layout: `type u8 · count u16 · { key, value }*`, texts behind 16-bit lengths.

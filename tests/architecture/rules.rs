@@ -69,6 +69,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
 
 /// What line 1 of the table may use: ids, names, paths, limits.
 pub(crate) const DOMAIN_TYPES: &[&str] = &[
+    "domain::constraint::Operator",
     "domain::id",
     "domain::node::address",
     "domain::node::feature_level",

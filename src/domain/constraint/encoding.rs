@@ -23,8 +23,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::ConstraintError;
-use super::form::{Form, JsonCondition, Lenient, Operator, PlaceTest, Scalar, ValueTest};
+use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
+use super::{ConstraintError, Operator};
 use crate::domain::id::Index;
 use crate::domain::limits;
 use crate::domain::topic::path::TopicPath;

@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::TopicView;
-use super::form::{Form, JsonCondition, Lenient, Operator, PlaceTest, Scalar, ValueTest};
+use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
+use super::{Operator, TopicView};
 use crate::domain::id::Index;
 use crate::domain::topic::json::{self, Scan, Token};
 use crate::domain::topic::specification::TopicType;

@@ -5,32 +5,12 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::evaluate::{Subject, compare_numbers, holds_lenient};
-use super::{ConstraintError, TopicView};
+use super::{ConstraintError, Operator, TopicView};
 use crate::domain::id::Index;
 use crate::domain::limits;
 use crate::domain::topic::json::{self, Pointer};
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::TopicType;
-
-/// How a value is compared. Numbers are stored and sent, never reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum Operator {
-    /// The same bytes; of a part of a JSON value the same tokens.
-    Is = 1,
-    /// Equal, leniently.
-    Equal = 2,
-    /// Not equal, leniently: there is a value, and [`Self::Equal`] does not hold.
-    NotEqual = 3,
-    /// Greater, as numbers.
-    Greater = 4,
-    /// Greater or equal, as numbers.
-    GreaterOrEqual = 5,
-    /// Less, as numbers.
-    Less = 6,
-    /// Less or equal, as numbers.
-    LessOrEqual = 7,
-}
 
 impl Operator {
     /// Operators that compare leniently, with their signs in texts.
@@ -44,15 +24,21 @@ impl Operator {
     ];
 
     /// Its sign in texts.
-    #[must_use]
-    pub fn sign(self) -> &'static str {
+    pub(super) fn sign(self) -> &'static str {
         Self::LENIENT.iter().find(|(operator, _)| *operator == self).map_or("is", |(_, sign)| sign)
     }
 
-    /// The stable number of this operator.
-    #[must_use]
-    pub fn code(self) -> u8 {
-        self as u8
+    /// Its number in the log. Never reused.
+    pub(super) fn code(self) -> u8 {
+        match self {
+            Self::Is => 1,
+            Self::Equal => 2,
+            Self::NotEqual => 3,
+            Self::Greater => 4,
+            Self::GreaterOrEqual => 5,
+            Self::Less => 6,
+            Self::LessOrEqual => 7,
+        }
     }
 
     pub(super) fn from_code(code: u8) -> Option<Self> {

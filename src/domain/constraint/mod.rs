@@ -27,17 +27,25 @@
 //! Values that cannot be compared (an object with a number, bytes with anything) are not equal:
 //! `!=` holds, the others do not. A topic without a value satisfies no comparison, not even `!=`.
 
+#[cfg(feature = "machine")]
 mod definition;
+#[cfg(feature = "machine")]
 mod encoding;
+#[cfg(feature = "machine")]
 mod evaluate;
+#[cfg(feature = "machine")]
 mod form;
 #[cfg(any(test, feature = "fuzzing"))]
 mod notation;
+mod operator;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use self::definition::fuzz_constraint;
+#[cfg(feature = "machine")]
 pub use self::definition::{Constraint, ConstraintError, TopicView};
-pub use self::form::{JsonCondition, Operator, Scalar};
+#[cfg(feature = "machine")]
+pub use self::form::{JsonCondition, Scalar};
+pub use self::operator::Operator;
 
 #[cfg(test)]
 mod tests {

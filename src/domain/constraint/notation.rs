@@ -23,8 +23,8 @@ use bytes::Bytes;
 
 use super::evaluate::number;
 use super::form::combined;
-use super::form::{Form, JsonCondition, Lenient, Operator, PlaceTest, Scalar, ValueTest};
-use super::{Constraint, ConstraintError};
+use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
+use super::{Constraint, ConstraintError, Operator};
 use crate::domain::id::{Index, Position};
 use crate::domain::limits;
 use crate::domain::topic::json::{self, Scan, Token};

@@ -62,24 +62,21 @@ fn take(rest: &mut Iter<'_, ConstraintNode>, depth: usize) -> Result<Constraint,
     }
 }
 
-fn value_constraint(
-    operator: wire::Operator,
-    value: &WireValue,
-) -> Result<Constraint, InvalidRequest> {
+fn value_constraint(operator: Operator, value: &WireValue) -> Result<Constraint, InvalidRequest> {
     let code = value.value_type;
     let value_type = TopicType::from_code(code)
         .ok_or_else(|| invalid(format!("there is no value type {code}")))?;
     value::check(value_type, value.bytes.as_deref()).map_err(invalid)?;
     match (operator, &value.bytes) {
-        (wire::Operator::Is, Some(bytes)) => {
+        (Operator::Is, Some(bytes)) => {
             Constraint::value_is(value_type, bytes.clone()).map_err(invalid)
         }
-        (wire::Operator::Is, None) => {
+        (Operator::Is, None) => {
             Err(invalid("null is compared with equal or not equal; for no value there is noValue"))
         }
         (operator, bytes) => {
             let scalar = scalar(value_type, bytes.as_deref())?;
-            Constraint::value_compares(domain_operator(operator), scalar).map_err(invalid)
+            Constraint::value_compares(operator, scalar).map_err(invalid)
         }
     }
 }
@@ -101,12 +98,10 @@ fn condition(wire: &wire::JsonCondition) -> Result<JsonCondition, InvalidRequest
     let pointer = wire.pointer.parse::<Pointer>().map_err(invalid)?;
     match wire.operator {
         None => Ok(JsonCondition::absent(pointer)),
-        Some(wire::Operator::Is) => {
-            JsonCondition::is(pointer, text_of(&wire.value)?).map_err(invalid)
-        }
+        Some(Operator::Is) => JsonCondition::is(pointer, text_of(&wire.value)?).map_err(invalid),
         Some(operator) => {
             let scalar = json_scalar(text_of(&wire.value)?)?;
-            JsonCondition::compare(pointer, domain_operator(operator), scalar).map_err(invalid)
+            JsonCondition::compare(pointer, operator, scalar).map_err(invalid)
         }
     }
 }
@@ -132,18 +127,6 @@ fn text_of(bytes: &[u8]) -> Result<&str, InvalidRequest> {
     std::str::from_utf8(bytes).map_err(invalid)
 }
 
-fn domain_operator(operator: wire::Operator) -> Operator {
-    match operator {
-        wire::Operator::Is => Operator::Is,
-        wire::Operator::Equal => Operator::Equal,
-        wire::Operator::NotEqual => Operator::NotEqual,
-        wire::Operator::Greater => Operator::Greater,
-        wire::Operator::GreaterOrEqual => Operator::GreaterOrEqual,
-        wire::Operator::Less => Operator::Less,
-        wire::Operator::LessOrEqual => Operator::LessOrEqual,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -157,7 +140,7 @@ mod tests {
     }
 
     fn is(text: &str) -> ConstraintNode {
-        ConstraintNode::Value { operator: wire::Operator::Is, value: string(text) }
+        ConstraintNode::Value { operator: Operator::Is, value: string(text) }
     }
 
     #[test]
@@ -185,7 +168,7 @@ mod tests {
             value_type: TopicType::Int64.code(),
             bytes: Some(Bytes::copy_from_slice(&number.to_le_bytes())),
         };
-        let greater = ConstraintNode::Value { operator: wire::Operator::Greater, value: number(5) };
+        let greater = ConstraintNode::Value { operator: Operator::Greater, value: number(5) };
         let view = |value: &'static [u8; 8]| {
             Some(TopicView { topic_type: TopicType::Int64, value: Some(value) })
         };
@@ -202,13 +185,13 @@ mod tests {
         let view = |value: &'static str| {
             Some(TopicView { topic_type: TopicType::Json, value: Some(value.as_bytes()) })
         };
-        let less = json(vec![condition(Some(wire::Operator::Less), "10")]).unwrap();
+        let less = json(vec![condition(Some(Operator::Less), "10")]).unwrap();
         assert!(less.holds(view(r#"{"x":9}"#)));
         assert!(!less.holds(view(r#"{"x":10}"#)));
         let absent = json(vec![condition(None, "")]).unwrap();
         assert!(absent.holds(view("{}")));
-        assert!(json(vec![condition(Some(wire::Operator::Less), "[1]")]).is_err());
-        assert!(json(vec![condition(Some(wire::Operator::Less), "{")]).is_err());
+        assert!(json(vec![condition(Some(Operator::Less), "[1]")]).is_err());
+        assert!(json(vec![condition(Some(Operator::Less), "{")]).is_err());
     }
 
     #[test]
