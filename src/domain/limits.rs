@@ -153,6 +153,8 @@ pub const SCRIPT_STATEMENTS_MAX: usize = 50_000;
 pub const REVISIONS_MAX: usize = 100;
 /// The scripts of these changes together; only the newest may be larger alone.
 pub const REVISIONS_BYTES_MAX: usize = 512 * 1024;
+/// A password in clear text.
+pub const PASSWORD_BYTES_MAX: usize = 1_024;
 /// A password hash as a PHC string.
 pub const PASSWORD_HASH_BYTES_MAX: usize = 512;
 /// Members of a cluster, of every role.

@@ -6,7 +6,7 @@
 //! | gateway | listeners, fan-out, orphan reaper, one task per client and its writers | `gateway/mod.rs` |
 //! | probes | HTTP server, metrics tidier | `probes/mod.rs` |
 //! | links | remote servers, and a link for each while this node leads | `remotes/mod.rs` |
-//! | node | `certificate`: reloads it, warns of its expiry; `addresses`: sends the gateway the members' addresses for clients and for browsers; `health`: the result of probes; `quorum duty`: `on_quorum_loss = "shutdown"`; `notes`: `pid` and `ports.json` while there is no space for them; `metric collectors`: counts when somebody reads metrics | `start.rs`, `addresses.rs`, `shutdown.rs`, `health.rs`, `directory.rs`, `gateway/metrics/figures.rs` |
+//! | node | `certificate`: reloads it, warns of its expiry; `addresses`: sends the gateway the members' addresses for clients and for browsers; `health`: the result of probes; `quorum duty`: `on_quorum_loss = "shutdown"`; `notes`: `pid` and `ports.json` while there is no space for them; `password requests`: those of `quorate node password`; `metric collectors`: counts when somebody reads metrics | `start.rs`, `addresses.rs`, `shutdown.rs`, `health.rs`, `directory/`, `gateway/metrics/figures.rs` |
 //!
 //! The gateway runs on the node's workers (`supervisor/workers.rs`), all else on the runtime that starts the node.
 //!
@@ -38,6 +38,7 @@ use std::time::Duration;
 
 pub use self::directory::Holder;
 use self::directory::LockedDirectory;
+pub use self::directory::password_request::{PasswordRequestError, request_password};
 pub use self::environment::{Environment, Network, SimulatedNode};
 pub use self::error::NodeError;
 use self::error::file_error;

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::addresses::{client_addresses, spawn_addresses, web_addresses};
 use super::certificate::Certificate;
 use super::directory::LockedDirectory;
+use super::directory::password_request::spawn_password_requests;
 use super::error::NodeError;
 use super::health::{
     publish_local_log_opening, publish_waiting, spawn_health, why_clients_are_kept_out,
@@ -131,6 +132,7 @@ pub(super) async fn build(
     warn_of_anonymous(settings.security.anonymous, &replication);
     if directory.is_some() {
         spawn_remote_links(&replication, &settings.dir, supervisor, clock);
+        spawn_password_requests(&replication, &settings.dir, supervisor, clock);
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
     let limits = settings.limits.into();

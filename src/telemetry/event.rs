@@ -46,6 +46,8 @@ events! {
     HANGUP = "Q-026";
     /// The node was drained: it serves no clients any more, and continues to replicate and vote.
     NODE_DRAINED = "Q-027";
+    /// A new password was requested by `quorate node password`; it is set unless the line has a `refusal`.
+    PASSWORD_REQUESTED = "Q-028";
 
     /// The log was opened; the fields say what was found.
     LOG_OPENED = "Q-100";

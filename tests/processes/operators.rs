@@ -98,6 +98,38 @@ fn the_page_of_metrics_is_clean() {
 }
 
 #[test]
+fn a_lost_password_is_replaced_through_the_directory_of_a_running_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let lone = LoneNode::new(dir.path(), dir.path());
+    let node = lone.start(&[]).serves();
+    let profile = profile(&node, dir.path());
+    let file = dir.path().join("password");
+    fs::write(&file, "another one").unwrap();
+    let set = |principal: &str| {
+        let (data, file) = (lone.dir.to_str().unwrap(), file.to_str().unwrap());
+        quorate(&profile, &["node", "password", data, "--file", file, "--principal", principal])
+    };
+    assert_eq!(quorate(&profile, &["topics", "list"]).0, Some(3));
+    let (code, _, error) = set("admim");
+    assert!(code == Some(1) && error.contains("\"admim\""), "{code:?}: {error}");
+    let (code, _, error) = set("admin");
+    assert_eq!(code, Some(0), "{error}");
+
+    // A request that was forgotten does not undo that.
+    let forgotten = r#"{"id":1,"principal":"admin","hash":"$argon2id$x","until_ms":1}"#;
+    fs::write(dir.path().join("request"), forgotten).unwrap();
+    fs::rename(dir.path().join("request"), lone.dir.join("password-request")).unwrap();
+    let refused = wait(Duration::from_secs(30), || node.log().contains("expired").then_some(()));
+    assert!(refused.is_some(), "{}", node.log());
+    let (code, trail, error) = quorate(&profile, &["audit"]);
+    assert!(code == Some(0) && trail.contains("node n1"), "{trail}{error}");
+
+    node.stop();
+    let (code, _, error) = set("admin");
+    assert!(code == Some(1) && error.contains("start the node first"), "{code:?}: {error}");
+}
+
+#[test]
 fn a_new_password_creates_a_principal_only_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();

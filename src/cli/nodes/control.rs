@@ -10,9 +10,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::cli::failure::Failure;
+use crate::cli::security::admin::new_password;
 use crate::cli::{output, runtime};
 use crate::clock::Clock;
-use crate::node::Holder;
+use crate::node::{Holder, PasswordRequestError, request_password};
 use crate::supervisor::ExitCode;
 
 use super::local_cluster::page_of;
@@ -44,6 +45,18 @@ enum Subcommands {
         /// The node's directory.
         dir: PathBuf,
     },
+    /// Replace a lost password in the whole cluster, without credentials: run it as the user of a running node, or as
+    /// root. The new one comes from a file or from standard input: one line.
+    Password {
+        /// The node's directory.
+        dir: PathBuf,
+        /// The principal whose password is replaced.
+        #[arg(long, default_value = "admin")]
+        principal: String,
+        /// The file with the new password instead of standard input.
+        #[arg(long)]
+        file: Option<PathBuf>,
+    },
 }
 
 pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
@@ -62,6 +75,18 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Subcommands::Reload { dir } => {
             signal(dir, Signal::HUP)?;
             output::line(format!("{} reads its certificates; see its log", dir.display()));
+        }
+        Subcommands::Password { dir, principal, file } => {
+            let password = new_password(file.as_deref())?;
+            runtime::block_on(request_password(dir, principal, &password))?.map_err(|error| {
+                let code = match error {
+                    PasswordRequestError::TooLong { .. } => ExitCode::USAGE,
+                    PasswordRequestError::NoAnswer { .. } => ExitCode::TIMED_OUT,
+                    _ => ExitCode::FAILED,
+                };
+                Failure::with(code, format!("{:#}", anyhow::Error::from(error)))
+            })?;
+            output::line(format!("{principal} has a new password"));
         }
     }
     Ok(ExitCode::DONE)

@@ -259,7 +259,7 @@ fn announce(node: &Node) {
         if has_password && is_printed {
             tracing::info!(event = event::PASSWORD_GENERATED, "admin's password was printed");
         } else if has_password {
-            let fix = "name a security.admin_password_file and found the cluster anew";
+            let fix = "set another one with `quorate node password`";
             tracing::warn!(event = event::PASSWORD_GENERATED, fix, "admin's password is lost");
         }
     };

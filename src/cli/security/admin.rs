@@ -133,7 +133,8 @@ fn unknown(principal: &str, store: &SecurityStore) -> String {
     format!("there is no principal {principal:?}{similar}. --create makes a new one")
 }
 
-fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
+/// The one line of a file, or of standard input.
+pub(in crate::cli) fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
     let (text, name) = match file {
         Some(file) => {
             let name = file.display().to_string();

@@ -1,5 +1,7 @@
 //! The lock on a node's directory, and the files in it that describe the running process.
 
+pub(super) mod password_request;
+
 use std::fmt;
 use std::fs::{File, Metadata, Permissions, TryLockError};
 use std::io::{self, Write as _};

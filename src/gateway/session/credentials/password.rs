@@ -20,6 +20,7 @@ use ring::hmac;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::clock::Clock;
+use crate::domain::limits::PASSWORD_BYTES_MAX;
 use crate::gateway::session::credentials::password_throttle::PasswordThrottle;
 use crate::gateway::session::credentials::secret::NoEntropy;
 use crate::replication::hash_password;
@@ -35,8 +36,6 @@ const GUESSES_WAITING_MAX: usize = 16;
 const GUESS_PAUSE: u32 = 9;
 /// Proven passwords that are remembered.
 const PROVEN_MAX: usize = 4_096;
-/// Longest password that is checked, in bytes.
-const PASSWORD_BYTES_MAX: usize = 1_024;
 /// Bytes of a salt, as the form of stored passwords allows.
 const SALT_BYTES_MAX: usize = 64;
 /// Checked in place of the password of a principal that does not exist, so that it takes as long.
