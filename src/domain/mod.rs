@@ -61,7 +61,6 @@ pub mod outcome;
 #[cfg(feature = "machine")]
 mod reader;
 #[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod removal;
 #[cfg(feature = "machine")]
 #[expect(missing_docs, reason = "no interface for applications")]
