@@ -22,7 +22,7 @@ use crate::runs::{Planted, history_of, number_from, run_with};
 use crate::workload::ClientFault;
 
 /// Seeds that are tried until an injected fault has an effect; `QUORATE_SEEDS` sets another number.
-const SEEDS: u64 = 10;
+const SEEDS: u64 = 100;
 
 fn is_found(planted: Planted, oracles: &[&str]) {
     let seeds = 1..=number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
