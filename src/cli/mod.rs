@@ -49,7 +49,7 @@ enum Subcommands {
     /// Stop and start the nodes of a scratch cluster under load, in every way and order, and verify that
     /// nothing acknowledged is lost.
     Chaos(nodes::chaos::Arguments),
-    /// Drain a node of this machine, or let it read its certificates again.
+    /// Drain a node of this machine, let it read its certificates again, or replace a lost password.
     Node(nodes::control::Arguments),
     /// Add, set, read, watch, load and remove topics.
     Topics(topics::Arguments),
