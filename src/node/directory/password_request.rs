@@ -2,7 +2,8 @@
 //!
 //! That user can read and replace all data of the node anyway, so nothing else is asked. The command leaves a file with
 //! the hash. The node removes it, changes the rules, and leaves a file with its answer. A request is valid for
-//! [`VALID_FOR`], so that a forgotten one never undoes a later change.
+//! [`VALID_FOR`], also if its command has ended: a forgotten one undoes no change that is made after that. The directory
+//! holds one request and one answer, so of two commands at the same time one may get no answer.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
