@@ -42,22 +42,15 @@ pub(super) fn spawn_addresses(
 ) -> watch::Receiver<Vec<handshake::NodeAddress>> {
     let (sender, receiver) = watch::channel(current(replication));
     let replication = replication.clone();
-    let mut stop = supervisor.stop_signal();
-    supervisor.spawn("addresses", async move {
-        let checking = async {
-            loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                let now = current(&replication);
-                sender.send_if_modified(|before| {
-                    let changed = *before != now;
-                    *before = now;
-                    changed
-                });
-            }
-        };
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = checking => {}
+    supervisor.spawn_until_stop("addresses", async move {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let now = current(&replication);
+            sender.send_if_modified(|before| {
+                let changed = *before != now;
+                *before = now;
+                changed
+            });
         }
     });
     receiver

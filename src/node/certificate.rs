@@ -83,41 +83,34 @@ impl Certificate {
     /// Follows changes of the files as long as the node runs.
     pub(super) fn follow(mut self, supervisor: &Supervisor) {
         let polling = supervisor.clone();
-        let mut stop = supervisor.stop_signal();
         // Only a node that could not take the signal would end by it.
         let mut hangups = signal(SignalKind::hangup()).ok();
-        supervisor.spawn("certificate", async move {
-            let follow = async {
-                let mut is_asked = false;
-                loop {
-                    // On a blocking thread: a disk that hangs must not block other tasks.
-                    let check_files = move || {
-                        if is_asked {
-                            self.reload();
-                        } else {
-                            self.check_files();
-                        }
-                        self
-                    };
-                    match polling.blocking("certificate", check_files).await {
-                        Ok(own) => self = own,
-                        Err(_) => return,
+        supervisor.spawn_until_stop("certificate", async move {
+            let mut is_asked = false;
+            loop {
+                // On a blocking thread: a disk that hangs must not block other tasks.
+                let check_files = move || {
+                    if is_asked {
+                        self.reload();
+                    } else {
+                        self.check_files();
                     }
-                    let hangup = async {
-                        match &mut hangups {
-                            Some(hangups) => drop(hangups.recv().await),
-                            None => std::future::pending().await,
-                        }
-                    };
-                    is_asked = tokio::select! {
-                        () = tokio::time::sleep(POLL_INTERVAL) => false,
-                        () = hangup => true,
-                    };
+                    self
+                };
+                match polling.blocking("certificate", check_files).await {
+                    Ok(own) => self = own,
+                    Err(_) => return,
                 }
-            };
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = follow => {}
+                let hangup = async {
+                    match &mut hangups {
+                        Some(hangups) => drop(hangups.recv().await),
+                        None => std::future::pending().await,
+                    }
+                };
+                is_asked = tokio::select! {
+                    () = tokio::time::sleep(POLL_INTERVAL) => false,
+                    () = hangup => true,
+                };
             }
         });
     }

@@ -73,49 +73,42 @@ pub(super) fn spawn_health(
     clock: Clock,
 ) {
     let replication = replication.clone();
-    let mut stop = supervisor.stop_signal();
-    supervisor.spawn("health", async move {
+    supervisor.spawn_until_stop("health", async move {
         let mut stalled = false;
-        let checking = async {
-            loop {
-                replication.publish_figures();
-                let trouble = replication.disk_trouble();
-                let of_local_log = replication.local_disk_trouble();
-                log_stall(trouble.or(of_local_log), &mut stalled);
-                let state = *replication.state().borrow();
-                let is_safe = replication.is_safe_to_stop();
-                let kept_out = kept_out();
-                health.set(clock.now(), |facts| {
-                    facts.state = replication.reported_state().as_str();
-                    facts.live = match state {
-                        NodeState::Poisoned => Verdict::no("a flush failed"),
-                        _ => Verdict::Yes,
-                    };
-                    facts.ready = match state {
-                        NodeState::Joining
-                        | NodeState::CatchingUp
-                        | NodeState::Inquorate
-                        | NodeState::Quarantined => not_ready(state.as_str(), &waiting, clock),
-                        _ => readiness(
-                            state,
-                            trouble,
-                            kept_out.or_else(|| local_log_fails(of_local_log)),
-                        ),
-                    };
-                    facts.safe_to_stop = if is_safe {
-                        Verdict::Yes
-                    } else {
-                        Verdict::no(
-                            "the other members that are connected and have caught up are no quorum",
-                        )
-                    };
-                });
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = checking => {}
+        loop {
+            replication.publish_figures();
+            let trouble = replication.disk_trouble();
+            let of_local_log = replication.local_disk_trouble();
+            log_stall(trouble.or(of_local_log), &mut stalled);
+            let state = *replication.state().borrow();
+            let is_safe = replication.is_safe_to_stop();
+            let kept_out = kept_out();
+            health.set(clock.now(), |facts| {
+                facts.state = replication.reported_state().as_str();
+                facts.live = match state {
+                    NodeState::Poisoned => Verdict::no("a flush failed"),
+                    _ => Verdict::Yes,
+                };
+                facts.ready = match state {
+                    NodeState::Joining
+                    | NodeState::CatchingUp
+                    | NodeState::Inquorate
+                    | NodeState::Quarantined => not_ready(state.as_str(), &waiting, clock),
+                    _ => readiness(
+                        state,
+                        trouble,
+                        kept_out.or_else(|| local_log_fails(of_local_log)),
+                    ),
+                };
+                facts.safe_to_stop = if is_safe {
+                    Verdict::Yes
+                } else {
+                    Verdict::no(
+                        "the other members that are connected and have caught up are no quorum",
+                    )
+                };
+            });
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     });
 }

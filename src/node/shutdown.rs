@@ -27,25 +27,18 @@ impl Node {
     /// then on, and another node leads if one can. It continues to replicate and to vote until it stops.
     pub fn drain_when(&self, asked: impl Future<Output = ()> + Send + 'static) {
         let (gateway, replication) = (self.gateway.clone(), self.replication.clone());
-        let mut stop = self.supervisor.stop_signal();
-        self.supervisor.spawn("drain", async move {
-            let draining = async {
-                tokio::select! {
-                    () = asked => gateway.announce_drain(),
-                    () = gateway.drain_requested() => {}
-                }
-                gateway.hand_over(HAND_OVER_PATIENCE).await;
-                gateway.stop(CLIENT_PATIENCE).await;
-                replication.drain().await;
-                tracing::info!(
-                    event = event::NODE_DRAINED,
-                    "the node is drained: it serves no clients until it is restarted"
-                );
-            };
+        self.supervisor.spawn_until_stop("drain", async move {
             tokio::select! {
-                () = stop.stopped() => {}
-                () = draining => {}
+                () = asked => gateway.announce_drain(),
+                () = gateway.drain_requested() => {}
             }
+            gateway.hand_over(HAND_OVER_PATIENCE).await;
+            gateway.stop(CLIENT_PATIENCE).await;
+            replication.drain().await;
+            tracing::info!(
+                event = event::NODE_DRAINED,
+                "the node is drained: it serves no clients until it is restarted"
+            );
         });
     }
 

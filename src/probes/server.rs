@@ -85,17 +85,10 @@ pub async fn start(
     let local = listener.local_addr().map_err(refused)?;
     tracing::info!(event = event::HTTP_OPEN, %local, "HTTP listener open");
     if let Some(recorder) = sources.recorder.clone() {
-        let mut stop = supervisor.stop_signal();
-        supervisor.spawn("metrics tidier", async move {
-            let tidy = async {
-                loop {
-                    tokio::time::sleep(TIDY_INTERVAL).await;
-                    recorder.tidy();
-                }
-            };
-            tokio::select! {
-                () = stop.stopped() => {}
-                () = tidy => {}
+        supervisor.spawn_until_stop("metrics tidier", async move {
+            loop {
+                tokio::time::sleep(TIDY_INTERVAL).await;
+                recorder.tidy();
             }
         });
     }

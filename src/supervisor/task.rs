@@ -25,6 +25,20 @@ impl Supervisor {
         self.spawn_boxed(name.into(), Box::pin(future))
     }
 
+    /// Spawns a task that is dropped at the group's stop signal, wherever it waits.
+    pub fn spawn_until_stop<F>(&self, name: &'static str, future: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let mut stop = self.stop_signal();
+        self.spawn(name, async move {
+            tokio::select! {
+                () = stop.stopped() => {}
+                () = future => {}
+            }
+        });
+    }
+
     /// Not generic: tokio's task code is compiled anew for each type of future.
     fn spawn_boxed(&self, name: Cow<'static, str>, future: BoxFuture<'static, ()>) -> Task {
         let (finished, handle) = oneshot::channel();

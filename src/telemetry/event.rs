@@ -48,6 +48,8 @@ events! {
     NODE_DRAINED = "Q-027";
     /// A new password was requested by `quorate node password`; it is set unless the line has a `refusal`.
     PASSWORD_REQUESTED = "Q-028";
+    /// The socket for `quorate node password` could not be opened; the node runs without it.
+    PASSWORD_SOCKET_FAILED = "Q-029";
 
     /// The log was opened; the fields say what was found.
     LOG_OPENED = "Q-100";

@@ -115,12 +115,15 @@ fn a_lost_password_is_replaced_through_the_directory_of_a_running_node() {
     let (code, _, error) = set("admin");
     assert_eq!(code, Some(0), "{error}");
 
-    // A request that was forgotten does not undo that.
-    let forgotten = r#"{"id":1,"principal":"admin","hash":"$argon2id$x","until_ms":1}"#;
-    fs::write(dir.path().join("request"), forgotten).unwrap();
-    fs::rename(dir.path().join("request"), lone.dir.join("password-request")).unwrap();
-    let refused = wait(Duration::from_secs(30), || node.log().contains("expired").then_some(()));
-    assert!(refused.is_some(), "{}", node.log());
+    // Commands at the same time are served in turn.
+    std::thread::scope(|scope| {
+        let commands = [scope.spawn(|| set("admin")), scope.spawn(|| set("admin"))];
+        for (code, _, error) in commands.map(|command| command.join().unwrap()) {
+            assert_eq!(code, Some(0), "{error}");
+        }
+    });
+    let (code, _, error) = set(&"a".repeat(100_000));
+    assert_eq!(code, Some(1), "{error}");
     let (code, trail, error) = quorate(&profile, &["audit"]);
     assert!(code == Some(0) && trail.contains("node n1"), "{trail}{error}");
 

@@ -195,13 +195,8 @@ impl LockedDirectory {
         match replace(&path, &text) {
             Err(error) if is_full(&error) => {
                 tracing::warn!(event = event::DISK_FULL, %error, "no space to write {name}");
-                let mut stop = supervisor.stop_signal();
-                supervisor.spawn("notes", async move {
-                    tokio::select! {
-                        () = stop.stopped() => {}
-                        () = replace_in_time(&path, &text) => {}
-                    }
-                });
+                supervisor
+                    .spawn_until_stop("notes", async move { replace_in_time(&path, &text).await });
                 Ok(())
             }
             Err(error) => {

@@ -1,22 +1,24 @@
-//! A new password for a principal, from a user who may write to the directory of a running node.
+//! A new password for a principal, from the user of a running node or from root.
 //!
-//! That user can read and replace all data of the node anyway, so nothing else is asked. The command leaves a file with
-//! the hash. The node removes it, changes the rules, and leaves a file with its answer. A request is valid for
-//! [`VALID_FOR`], also if its command has ended: a forgotten one undoes no change that is made after that. The directory
-//! holds one request and one answer, so of two commands at the same time one may get no answer.
+//! Both can read and replace all data of the node anyway, so nothing else is asked. The node listens on a Unix socket in
+//! the abstract namespace, named after its lock file; such a socket has no permissions, so each side checks the user of
+//! the other. The command sends one line of JSON with the hash, and receives one. The node begins no attempt after the
+//! command has ended.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Mode, OFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
 
 use super::{Holder, LOCK};
-use crate::clock::{Clock, milliseconds};
+use crate::clock::Clock;
 use crate::domain::command::{ChangeSecurity, Command};
 use crate::domain::limits::PASSWORD_BYTES_MAX;
 use crate::domain::node::feature_level::FeatureLevel;
@@ -27,19 +29,20 @@ use crate::replication::{Replication, hash_password};
 use crate::supervisor::Supervisor;
 use crate::telemetry::event;
 
-const REQUEST: &str = "password-request";
-const ANSWER: &str = "password-answer";
-/// A longer file is no request and no answer.
-const FILE_BYTES_MAX: u64 = 16 << 10;
+/// A longer line is no request and no answer. Linux passes a program no argument of more than 128 KiB.
+const LINE_BYTES_MAX: u64 = 1 << 20;
+const ROOT: u32 = 0;
 
-/// Interval at which the node looks for a request, and tries one again.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which the command looks for the answer.
-const ANSWER_INTERVAL: Duration = Duration::from_millis(50);
+/// Time that a command has to send its request, and to take the answer. The node serves one command at a time.
+const LINE_PATIENCE: Duration = Duration::from_secs(2);
+/// Pause after a failed attempt, and after an error of the listener.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// No attempt begins later than this after the request.
-const VALID_FOR: Duration = Duration::from_secs(10);
+const ATTEMPTS_PATIENCE: Duration = Duration::from_secs(10);
 /// Time limit of each of the two steps of an attempt: the read of the rules, and their change.
 const STEP_PATIENCE: Duration = Duration::from_secs(4);
+/// Time that the command waits: enough for all attempts of its own request, and of one before it.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Request {
@@ -47,15 +50,10 @@ struct Request {
     id: u64,
     principal: String,
     hash: String,
-    /// Wall time of the machine at which the request expires.
-    until_ms: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct Answer {
-    id: u64,
-    refusal: Option<String>,
-}
+/// The reason if the password is not set.
+type Answer = Result<(), String>;
 
 /// A password was not set through a node's directory.
 #[derive(Debug, thiserror::Error)]
@@ -65,15 +63,18 @@ pub enum PasswordRequestError {
     #[error("{} is not the directory of a running node; start the node first", dir.display())]
     NoNode { dir: PathBuf },
     #[error("cannot use {}; run this as the user of the node", dir.display())]
-    File { dir: PathBuf, source: io::Error },
+    Denied { dir: PathBuf, source: io::Error },
+    #[error(
+        "no node takes requests for {}: name the directory of one node that serves clients, such as quorate-dev/n1, and \
+         run this in its container if it has one",
+        dir.display()
+    )]
+    NotListening { dir: PathBuf },
     #[error(transparent)]
     Random(#[from] NoRandomness),
     #[error("{0}")]
     Refused(String),
-    #[error(
-        "the node of {} does not answer: it does not serve yet, has no space, or is of an older version; see its log",
-        dir.display()
-    )]
+    #[error("the node of {} has not answered; its log says whether the password is set (Q-028)", dir.display())]
     NoAnswer { dir: PathBuf },
 }
 
@@ -89,60 +90,56 @@ pub async fn request_password(
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(PasswordRequestError::TooLong { bytes: password.len() });
     }
-    let unusable = |source: io::Error| PasswordRequestError::File { dir: dir.to_owned(), source };
-    match File::open(dir.join(LOCK)) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            return Err(unusable(error));
-        }
-        _ if Holder::of(dir).is_none() => {
-            return Err(PasswordRequestError::NoNode { dir: dir.to_owned() });
-        }
-        _ => {}
+    let denied = |source| PasswordRequestError::Denied { dir: dir.to_owned(), source };
+    let lock = match File::open(dir.join(LOCK)).and_then(|lock| lock.metadata()) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(denied(error)),
+        Ok(lock) if Holder::of(dir).is_some() => lock,
+        _ => return Err(PasswordRequestError::NoNode { dir: dir.to_owned() }),
+    };
+    if !is_trusted(rustix::process::geteuid().as_raw(), &lock) {
+        return Err(denied(io::ErrorKind::PermissionDenied.into()));
     }
     let hash = hash_password(password).ok_or(NoRandomness)?;
-    let id = entropy::number()?.max(1);
-    let clock = Clock::system();
-    let until_ms = clock.wall_ms().saturating_add(milliseconds(VALID_FOR));
-    let request = Request { id, principal: principal.to_owned(), hash, until_ms };
-    leave(dir, REQUEST, &request).map_err(unusable)?;
-    let give_up = clock.now() + VALID_FOR + 2 * STEP_PATIENCE + POLL_INTERVAL;
-    while clock.now() < give_up {
-        tokio::time::sleep(ANSWER_INTERVAL).await;
-        if let Some(answer) = take::<Answer>(dir, ANSWER).filter(|answer| answer.id == id) {
-            return answer.refusal.map(PasswordRequestError::Refused).map_or(Ok(()), Err);
-        }
-    }
-    // It has expired, so the node would ignore it.
-    let _taken = fs::remove_file(dir.join(REQUEST));
-    Err(PasswordRequestError::NoAnswer { dir: dir.to_owned() })
+    let request = Request { id: entropy::number()?.max(1), principal: principal.to_owned(), hash };
+    let stream = UnixStream::connect(socket_name(&lock)).await.ok();
+    let mut stream = stream
+        .filter(|stream| has_trusted_peer(stream, &lock))
+        .ok_or_else(|| PasswordRequestError::NotListening { dir: dir.to_owned() })?;
+    let exchange = async {
+        send(&mut stream, &request).await.ok()?;
+        receive::<Answer>(&mut stream).await
+    };
+    let answer = timeout(ANSWER_PATIENCE, exchange).await.ok().flatten();
+    let answer = answer.ok_or_else(|| PasswordRequestError::NoAnswer { dir: dir.to_owned() })?;
+    answer.map_err(PasswordRequestError::Refused)
 }
 
-/// Answers the requests in `dir` until the node stops.
+/// Answers the requests for `dir` until the node stops. A node whose socket is taken runs without.
 pub(in crate::node) fn spawn_password_requests(
     replication: &Replication,
     dir: &Path,
     supervisor: &Supervisor,
     clock: Clock,
 ) {
-    let requests = Requests {
-        replication: replication.clone(),
-        dir: dir.to_owned(),
-        supervisor: supervisor.clone(),
-        clock,
-    };
-    let mut stop = supervisor.stop_signal();
-    supervisor.spawn("password requests", async move {
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = requests.run() => {}
+    let opened = std::fs::metadata(dir.join(LOCK))
+        .and_then(|lock| Ok((UnixListener::bind(socket_name(&lock))?, lock)));
+    match opened {
+        Ok((listener, lock)) => {
+            let requests = Requests { listener, lock, replication: replication.clone(), clock };
+            supervisor.spawn_until_stop("password requests", requests.run());
         }
-    });
+        Err(error) => tracing::warn!(
+            event = event::PASSWORD_SOCKET_FAILED,
+            %error,
+            "no socket for `quorate node password`"
+        ),
+    }
 }
 
 struct Requests {
+    listener: UnixListener,
+    lock: Metadata,
     replication: Replication,
-    dir: PathBuf,
-    supervisor: Supervisor,
     clock: Clock,
 }
 
@@ -155,40 +152,52 @@ enum Failed {
 impl Requests {
     async fn run(self) {
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let dir = self.dir.clone();
-            let taking = move || take::<Request>(&dir, REQUEST);
-            let Ok(Some(request)) = self.supervisor.blocking("password request", taking).await
-            else {
-                continue;
-            };
-            let refusal = self.carry_out(&request).await.err();
-            tracing::warn!(
-                event = event::PASSWORD_REQUESTED,
-                principal = request.principal,
-                refusal,
-                "a new password was requested through the node's directory"
-            );
-            let (dir, answer) = (self.dir.clone(), Answer { id: request.id, refusal });
-            let leaving = move || leave(&dir, ANSWER, &answer);
-            // The command reports a missing answer, and the line above has the result.
-            let _unanswered = self.supervisor.blocking("password answer", leaving).await;
+            match self.listener.accept().await {
+                Ok((stream, _)) if has_trusted_peer(&stream, &self.lock) => {
+                    self.serve(stream).await
+                }
+                Ok(_) => {}
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
         }
     }
 
-    async fn carry_out(&self, request: &Request) -> Result<(), String> {
-        let mut refusal = "the request had expired when the node found it".to_owned();
-        while self.clock.wall_ms() < request.until_ms {
+    async fn serve(&self, mut stream: UnixStream) {
+        let Ok(Some(request)) = timeout(LINE_PATIENCE, receive::<Request>(&mut stream)).await
+        else {
+            return;
+        };
+        let answer = tokio::select! {
+            biased;
+            _ended = stream.read_u8() => {
+                Err("the command has ended; an attempt that had begun may have set the password".to_owned())
+            }
+            answer = self.carry_out(&request) => answer,
+        };
+        tracing::warn!(
+            event = event::PASSWORD_REQUESTED,
+            principal = request.principal,
+            refusal = answer.as_ref().err(),
+            "a new password was requested through the node's directory"
+        );
+        // The command reports a missing answer, and the line above has the result.
+        let _unanswered = timeout(LINE_PATIENCE, send(&mut stream, &answer)).await;
+    }
+
+    async fn carry_out(&self, request: &Request) -> Answer {
+        let give_up = self.clock.now() + ATTEMPTS_PATIENCE;
+        loop {
             match self.attempt(request).await {
                 Ok(()) => return Ok(()),
                 Err(Failed::Permanent(reason)) => return Err(reason),
-                Err(Failed::Transient(reason)) => {
-                    refusal = format!("the cluster has not confirmed the new password: {reason}");
+                Err(Failed::Transient(reason)) if self.clock.now() + RETRY_PAUSE > give_up => {
+                    return Err(format!(
+                        "the cluster has not confirmed the new password: {reason}"
+                    ));
                 }
+                Err(Failed::Transient(_)) => tokio::time::sleep(RETRY_PAUSE).await,
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(refusal)
     }
 
     async fn attempt(&self, request: &Request) -> Result<(), Failed> {
@@ -231,77 +240,49 @@ impl Requests {
     }
 }
 
-/// The user of the node.
-fn owner(dir: &Path) -> io::Result<u32> {
-    Ok(fs::metadata(dir.join(LOCK))?.uid())
+/// The same for every path to a directory. The leading zero byte selects the abstract namespace.
+fn socket_name(lock: &Metadata) -> String {
+    format!("\0quorate/password/{}/{}", lock.dev(), lock.ino())
 }
 
-/// Writes a file that only the user of the node can read, also if root writes it. A reader never sees half of it.
-fn leave(dir: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
-    let next = dir.join(format!("{name}.{}", std::process::id()));
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&next)?;
-    let left = owner(dir)
-        .and_then(|owner| fchown(&file, Some(owner), None))
-        .and_then(|()| file.write_all(&serde_json::to_vec(content)?))
-        .and_then(|()| fs::rename(&next, dir.join(name)));
-    if left.is_err() {
-        // The first error is the one to report.
-        let _left = fs::remove_file(&next);
-    }
-    left
+/// Whether `user` is root or the user of the node, who owns its lock file.
+fn is_trusted(user: u32, lock: &Metadata) -> bool {
+    user == ROOT || user == lock.uid()
 }
 
-/// Reads and removes a file of the node's user. Others can create files and links too where the node's directory is a
-/// shared one, such as `/tmp`.
-fn take<T: DeserializeOwned>(dir: &Path, name: &str) -> Option<T> {
-    let path = dir.join(name);
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = File::from(rustix::fs::open(&path, flags, Mode::empty()).ok()?);
-    let found = file.metadata().ok()?;
-    if !found.is_file() || found.nlink() != 1 || found.uid() != owner(dir).ok()? {
-        return None;
-    }
-    fs::remove_file(&path).ok()?;
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    serde_json::from_slice(&bytes).ok()
+fn has_trusted_peer(stream: &UnixStream, lock: &Metadata) -> bool {
+    stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid(), lock))
+}
+
+async fn send(stream: &mut UnixStream, content: &(impl Serialize + Sync)) -> io::Result<()> {
+    let mut line = serde_json::to_vec(content)?;
+    line.push(b'\n');
+    stream.write_all(&line).await
+}
+
+async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> Option<T> {
+    let mut line = Vec::new();
+    BufReader::new(stream.take(LINE_BYTES_MAX)).read_until(b'\n', &mut line).await.ok()?;
+    serde_json::from_slice(&line).ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{chown, symlink};
-
     use super::*;
 
-    fn directory() -> tempfile::TempDir {
+    #[test]
+    fn only_root_and_the_owner_of_the_lock_file_are_trusted() {
+        let lock = tempfile::tempfile().unwrap().metadata().unwrap();
+        assert!(is_trusted(ROOT, &lock) && is_trusted(lock.uid(), &lock));
+        assert!(!is_trusted(lock.uid() + 1, &lock));
+    }
+
+    #[tokio::test]
+    async fn a_locked_directory_without_a_node_is_refused_at_once() {
         let dir = tempfile::tempdir().unwrap();
-        File::create(dir.path().join(LOCK)).unwrap();
-        dir
-    }
-
-    #[test]
-    fn a_file_is_private_and_is_taken_once() {
-        let dir = directory();
-        leave(dir.path(), REQUEST, &7).unwrap();
-        assert_eq!(fs::metadata(dir.path().join(REQUEST)).unwrap().mode() & 0o777, 0o600);
-        assert_eq!(take(dir.path(), REQUEST), Some(7));
-        assert_eq!(take::<u8>(dir.path(), REQUEST), None);
-    }
-
-    #[test]
-    fn links_and_files_of_other_users_are_not_taken() {
-        let dir = directory();
-        let (path, other) = (dir.path().join(REQUEST), dir.path().join("other"));
-        fs::write(&other, "7").unwrap();
-        symlink(&other, &path).unwrap();
-        assert_eq!(take::<u8>(dir.path(), REQUEST), None);
-        fs::remove_file(&path).unwrap();
-        fs::hard_link(&other, &path).unwrap();
-        assert_eq!(take::<u8>(dir.path(), REQUEST), None);
-        fs::remove_file(&other).unwrap();
-        // Only root can give a file away.
-        if chown(&path, Some(owner(dir.path()).unwrap() + 1), None).is_ok() {
-            assert_eq!(take::<u8>(dir.path(), REQUEST), None);
-        }
+        let lock = File::create(dir.path().join(LOCK)).unwrap();
+        lock.lock().unwrap();
+        let refused = request_password(dir.path(), "admin", "new").await;
+        assert!(matches!(refused, Err(PasswordRequestError::NotListening { .. })), "{refused:?}");
     }
 }

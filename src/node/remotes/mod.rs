@@ -55,13 +55,7 @@ pub fn spawn_remote_links(
         clock,
         permits: Arc::new(Semaphore::new(PROPOSING_MAX)),
     };
-    let mut stop = supervisor.stop_signal();
-    supervisor.spawn("remote servers", async move {
-        tokio::select! {
-            () = stop.stopped() => {}
-            () = links.run() => {}
-        }
-    });
+    supervisor.spawn_until_stop("remote servers", links.run());
 }
 
 struct RemoteServers {
