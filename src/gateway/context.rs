@@ -124,6 +124,9 @@ pub(super) struct GatewayContext {
     cluster_delivery: Arc<LogDelivery>,
     /// `None` if all topics are replicated.
     node_delivery: Option<Arc<LogDelivery>>,
+    /// The entry up to which the first worker has passed the changes of sessions and rights on to the registry. Entries
+    /// without such changes do not move it.
+    pub(super) changes_passed: watch::Sender<u64>,
     /// Spawns every task of the gateway.
     pub(super) supervisor: Supervisor,
     pub(super) clock: Clock,
@@ -171,8 +174,10 @@ impl GatewayContext {
         nodes: watch::Receiver<Vec<NodeAddress>>,
         limits: GatewayLimits,
     ) -> Result<Self, NoEntropy> {
-        let cluster_delivery = Arc::new(LogDelivery::of_replicated(replication.clone()));
-        let node_delivery = local.map(|local| Arc::new(LogDelivery::of_local(local)));
+        let workers = parent.worker_count();
+        let cluster_delivery = Arc::new(LogDelivery::of_replicated(replication.clone(), workers));
+        let node_delivery = local.map(|local| Arc::new(LogDelivery::of_local(local, workers)));
+        let changes_passed = watch::Sender::new(cluster_delivery.fanout_of(0).lock().fanned());
         let node = replication.member().id;
         let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
@@ -180,6 +185,7 @@ impl GatewayContext {
             replication,
             cluster_delivery,
             node_delivery,
+            changes_passed,
             supervisor: parent.group("gateway"),
             clock,
             registry,
@@ -203,7 +209,7 @@ impl GatewayContext {
         })
     }
 
-    /// The state, journal and fan-out of a log. A node without a local log has all topics in the cluster's.
+    /// The state, journal and fan-outs of a log. A node without a local log has all topics in the cluster's.
     #[must_use]
     pub(super) fn delivery(&self, log: Log) -> &Arc<LogDelivery> {
         match (log, &self.node_delivery) {

@@ -1,8 +1,8 @@
 //! Serves clients: their sessions, whatever the protocol, and the fronts that speak one.
 //!
 //! A front turns bytes into requests; the session turns them into commands for the log, and the answers of
-//! the local apply into responses. Events come from the journal: one fan-out task pushes them to live
-//! sessions, and those that catch up read the journal. Nothing here decides what a command does.
+//! the local apply into responses. Events come from the journal: a fan-out task on each worker pushes them
+//! to its live sessions, and those that catch up read the journal. Nothing here decides what a command does.
 //!
 //! ```text
 //!  front    native: frames over QUIC      bytes ⇄ requests, responses, items
@@ -15,13 +15,13 @@
 //! `session` and `delivery` name no front, no transport and no frame, so that another protocol needs a front
 //! only.
 //!
-//! The tasks of a connection run on the worker that its listener chose, all others on the first worker. The port for
-//! clients has one socket, whose task passes each packet to its connection by the connection id.
+//! The tasks of a connection run on the worker that its listener chose. Each worker has a listener with its own socket,
+//! and fan-outs; all other tasks run on the first worker.
 //!
 //! | task | how many | ends with |
 //! |---|---|---|
-//! | listener | one, and one for browsers: see `web/mod.rs` | the gateway |
-//! | fan-out | one per log | the gateway |
+//! | listener | one per worker, and one for browsers: see `web/mod.rs` | the gateway |
+//! | fan-out | one per log and worker | the gateway |
 //! | local sessions | one, if there is a local log | the gateway |
 //! | orphan reaper | one | the gateway |
 //! | client: handshake, then connection | per connection | its connection |
@@ -123,9 +123,10 @@ impl Gateway {
         drain::serve_members(&context);
         let stop = || supervisor.stop_signal();
         let fan_out = |log| {
-            let delivery = Arc::clone(context.delivery(log));
-            let run = delivery::fanout::task::run(Arc::clone(&context), delivery, stop());
-            supervisor.spawn("fan-out", run);
+            for worker in 0..supervisor.worker_count() {
+                let run = delivery::fanout::task::run(Arc::clone(&context), log, worker, stop());
+                supervisor.on_worker(worker, || supervisor.spawn("fan-out", run));
+            }
         };
         fan_out(Log::Cluster);
         if let Some(local) = context.local() {
@@ -140,8 +141,10 @@ impl Gateway {
             "refusals",
             session::credentials::refusal_audit::run(Arc::clone(&context), stop()),
         );
-        let listener = native::listener::run(Arc::clone(&context), endpoint.clone(), stop());
-        supervisor.spawn("client listener", listener);
+        for (worker, socket) in endpoint.sockets().enumerate() {
+            let run = native::listener::run(Arc::clone(&context), socket.clone(), worker, stop());
+            supervisor.on_worker(worker, || supervisor.spawn("client listener", run));
+        }
         tracing::info!(
             event = event::CLIENTS_WELCOME,
             address = %endpoint.local_address(),

@@ -98,7 +98,9 @@ pub(super) async fn build(
     let figures: Arc<OnceLock<NodeFigures>> = Arc::default();
     let workers = match network {
         Network::System { .. } => supervisor.with_workers(part_settings::workers(&settings))?,
-        Network::Simulated(_) => supervisor.clone(),
+        Network::Simulated(_) => {
+            supervisor.with_workers_in_place(settings.node.workers.unwrap_or(1) as usize)
+        }
     };
     let (setup, http) = match network {
         Network::System { recorder } => {
@@ -137,14 +139,14 @@ pub(super) async fn build(
     let logs = Logs { replication: replication.clone(), local: local.clone() };
     let limits = settings.limits.into();
     let start = || Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits);
-    let mut gateway = workers.on_first_worker(start).map_err(|_| NodeError::NoEntropy)?;
+    let mut gateway = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
     gateway.show_settings(settings.to_json());
     let serves_browsers = web_listener.is_some();
     if let Some(listener) = web_listener {
         let nodes = spawn_addresses(supervisor, &replication, web_addresses);
         let origins = settings.web.origins.clone();
-        gateway = workers.on_first_worker(|| gateway.with_web(listener, nodes, origins));
+        gateway = workers.on_worker(0, || gateway.with_web(listener, nodes, origins));
     }
     if let Some(directory) = &directory {
         directory.write_ports(&listen_addresses, serves_browsers, supervisor)?;
@@ -211,8 +213,13 @@ impl Ports {
         let tls = ServerTls::for_clients(&setup.identity, of_clients)?;
         let limits = part_settings::client_endpoint(settings);
         let reset_key = ResetKey::from_bytes(replication.client_reset_key());
-        let listen = || Endpoint::listen(settings.client.listen, &tls, &reset_key, limits);
-        let endpoint = workers.on_first_worker(listen)?;
+        let endpoint = Endpoint::listen_on(
+            &workers.runtimes(),
+            settings.client.listen,
+            &tls,
+            &reset_key,
+            limits,
+        )?;
         let client = endpoint.local_address();
         let _first = endpoint_cell.set(endpoint.clone());
         let web_listener = match http {

@@ -13,9 +13,11 @@ use tokio::sync::watch;
 
 use super::{SpawnError, Supervisor, Task};
 
-/// Connections that a worker takes before the next one gets any: a message between two clients of one worker wakes no
-/// other thread.
-const SHARED_BY: usize = 8;
+/// Connections by which a worker may be ahead of the one that has the fewest: a connection that is served on the thread
+/// which receives its packets, and beside the clients that it talks to, wakes no other thread.
+const LEAD_MAX: usize = 8;
+/// The lead may be larger by this part of the fewest, as the kernel spreads clients over sockets at random.
+const LEAD_PART: usize = 16;
 
 /// A busy worker runs a task that another thread has woken at every so many turns. Packets, answers and events wake from
 /// there; with tokio's 31 they would wait behind sessions that catch up.
@@ -63,31 +65,68 @@ impl Supervisor {
         Ok(Self { workers, ..self.clone() })
     }
 
-    /// Calls `start` so that the tasks that it spawns and the sockets that it opens belong to the first worker, if there
-    /// are workers.
-    pub fn on_first_worker<T>(&self, start: impl FnOnce() -> T) -> T {
-        let _entered = self.workers.first().map(|worker| worker.runtime.enter());
+    /// The same group with `count` workers that all run on the current runtime, for the simulation.
+    #[must_use]
+    pub fn with_workers_in_place(&self, count: usize) -> Self {
+        let worker = |_| Worker { runtime: Handle::current(), connections: AtomicUsize::new(0) };
+        Self { workers: (0..count).map(worker).map(Arc::new).collect(), ..self.clone() }
+    }
+
+    /// The runtimes of the workers, by their numbers.
+    #[must_use]
+    pub fn runtimes(&self) -> Vec<Handle> {
+        self.workers.iter().map(|worker| worker.runtime.clone()).collect()
+    }
+
+    /// The number of workers; without any, the current runtime is worker 0.
+    #[must_use]
+    pub fn worker_count(&self) -> usize {
+        self.workers.len().max(1)
+    }
+
+    /// The number of the worker that runs the caller, or 0. Where several share its runtime, `choice` picks one.
+    #[must_use]
+    pub fn current_worker(&self, choice: usize) -> usize {
+        let current = Handle::try_current().ok().map(|runtime| runtime.id());
+        let numbers = self.workers.iter().enumerate();
+        let mut here = numbers.filter(|(_, worker)| Some(worker.runtime.id()) == current);
+        let place = choice % here.clone().count().max(1);
+        here.nth(place).map_or(0, |(number, _)| number)
+    }
+
+    /// Calls `start` so that the tasks that it spawns and the sockets that it opens belong to the worker of this number,
+    /// if there is one.
+    pub fn on_worker<T>(&self, number: usize, start: impl FnOnce() -> T) -> T {
+        let _entered = self.workers.get(number).map(|worker| worker.runtime.enter());
         start()
     }
 
-    /// Chooses the worker of a new connection: the first one that has few, or else the one that has the fewest.
-    fn place(&self) -> Placement {
-        let load =
-            |worker: &&Arc<Worker>| worker.connections.load(Ordering::Relaxed).max(SHARED_BY - 1);
-        let worker = self.workers.iter().min_by_key(load).cloned();
+    /// Chooses the worker of a new connection: `receiver`, unless it is too far ahead of the one that has the fewest.
+    fn place(&self, receiver: usize) -> Placement {
+        let load = |worker: &&Arc<Worker>| worker.connections.load(Ordering::Relaxed);
+        let least = self.workers.iter().min_by_key(load);
+        let fewest = least.as_ref().map_or(0, load);
+        let has_room =
+            |worker: &&Arc<Worker>| load(worker) < fewest + LEAD_MAX + fewest / LEAD_PART;
+        let worker = self.workers.get(receiver).filter(has_room).or(least).cloned();
         if let Some(worker) = &worker {
             worker.connections.fetch_add(1, Ordering::Relaxed);
         }
         Placement(worker)
     }
 
-    /// As [`spawn`](Self::spawn), on the worker of a connection. `task` takes the placement, and keeps it for as long as
-    /// the connection lasts.
-    pub fn spawn_placed<F>(&self, name: &'static str, task: impl FnOnce(Placement) -> F) -> Task
+    /// As [`spawn`](Self::spawn), on the worker of a connection that has arrived at the worker `receiver`. `task` takes the
+    /// placement, and keeps it for as long as the connection lasts.
+    pub fn spawn_placed<F>(
+        &self,
+        name: &'static str,
+        receiver: usize,
+        task: impl FnOnce(Placement) -> F,
+    ) -> Task
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let placement = self.place();
+        let placement = self.place(receiver);
         let worker = placement.0.clone();
         let _entered = worker.as_ref().map(|worker| worker.runtime.enter());
         self.spawn(name, task(placement))
@@ -136,16 +175,19 @@ mod tests {
     async fn connect(supervisor: &Supervisor) -> (String, Placement) {
         let (done, result) = oneshot::channel();
         let inner = supervisor.clone();
-        supervisor.spawn_placed("client", |placement| async move {
+        supervisor.spawn_placed("client", 0, |placement| async move {
+            let number = inner.current_worker(5);
             inner.spawn("writer", async move {
-                done.send((std::thread::current().name().unwrap().to_owned(), placement)).unwrap();
+                let name = std::thread::current().name().unwrap().to_owned();
+                assert_eq!(name, format!("worker {}", number + 1));
+                done.send((name, placement)).unwrap();
             });
         });
         result.await.unwrap()
     }
 
     #[tokio::test]
-    async fn few_connections_share_a_worker_and_many_are_spread_evenly() {
+    async fn connections_stay_with_their_receiver_until_it_is_too_far_ahead() {
         let root = Supervisor::new("node").with_workers(3).unwrap();
         let gateway = root.group("gateway");
         let mut open = Vec::new();
@@ -153,7 +195,7 @@ mod tests {
             ["worker 1", "worker 2", "worker 3"]
                 .map(|name| open.iter().filter(|one| one.0 == name).count())
         };
-        for (count, expected) in [(8, [8, 0, 0]), (17, [8, 8, 1]), (60, [20, 20, 20])] {
+        for (count, expected) in [(8, [8, 0, 0]), (17, [11, 3, 3]), (60, [26, 17, 17])] {
             while open.len() < count {
                 open.push(connect(&gateway).await);
             }
@@ -170,7 +212,7 @@ mod tests {
         let (held, mut released) = mpsc::channel::<()>(1);
         let supervisor = runtime().block_on(async {
             let supervisor = Supervisor::new("node").with_workers(1).unwrap();
-            supervisor.spawn_placed("client", |_| async move { held.closed().await });
+            supervisor.spawn_placed("client", 0, |_| async move { held.closed().await });
             supervisor
         });
         let ended =

@@ -173,6 +173,8 @@ events! {
     RECEIVES_AGAIN = "Q-311";
     /// Multicast is on in the settings, and the system does not allow it.
     MULTICAST_FAILS = "Q-312";
+    /// The system has refused a further socket on the port for clients; fewer workers receive packets.
+    PORT_NOT_SHARED = "Q-313";
 
     /// The listener for clients is open.
     CLIENTS_WELCOME = "Q-400";

@@ -1,7 +1,7 @@
 //! A UDP socket with QUIC on it, and dialling from it.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::connection::{CloseCode, Connection};
 use super::error::{BindError, Closed, ConnectError};
 #[cfg(feature = "server")]
-use super::listening::ConnectionLimits;
+use super::listening::{ConnectionLimits, SharedPort};
 use super::profile::{EndpointRole, PACKET_BYTES_MAX};
 #[cfg(feature = "simulation")]
 use super::simulated;
@@ -45,6 +45,11 @@ pub struct Endpoint {
     receiving: Arc<Receiving>,
     #[cfg(feature = "server")]
     pub(super) connection_limits: Arc<ConnectionLimits>,
+    /// `None` if it is the only socket of its port.
+    #[cfg(feature = "server")]
+    pub(super) port: Option<Arc<SharedPort>>,
+    /// The endpoints of the port's other sockets, if this is the first.
+    pub(super) others: Arc<[Self]>,
 }
 
 #[derive(Debug, Clone)]
@@ -54,24 +59,37 @@ pub(super) enum Inner {
     Simulated(simulated::Socket),
 }
 
-/// A bound socket on which no QUIC endpoint runs yet.
-pub(super) struct BoundSocket {
+/// A socket on which no QUIC endpoint runs yet.
+pub(super) struct IdleSocket {
     pub(super) socket: Arc<dyn quinn::AsyncUdpSocket>,
     receiving: Arc<Receiving>,
     address: SocketAddr,
     buffers: SocketBuffers,
+    #[cfg(feature = "server")]
     role: EndpointRole,
 }
 
-impl BoundSocket {
-    pub(super) fn bind(address: SocketAddr, role: EndpointRole) -> Result<Self, BindError> {
-        let (socket, buffers) = bind(address)?;
+impl IdleSocket {
+    /// Registers a socket with the current runtime. `address` is the one that it has, or will have.
+    pub(super) fn new(
+        socket: Socket,
+        address: SocketAddr,
+        role: EndpointRole,
+    ) -> Result<Self, BindError> {
+        let buffers = granted_buffers(&socket);
         let socket = quinn::TokioRuntime
-            .wrap_udp_socket(socket)
+            .wrap_udp_socket(socket.into())
             .map_err(|source| BindError::Socket { address, source })?;
         let receiving = Arc::default();
         let socket = Arc::new(SteadySocket::new(socket, role, Arc::clone(&receiving)));
-        Ok(Self { socket, receiving, address, buffers, role })
+        Ok(Self {
+            socket,
+            receiving,
+            address,
+            buffers,
+            #[cfg(feature = "server")]
+            role,
+        })
     }
 
     /// Starts a QUIC endpoint; with `server` it accepts connections. The other side sends no packet that is longer than
@@ -82,32 +100,25 @@ impl BoundSocket {
         server: Option<quinn::ServerConfig>,
         packet_bytes: u16,
     ) -> Result<Endpoint, BindError> {
-        let Self { socket, receiving, address, buffers, role } = self;
+        let Self { socket, receiving, address, buffers, .. } = self;
         let unusable = |source| BindError::Socket { address, source };
         config.max_udp_payload_size(packet_bytes).map_err(|_| unusable(packet_size()))?;
         config.supported_versions(vec![QUIC_VERSION]);
         let runtime = Arc::new(quinn::TokioRuntime);
         let inner = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime)
             .map_err(unusable)?;
-        let local = inner.local_addr().map_err(unusable)?;
-        tracing::info!(
-            event = event::SOCKET_BOUND,
-            %local,
-            ?role,
-            asked_bytes = SOCKET_BUFFER_BYTES,
-            receive_bytes = buffers.receive,
-            send_bytes = buffers.send,
-            "UDP socket bound"
-        );
         Ok(Endpoint {
             inner: Inner::Quic(inner),
-            local,
+            local: address,
             buffers,
             #[cfg(feature = "server")]
-            role,
+            role: self.role,
             receiving,
             #[cfg(feature = "server")]
             connection_limits: Arc::default(),
+            #[cfg(feature = "server")]
+            port: None,
+            others: Arc::default(),
         })
     }
 }
@@ -123,7 +134,8 @@ impl Endpoint {
         if let Some(network) = simulated::Network::current() {
             return Self::simulated(&network, address, role, None);
         }
-        BoundSocket::bind(address, role)?.start(
+        let (socket, local) = bind(address, role)?;
+        IdleSocket::new(socket, local, role)?.start(
             quinn::EndpointConfig::default(),
             None,
             PACKET_BYTES_MAX,
@@ -148,6 +160,9 @@ impl Endpoint {
             receiving: Arc::default(),
             #[cfg(feature = "server")]
             connection_limits: Arc::default(),
+            #[cfg(feature = "server")]
+            port: None,
+            others: Arc::default(),
         })
     }
 
@@ -155,6 +170,11 @@ impl Endpoint {
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.local
+    }
+
+    /// This endpoint, and those of the port's other sockets. Each accepts its own connections.
+    pub fn sockets(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.others.iter())
     }
 
     /// The socket buffer sizes that the kernel granted, of the 4 MiB requested for each direction.
@@ -166,7 +186,7 @@ impl Endpoint {
     /// The current receive fault, if any: the endpoint is cut off until it passes.
     #[must_use]
     pub fn receive_fault(&self) -> Option<ReceiveFault> {
-        self.receiving.fault()
+        self.sockets().find_map(|socket| socket.receiving.fault())
     }
 
     /// Dials `address` and verifies that its certificate is for `server_name`.
@@ -213,24 +233,29 @@ impl Endpoint {
 
     /// Closes every connection with code and reason and accepts no more.
     pub fn close(&self, code: CloseCode, reason: &str) {
-        match &self.inner {
-            Inner::Quic(endpoint) => endpoint.close(code.0.into(), reason.as_bytes()),
-            #[cfg(feature = "simulation")]
-            Inner::Simulated(socket) => socket.close(code, reason),
+        for one in self.sockets() {
+            match &one.inner {
+                Inner::Quic(endpoint) => endpoint.close(code.0.into(), reason.as_bytes()),
+                #[cfg(feature = "simulation")]
+                Inner::Simulated(socket) => socket.close(code, reason),
+            }
         }
     }
 
     /// Waits until the close frames of all closed connections have been sent.
     pub async fn drained(&self) {
-        match &self.inner {
-            Inner::Quic(endpoint) => endpoint.wait_idle().await,
-            #[cfg(feature = "simulation")]
-            Inner::Simulated(socket) => socket.drained().await,
+        for one in self.sockets() {
+            match &one.inner {
+                Inner::Quic(endpoint) => endpoint.wait_idle().await,
+                #[cfg(feature = "simulation")]
+                Inner::Simulated(socket) => socket.drained().await,
+            }
         }
     }
 }
 
-fn bind(address: SocketAddr) -> Result<(UdpSocket, SocketBuffers), BindError> {
+/// A socket for the family of `address`, not bound yet.
+pub(super) fn unbound(address: SocketAddr) -> Result<Socket, BindError> {
     let unusable = |source| BindError::Socket { address, source };
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))
         .map_err(unusable)?;
@@ -241,12 +266,36 @@ fn bind(address: SocketAddr) -> Result<(UdpSocket, SocketBuffers), BindError> {
     // The kernel reduces these to its limits; what it granted is logged.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    Ok(socket)
+}
+
+/// A bound socket and its address, in which port 0 is replaced by the one that the system has chosen.
+pub(super) fn bind(
+    address: SocketAddr,
+    role: EndpointRole,
+) -> Result<(Socket, SocketAddr), BindError> {
+    let socket = unbound(address)?;
     socket.bind(&address.into()).map_err(|source| BindError::Bind { address, source })?;
-    let buffers = SocketBuffers {
+    let local = socket.local_addr().map_err(|source| BindError::Socket { address, source })?;
+    let local = local.as_socket().unwrap_or(address);
+    let buffers = granted_buffers(&socket);
+    tracing::info!(
+        event = event::SOCKET_BOUND,
+        %local,
+        ?role,
+        asked_bytes = SOCKET_BUFFER_BYTES,
+        receive_bytes = buffers.receive,
+        send_bytes = buffers.send,
+        "UDP socket bound"
+    );
+    Ok((socket, local))
+}
+
+fn granted_buffers(socket: &Socket) -> SocketBuffers {
+    SocketBuffers {
         receive: granted(socket.recv_buffer_size().unwrap_or(0)),
         send: granted(socket.send_buffer_size().unwrap_or(0)),
-    };
-    Ok((socket.into(), buffers))
+    }
 }
 
 /// Linux reports twice what it grants, the other half being its own bookkeeping.

@@ -353,11 +353,12 @@ async fn relay_and_rebind(front: tokio::net::UdpSocket, node: SocketAddr, relaye
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_of_the_second_worker_changes_its_address_and_no_packet_exceeds_the_setting() {
+async fn a_client_that_changes_its_address_keeps_its_connection_and_no_packet_exceeds_the_setting()
+{
     for packet_bytes in [1_452, 6_000] {
         let dir = tempfile::tempdir().unwrap();
         let mut settings = settings(dir.path());
-        (settings.node.workers, settings.client.packet_bytes) = (Some(2), packet_bytes);
+        (settings.node.workers, settings.client.packet_bytes) = (Some(4), packet_bytes);
         let node = tokio::time::timeout(PATIENCE, start_node(settings)).await.unwrap().unwrap();
         let address = node.listen_addresses().client;
         let authority = Authority::load(&dir.path().join("tls/ca.pem")).unwrap();
@@ -382,7 +383,7 @@ async fn a_client_of_the_second_worker_changes_its_address_and_no_packet_exceeds
                     let topic = reader.get("a").await.unwrap().unwrap();
                     assert_eq!(topic.value.unwrap(), text);
                 }
-                if relayed.rebinds.get() >= 3 {
+                if relayed.rebinds.get() >= 6 {
                     break;
                 }
             }

@@ -128,6 +128,7 @@ fn shape_of(seed: u64) -> Shape {
         wall_jumps,
         older_level,
         local_branch,
+        workers: if seed % 6 == 1 { 3 } else { 1 },
         disks,
         pace,
     }

@@ -25,6 +25,7 @@ fn shape(pace: Pace) -> Shape {
         wall_jumps: false,
         older_level: None,
         local_branch: false,
+        workers: 1,
         disks: Disks::Large,
         pace,
     }

@@ -264,7 +264,7 @@ impl EventSource {
             }
             let mut order = order.clone();
             order.interest = order.interest.grouped();
-            let joined = self.subscriber.delivery().fanout().join(&self.outbox, &order, applied);
+            let joined = self.subscriber.fanout().join(&self.outbox, &order, applied);
             match joined {
                 Joined::Live => {
                     self.cursor.release();
@@ -326,7 +326,7 @@ impl EventSource {
     fn put_progress(&mut self) {
         // Blocks are pushed before the fan-out counts them: what it has counted and is not in the
         // queue was not wanted.
-        let fanned = self.subscriber.delivery().fanout().fanned();
+        let fanned = self.subscriber.fanout().lock().fanned();
         let position = Position::end_of_entry(fanned);
         if self.outbox.lock().is_drained() && position > self.progress {
             self.progress = position;
@@ -338,6 +338,6 @@ impl EventSource {
 impl Drop for EventSource {
     fn drop(&mut self) {
         // It may have joined after its session left, as a task that is aborted ends its last poll first.
-        self.subscriber.delivery().fanout().leave(&self.outbox);
+        self.subscriber.leave();
     }
 }

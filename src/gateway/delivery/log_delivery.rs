@@ -1,13 +1,13 @@
-//! One log as sessions follow it: its state, its journal, and the fan-out of its events.
+//! One log as sessions follow it: its state, its journal, and the fan-outs of its events.
 //!
 //! A node has one for the replicated log, and one for its local log if not all topics are replicated. A session has
 //! a subscriber and an event stream for each. Its selections are in the replicated state.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::domain::id::Lineage;
 use crate::domain::machine::Machine;
-use crate::gateway::delivery::fanout::Fanout;
+use crate::gateway::delivery::fanout::of_worker::WorkerFanout;
 use crate::gateway::log::Log;
 use crate::local::LocalLog;
 use crate::replica::{Journal, JournalReader};
@@ -17,7 +17,8 @@ use crate::replication::Replication;
 #[derive(Debug)]
 pub(in crate::gateway) struct LogDelivery {
     source: Source,
-    fanout: Mutex<Fanout>,
+    /// By the number of their worker; at least one.
+    fanouts: Vec<Arc<WorkerFanout>>,
 }
 
 #[derive(Debug)]
@@ -28,15 +29,15 @@ enum Source {
 
 impl LogDelivery {
     /// Of the replicated log, from here on.
-    pub(in crate::gateway) fn of_replicated(replication: Replication) -> Self {
-        let fanout = Mutex::new(Fanout::new(replication.journal().applied_now()));
-        Self { source: Source::Replicated(replication), fanout }
+    pub(in crate::gateway) fn of_replicated(replication: Replication, workers: usize) -> Self {
+        let fanouts = fanouts(replication.journal(), workers);
+        Self { source: Source::Replicated(replication), fanouts }
     }
 
     /// Of the node's local log, from here on.
-    pub(in crate::gateway) fn of_local(local: LocalLog) -> Self {
-        let fanout = Mutex::new(Fanout::new(local.journal().applied_now()));
-        Self { source: Source::Local(Box::new(local)), fanout }
+    pub(in crate::gateway) fn of_local(local: LocalLog, workers: usize) -> Self {
+        let fanouts = fanouts(local.journal(), workers);
+        Self { source: Source::Local(Box::new(local)), fanouts }
     }
 
     pub(in crate::gateway) fn log(&self) -> Log {
@@ -86,9 +87,13 @@ impl LogDelivery {
         }
     }
 
-    /// The fan-out; for a moment only, and before any queue.
-    pub(in crate::gateway) fn fanout(&self) -> MutexGuard<'_, Fanout> {
-        // A panic in a task ends the node: an inconsistent fan-out is not used.
-        self.fanout.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The fan-out to the sessions of a worker.
+    pub(in crate::gateway) fn fanout_of(&self, worker: usize) -> &Arc<WorkerFanout> {
+        self.fanouts.get(worker).expect("each worker has a fan-out")
     }
+}
+
+fn fanouts(journal: &Journal, workers: usize) -> Vec<Arc<WorkerFanout>> {
+    let applied = journal.applied_now();
+    (0..workers).map(|_| Arc::new(WorkerFanout::new(applied))).collect()
 }

@@ -13,6 +13,7 @@ use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::machine::Machine;
 use crate::domain::session::delivery_settings::DeliverySettings;
 use crate::gateway::context::GatewayContext;
+use crate::gateway::delivery::fanout::of_worker::WorkerFanout;
 use crate::gateway::delivery::fanout::outbox::Outbox;
 use crate::gateway::delivery::fanout::session_queue::SessionQueue;
 use crate::gateway::delivery::former_interests::Former;
@@ -38,6 +39,8 @@ const CATCH_UP_ENTRIES: u64 = 4_096;
 pub(in crate::gateway) struct Subscriber {
     context: Arc<GatewayContext>,
     delivery: Arc<LogDelivery>,
+    /// That of the worker which serves the connection.
+    fanout: Arc<WorkerFanout>,
     session: SessionId,
     outbox: Arc<Outbox>,
     bulks: AtomicU64,
@@ -100,6 +103,7 @@ impl Subscriber {
     ) -> Self {
         let delivery = context.delivery(log);
         let view = delivery.view();
+        let worker = context.supervisor.current_worker(view.applied() as usize);
         let here = Position::end_of_entry(view.applied());
         let slow_after = slow_after(&view);
         let bulks = AtomicU64::new(log.mark(0));
@@ -130,14 +134,21 @@ impl Subscriber {
         let queue = queue.bounded(context.limits.configured.session_queue_events as usize);
         let outbox = Arc::new(Outbox::new(session, queue));
         let unsent = Arc::new(Semaphore::new(BULKS_UNSENT_MAX));
+        let fanout = Arc::clone(delivery.fanout_of(worker));
         let (context, delivery) = (Arc::clone(context), Arc::clone(delivery));
-        Self { context, delivery, session, outbox, bulks, unsent, replays_until }
+        Self { context, delivery, fanout, session, outbox, bulks, unsent, replays_until }
     }
 
     /// The log that it follows.
     #[must_use]
     pub(in crate::gateway) fn delivery(&self) -> &Arc<LogDelivery> {
         &self.delivery
+    }
+
+    /// The fan-out that its event source joins.
+    #[must_use]
+    pub(in crate::gateway) fn fanout(&self) -> &WorkerFanout {
+        &self.fanout
     }
 
     /// The queue of the session, for its event source.
@@ -177,7 +188,7 @@ impl Subscriber {
         past: Option<Position>,
     ) {
         // Outside of the fan-out, only the event source moves the cursor.
-        let mut fanout = self.delivery.fanout();
+        let mut fanout = self.fanout.lock();
         fanout.leave(&self.outbox);
         let mut queue = self.outbox.lock();
         drop(fanout);
@@ -200,7 +211,7 @@ impl Subscriber {
 
     /// Starts over from current values, since events after the cursor are gone.
     pub(in crate::gateway) fn start_over(&self, reason: ResetReason) {
-        let mut fanout = self.delivery.fanout();
+        let mut fanout = self.fanout.lock();
         fanout.leave(&self.outbox);
         let mut queue = self.outbox.lock();
         drop(fanout);
@@ -243,7 +254,7 @@ impl Subscriber {
 
     /// The session leaves this connection.
     pub(in crate::gateway) fn leave(&self) {
-        self.delivery.fanout().leave(&self.outbox);
+        self.fanout.lock().leave(&self.outbox);
     }
 }
 

@@ -13,10 +13,11 @@ use crate::supervisor::{Placement, StopSignal};
 use crate::telemetry::metrics;
 use crate::transport::{Accepting, CloseCode, Connection, Endpoint};
 
-/// Accepts until `stop`.
+/// Accepts at the socket of one worker until `stop`.
 pub(in crate::gateway) async fn run(
     context: Arc<GatewayContext>,
     endpoint: Endpoint,
+    worker: usize,
     mut stop: StopSignal,
 ) {
     loop {
@@ -28,7 +29,9 @@ pub(in crate::gateway) async fn run(
             },
         };
         let shared = Arc::clone(&context);
-        context.supervisor.spawn_placed("client", |placement| serve(shared, accepting, placement));
+        context
+            .supervisor
+            .spawn_placed("client", worker, |placement| serve(shared, accepting, placement));
     }
 }
 

@@ -194,7 +194,7 @@ pub(super) async fn run(
         };
         // The worker of the connection registers the socket anew, so that it is woken for it.
         let Ok(stream) = stream.into_std() else { continue };
-        supervisor.spawn_placed("web client", |placement| {
+        supervisor.spawn_placed("web client", 0, |placement| {
             let connection = Arc::new(ClientConnection::new(permit).placed(placement));
             serve(Arc::clone(&server), stream, Client { remote, connection })
         });

@@ -19,17 +19,15 @@ use std::task::{Context, Poll};
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
-use quinn_proto::{ConnectionId, ConnectionIdGenerator as _, HashedConnectionIdGenerator};
 use tokio::time::{Instant, Sleep};
 
+use super::connection_ids::{ConnectionIds, LONG_HEADER, destination_id};
 use super::connection_limits::ConnectionLimits;
+use super::datagrams;
 use super::packet_queue::{ENTRIES, FIRST_DATAGRAM_BYTES_MIN, InitialPacketQueue};
 use crate::telemetry::metrics;
 use crate::transport::endpoint::QUIC_VERSION;
 use crate::transport::profile::EndpointRole;
-
-/// Length of the connection ids that this endpoint issues.
-const ID_BYTES: usize = 8;
 
 /// A socket that queues the Initial packets of new connections.
 #[derive(Debug)]
@@ -37,7 +35,7 @@ pub(super) struct InitialPacketLimiter {
     socket: Arc<dyn AsyncUdpSocket>,
     role: EndpointRole,
     connection_limits: Arc<ConnectionLimits>,
-    ids: Ids,
+    ids: ConnectionIds,
     /// Used by the receiving task only.
     admission: Mutex<Admission>,
 }
@@ -47,15 +45,6 @@ struct Admission {
     queue: InitialPacketQueue,
     /// Fires when the next queued packet may pass; `None` before a packet had to wait.
     timer: Option<Pin<Box<Sleep>>>,
-}
-
-/// Distinguishes the connection ids of this endpoint from others.
-struct Ids(HashedConnectionIdGenerator);
-
-impl std::fmt::Debug for Ids {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Ids(secret)")
-    }
 }
 
 /// Kind of a datagram, by its first bytes.
@@ -78,37 +67,26 @@ enum Kind {
 
 impl Kind {
     /// By its header (RFC 9000 §17.2 and 17.3).
-    fn of(datagram: &[u8], ids: &Ids) -> Self {
-        const LONG: u8 = 0x80;
+    fn of(datagram: &[u8], ids: &ConnectionIds) -> Self {
         const TYPE: u8 = 0x30;
         let Some((first, rest)) = datagram.split_first() else { return Self::CutOff };
-        if first & LONG == 0 {
-            let id = rest.first_chunk::<ID_BYTES>().map(|id| ConnectionId::new(id));
-            return match id.map(|id| ids.0.validate(&id)) {
-                Some(Ok(())) => Self::Known,
-                Some(Err(_)) => Self::Unknown,
+        let is_own = destination_id(datagram).map(|id| ids.is_own(id));
+        if first & LONG_HEADER == 0 {
+            return match is_own {
+                Some(true) => Self::Known,
+                Some(false) => Self::Unknown,
                 None => Self::CutOff,
             };
         }
         match rest.first_chunk().map(|version| u32::from_be_bytes(*version)) {
             Some(QUIC_VERSION) if first & TYPE != 0 => Self::Known,
-            Some(QUIC_VERSION) if is_to_own_id(rest, ids) => Self::Handshake,
+            Some(QUIC_VERSION) if is_own == Some(true) => Self::Handshake,
             Some(QUIC_VERSION) if datagram.len() >= FIRST_DATAGRAM_BYTES_MIN => Self::First,
             Some(QUIC_VERSION) | None => Self::CutOff,
             Some(_) if datagram.len() >= FIRST_DATAGRAM_BYTES_MIN => Self::OtherVersion,
             Some(_) => Self::CutOff,
         }
     }
-}
-
-/// Whether a long header, without its first byte, carries a connection id of this endpoint.
-fn is_to_own_id(header: &[u8], ids: &Ids) -> bool {
-    const LENGTH_AT: usize = 4;
-    let id = header.get(LENGTH_AT..).and_then(|rest| match rest.split_first() {
-        Some((&length, rest)) if usize::from(length) == ID_BYTES => rest.first_chunk::<ID_BYTES>(),
-        _ => None,
-    });
-    id.is_some_and(|id| ids.0.validate(&ConnectionId::new(id)).is_ok())
 }
 
 /// Datagrams without a connection, and Initial packets that found the queue full.
@@ -151,10 +129,10 @@ impl InitialPacketLimiter {
         socket: Arc<dyn AsyncUdpSocket>,
         role: EndpointRole,
         connection_limits: Arc<ConnectionLimits>,
-        ids: HashedConnectionIdGenerator,
+        ids: ConnectionIds,
     ) -> Self {
         let admission = Admission { queue: InitialPacketQueue::default(), timer: None };
-        Self { socket, role, connection_limits, ids: Ids(ids), admission: Mutex::new(admission) }
+        Self { socket, role, connection_limits, ids, admission: Mutex::new(admission) }
     }
 
     /// Moves Initial packets from the received buffers to the queue. Returns the number of remaining
@@ -167,42 +145,22 @@ impl InitialPacketLimiter {
         metas: &mut [RecvMeta],
     ) -> usize {
         let now = self.connection_limits.clock.now();
-        let (mut kept, mut unrouted) = (0, Unrouted::default());
-        for at in 0..received {
-            let (Some(buffer), Some(&meta)) = (buffers.get_mut(at), metas.get(at)) else { break };
-            let Some(bytes) = buffer.get_mut(..meta.len) else { break };
-            // Several datagrams of one address can arrive in one buffer, from different senders: the
-            // remaining ones move up.
-            let (mut from, mut left) = (0, 0);
-            while from < meta.len {
-                let to = (from + meta.stride.max(1)).min(meta.len);
-                let datagram = bytes.get(from..to).unwrap_or_default();
-                let kind = Kind::of(datagram, &self.ids);
-                unrouted.count(kind);
-                let waits = match kind {
-                    Kind::First | Kind::OtherVersion => true,
-                    Kind::Handshake => !queue.admits_handshake(now),
-                    Kind::Known | Kind::Unknown | Kind::CutOff => false,
-                };
-                if waits {
-                    let has_room =
-                        queue.push(self.connection_limits.network(meta.addr), meta, datagram);
-                    unrouted.dropped += usize::from(!has_room);
-                } else {
-                    if left < from {
-                        bytes.copy_within(from..to, left);
-                    }
-                    left += to - from;
-                }
-                from = to;
+        let mut unrouted = Unrouted::default();
+        let kept = datagrams::retain(received, buffers, metas, |meta, datagram| {
+            let kind = Kind::of(datagram, &self.ids);
+            unrouted.count(kind);
+            let waits = match kind {
+                Kind::First | Kind::OtherVersion => true,
+                Kind::Handshake => !queue.admits_handshake(now),
+                Kind::Known | Kind::Unknown | Kind::CutOff => false,
+            };
+            if waits {
+                let has_room =
+                    queue.push(self.connection_limits.network(meta.addr), meta, datagram);
+                unrouted.dropped += usize::from(!has_room);
             }
-            if let Some(meta) = metas.get_mut(at).filter(|_| left > 0) {
-                meta.len = left;
-                buffers.swap(kept, at);
-                metas.swap(kept, at);
-                kept += 1;
-            }
-        }
+            !waits
+        });
         unrouted.record(self.role);
         kept
     }
@@ -242,10 +200,7 @@ impl AsyncUdpSocket for InitialPacketLimiter {
         let now = self.connection_limits.clock.now();
         for (buffer, meta) in buffers.iter_mut().zip(metas).skip(filled) {
             let Some(packet) = queue.next(now) else { break };
-            // The buffers have the size of the received datagrams, which are all of one size.
-            let Some(space) = buffer.get_mut(..packet.datagram.len()) else { continue };
-            space.copy_from_slice(&packet.datagram);
-            *meta = packet.meta;
+            packet.write_to(buffer, meta);
             filled += 1;
         }
         if filled > 0 {
@@ -295,9 +250,11 @@ mod tests {
     use std::time::Duration;
 
     use futures::task::noop_waker;
+    use quinn_proto::ConnectionIdGenerator as _;
 
     use super::*;
     use crate::transport::EndpointLimits;
+    use crate::transport::listening::connection_ids::ID_BYTES;
     use crate::transport::listening::packet_queue::HANDSHAKES;
 
     const FIRST: u8 = 0xc0;
@@ -343,8 +300,8 @@ mod tests {
         }
     }
 
-    fn ids() -> HashedConnectionIdGenerator {
-        HashedConnectionIdGenerator::from_key(7)
+    fn ids() -> ConnectionIds {
+        ConnectionIds::new(7, 0)
     }
 
     /// A datagram from an address, identified by kind and number.
@@ -517,7 +474,7 @@ mod tests {
             (vec![0x40; ID_BYTES], Kind::CutOff),
             (vec![], Kind::CutOff),
         ] {
-            assert_eq!(Kind::of(&datagram, &Ids(ids())), kind, "{datagram:?}");
+            assert_eq!(Kind::of(&datagram, &ids()), kind, "{datagram:?}");
         }
         assert_eq!(id.len(), ID_BYTES);
     }

@@ -6,12 +6,16 @@
 //! | `packet_queue.rs` | the queue in which they wait, fair between networks |
 //! | `connection_limits.rs` | the number of connections |
 //! | `address_limits.rs` | unauthenticated connections and faults of one address |
+//! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
 
 mod address_limits;
+mod connection_ids;
 mod connection_limits;
+mod datagrams;
 mod initial_packets;
 mod packet_queue;
 mod server_tls;
+mod shared_port;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -19,18 +23,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quinn::crypto::HmacKey;
-use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
+use tokio::runtime::Handle;
 
 use self::address_limits::AddressState;
 #[cfg(test)]
 pub(super) use self::address_limits::PENALTY;
+use self::connection_ids::ConnectionIds;
 pub(super) use self::connection_limits::ConnectionLimits;
 pub use self::connection_limits::{ConnectionPermit, EndpointLimits};
 use self::initial_packets::InitialPacketLimiter;
 pub use self::server_tls::ServerTls;
+use self::shared_port::SOCKETS_MAX;
+pub(super) use self::shared_port::SharedPort;
 use super::connection::Connection;
-use super::endpoint::{BoundSocket, Endpoint, Inner};
+use super::endpoint::{Endpoint, IdleSocket, Inner, bind, unbound};
 use super::error::{AcceptError, BindError, Closed};
 use super::profile::{EndpointRole, HANDSHAKE_TIMEOUT};
 #[cfg(feature = "simulation")]
@@ -39,6 +46,10 @@ use crate::telemetry::metrics;
 
 /// TLS alerts about bad, untrusted or missing certificates (RFC 8446 §6).
 const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 116];
+
+/// Connections of a port from which on all its sockets receive. A message between two clients of one worker wakes no other
+/// thread.
+const SPREAD_FROM: usize = 8;
 
 /// A secret that is kept over restarts: with it a restarted node can inform the peers of its former
 /// connections at once that these are gone (stateless reset).
@@ -77,6 +88,21 @@ impl Endpoint {
         reset_key: &ResetKey,
         limits: EndpointLimits,
     ) -> Result<Self, BindError> {
+        Self::listen_on(&[], address, tls, reset_key, limits)
+    }
+
+    /// As [`listen`](Self::listen), with one of its [`sockets`](Self::sockets) on each of the `runtimes`, in their order,
+    /// and 256 at most. Without any it has one, on the current runtime.
+    ///
+    /// # Errors
+    /// [`BindError`] if the address cannot be bound.
+    pub fn listen_on(
+        runtimes: &[Handle],
+        address: SocketAddr,
+        tls: &ServerTls,
+        reset_key: &ResetKey,
+        limits: EndpointLimits,
+    ) -> Result<Self, BindError> {
         let (role, packet_bytes) = (tls.role(), limits.packet_bytes_max);
         let connection_limits = Arc::new(ConnectionLimits::new(limits));
         #[cfg(feature = "simulation")]
@@ -85,17 +111,34 @@ impl Endpoint {
             endpoint.connection_limits = connection_limits;
             return Ok(endpoint);
         }
-        let mut bound = BoundSocket::bind(address, role)?;
-        bound.socket = Arc::new(InitialPacketLimiter::new(
-            bound.socket,
-            role,
-            Arc::clone(&connection_limits),
-            connection_ids(reset_key),
-        ));
-        let server = Some(tls.config(packet_bytes));
-        let mut endpoint = bound.start(endpoint_config(reset_key), server, packet_bytes)?;
-        endpoint.connection_limits = connection_limits;
-        Ok(endpoint)
+        let (first, address) = bind(address, role)?;
+        let others = (1..runtimes.len().min(SOCKETS_MAX)).map(|_| unbound(address));
+        let enter = |number: u8| runtimes.get(usize::from(number)).map(Handle::enter);
+        let (mut descriptors, mut sockets) = (Vec::new(), Vec::new());
+        for (socket, number) in std::iter::once(Ok(first)).chain(others).zip(0..=u8::MAX) {
+            let (socket, _entered) = (socket?, enter(number));
+            let descriptor = socket.try_clone();
+            descriptors.push(descriptor.map_err(|source| BindError::Socket { address, source })?);
+            sockets.push(IdleSocket::new(socket, address, role)?);
+        }
+        let key = connection_id_key(reset_key);
+        let mut inner: Vec<_> = sockets.iter_mut().map(|idle| &mut idle.socket).collect();
+        let port = SharedPort::join(address, key, descriptors, &mut inner);
+        let start = |(mut idle, number): (IdleSocket, u8)| -> Result<Self, BindError> {
+            let _entered = enter(number);
+            let (limits, ids) = (Arc::clone(&connection_limits), ConnectionIds::new(key, number));
+            idle.socket = Arc::new(InitialPacketLimiter::new(idle.socket, role, limits, ids));
+            let server = Some(tls.config(packet_bytes));
+            let mut endpoint =
+                idle.start(endpoint_config(reset_key, number), server, packet_bytes)?;
+            endpoint.connection_limits = Arc::clone(&connection_limits);
+            endpoint.port.clone_from(&port);
+            Ok(endpoint)
+        };
+        let mut endpoints = sockets.into_iter().zip(0..=u8::MAX).map(start);
+        let mut first = endpoints.next().expect("the bound socket is the first")?;
+        first.others = endpoints.collect::<Result<_, _>>()?;
+        Ok(first)
     }
 
     /// Incoming connections that are not closed yet, half-open ones included.
@@ -149,6 +192,9 @@ impl Endpoint {
                 }
                 continue;
             };
+            if let Some(port) = self.port.as_ref().filter(|_| self.connections() >= SPREAD_FROM) {
+                port.bind_all();
+            }
             return Some(Accepting { incoming, role: self.role, permit });
         }
     }
@@ -179,10 +225,12 @@ impl Endpoint {
 
     /// Accepts no more connections; open ones are not affected.
     pub fn stop_listening(&self) {
-        match &self.inner {
-            Inner::Quic(endpoint) => endpoint.set_server_config(None),
-            #[cfg(feature = "simulation")]
-            Inner::Simulated(socket) => socket.stop_listening(),
+        for one in self.sockets() {
+            match &one.inner {
+                Inner::Quic(endpoint) => endpoint.set_server_config(None),
+                #[cfg(feature = "simulation")]
+                Inner::Simulated(socket) => socket.stop_listening(),
+            }
         }
     }
 }
@@ -283,18 +331,17 @@ impl Accepting {
     }
 }
 
-fn endpoint_config(key: &ResetKey) -> quinn::EndpointConfig {
+fn endpoint_config(key: &ResetKey, socket: u8) -> quinn::EndpointConfig {
     let reset_key: Arc<dyn HmacKey> = Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &key.0));
     let mut config = quinn::EndpointConfig::new(reset_key);
-    let key = key.clone();
-    config.cid_generator(move || Box::new(connection_ids(&key)));
+    let key = connection_id_key(key);
+    config.cid_generator(move || Box::new(ConnectionIds::new(key, socket)));
     config
 }
 
 /// By default the key of the connection ids is drawn per process; a restarted node would then not
 /// recognize older ids and never send a reset for them.
-fn connection_ids(key: &ResetKey) -> HashedConnectionIdGenerator {
+fn connection_id_key(key: &ResetKey) -> u64 {
     let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), b"connection ids");
-    let id_key = derived.as_ref().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    HashedConnectionIdGenerator::from_key(id_key)
+    derived.as_ref().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }

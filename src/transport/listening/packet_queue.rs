@@ -13,11 +13,12 @@ use std::net::IpAddr;
 use quinn::udp::RecvMeta;
 use tokio::time::Instant;
 
+use super::datagrams::QueuedPacket;
 use crate::entropy::HashMap;
 use crate::rate_limit::{Quota, RateLimiter};
 
-/// Initial packets that pass: in a second as many as take some tenth of a core, and in a burst as many
-/// as one system call returns.
+/// Rate at which a socket hands queued Initial packets to the QUIC library: 4,000 a second (a tenth of a core), 32 at
+/// once (one system call).
 pub(super) const ENTRIES: Quota = Quota { count: 32, per_s: 4_000 };
 /// Packets of handshakes under way that bypass the queue: two for each new connection.
 pub(super) const HANDSHAKES: Quota = Quota { count: 1_024, per_s: 2 * ENTRIES.per_s };
@@ -32,13 +33,6 @@ pub(super) const WAITING_PER_NETWORK_MAX: usize = 256;
 pub(super) const WAITING_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Smallest datagram that may begin a connection (RFC 9000 §14.1).
 pub(super) const FIRST_DATAGRAM_BYTES_MIN: usize = 1_200;
-
-/// A queued datagram.
-#[derive(Debug)]
-pub(super) struct QueuedPacket {
-    pub(super) meta: RecvMeta,
-    pub(super) datagram: Box<[u8]>,
-}
 
 fn cost(datagram: &[u8]) -> usize {
     datagram.len().max(FIRST_DATAGRAM_BYTES_MIN)
@@ -80,15 +74,11 @@ impl InitialPacketQueue {
         if network.is_some() && ahead >= WAITING_PER_NETWORK_MAX {
             return false;
         }
-        let meta = RecvMeta { len: datagram.len(), stride: datagram.len(), ..meta };
         self.bytes += cost(datagram);
         if ahead == 0 {
             self.turns.push_back(network);
         }
-        self.waiting
-            .entry(network)
-            .or_default()
-            .push_back(QueuedPacket { meta, datagram: datagram.into() });
+        self.waiting.entry(network).or_default().push_back(QueuedPacket::new(meta, datagram));
         true
     }
 

@@ -238,3 +238,38 @@ async fn an_address_in_use_is_named() {
     assert_eq!(address, first.local_address());
     assert!(first.socket_buffers().receive > 0);
 }
+
+#[tokio::test]
+async fn all_sockets_of_a_port_accept_and_no_second_endpoint_gets_the_port() {
+    const CLIENTS: usize = 64;
+    let certificates = TestCertificates::new();
+    let tls = ServerTls::for_clients(&certificates.node, None).unwrap();
+    let runtimes = vec![tokio::runtime::Handle::current(); 3];
+    let listen =
+        |address| Endpoint::listen_on(&runtimes, address, &tls, &key(), EndpointLimits::default());
+    let server = listen(loopback()).unwrap();
+    let client_tls = certificates.client_tls();
+    let (mut sockets, mut open) = (Vec::new(), Vec::new());
+    for _ in 0..CLIENTS {
+        let client = Endpoint::dial_only(loopback(), EndpointRole::Client).unwrap();
+        let accept = async {
+            let accepts = server.sockets().map(|socket| Box::pin(socket.accept()));
+            let (accepting, socket, _) = futures::future::select_all(accepts).await;
+            sockets.push(socket);
+            accepting.unwrap().complete().await.unwrap()
+        };
+        let dial = client.connect(server.local_address(), "127.0.0.1", &client_tls, PATIENCE);
+        let (dialed, accepted) = tokio::join!(soon(dial), soon(accept));
+        accepted.authenticated();
+        open.push((dialed.unwrap(), accepted));
+    }
+    assert_eq!(sockets[..8], [0; 8]);
+    assert!(sockets.contains(&1) && sockets.contains(&2), "{sockets:?}");
+    assert!(matches!(listen(server.local_address()), Err(BindError::Bind { .. })));
+    // The kernel now gives most packets of the first eight to other sockets.
+    for (dialed, accepted) in open {
+        dialed.close(CloseCode(7), "done");
+        let closed = soon(accepted.closed()).await;
+        assert!(closed.to_string().contains("done"), "{closed}");
+    }
+}

@@ -166,6 +166,7 @@ pub(crate) struct Plan {
     pub(crate) older_level: Option<FeatureLevel>,
     /// A branch of the topics is not replicated.
     pub(crate) local_branch: bool,
+    pub(crate) workers: u32,
     pub(crate) disks: Disks,
 }
 
@@ -446,6 +447,7 @@ impl Machine {
             _ if plan.small_retention => SMALL_RETENTION,
             _ => MINUTE_RETENTION,
         };
+        settings.node.workers = Some(plan.workers);
         settings.limits.journal_bytes = JOURNAL_BYTES;
         if plan.local_branch {
             let branch = TopicPath::parse(LOCAL_BRANCH).unwrap();

@@ -84,6 +84,8 @@ pub(crate) struct Shape {
     pub(crate) older_level: Option<FeatureLevel>,
     /// A branch of the topics is not replicated.
     pub(crate) local_branch: bool,
+    /// Workers of each node, each with its own fan-out.
+    pub(crate) workers: u32,
     pub(crate) disks: Disks,
     pub(crate) pace: Pace,
 }
@@ -110,7 +112,7 @@ pub(crate) fn turn<T>(seed: u64, shape: Shape, live: impl AsyncFnOnce(World) -> 
         #[expect(clippy::disallowed_methods, reason = "the network belongs to no host")]
         tokio::spawn(async move { carrier.run().await });
         let Shape { nodes, founders, small_retention, request_entries, seeds, .. } = shape;
-        let Shape { wall_jumps, older_level, local_branch, disks, pace, .. } = shape;
+        let Shape { wall_jumps, older_level, local_branch, workers, disks, pace, .. } = shape;
         recorder.write(|history| history.wall_ms = (!wall_jumps).then_some(WALL_MS));
         let plan = Plan {
             nodes,
@@ -124,6 +126,7 @@ pub(crate) fn turn<T>(seed: u64, shape: Shape, live: impl AsyncFnOnce(World) -> 
             seeds,
             older_level,
             local_branch,
+            workers,
             disks,
         };
         let mut machine = |k| {

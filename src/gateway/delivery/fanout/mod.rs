@@ -1,12 +1,13 @@
 //! Blocks of the journal to the queues of the sessions that want their events.
 //!
-//! Sync and without I/O: one task per node drives [`Fanout::fan_out`] block by block, event sources
-//! call [`Fanout::join`] when they have caught up. An event is encoded once for each front, however
+//! Sync and without I/O: one task per worker drives [`Fanout::fan_out`] block by block, event sources
+//! call [`Fanout::join`] when they have caught up. An event is encoded once for each front and worker, however
 //! many sessions receive it; a block costs each group of equal interest one walk, and each session of
 //! the group one push.
 
 pub mod batch;
 pub mod matching;
+pub(in crate::gateway) mod of_worker;
 pub mod outbox;
 pub mod session_queue;
 pub(in crate::gateway) mod task;
@@ -34,11 +35,13 @@ const EMPTY_GROUP_BYTES_MAX: usize = 64 * 1024;
 /// Bytes of blocks between two searches for sessions whose oldest event is too old.
 const SWEEP_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The live sessions of this node, grouped by interest.
+/// The live sessions of one worker, grouped by interest.
 #[derive(Debug, Default)]
 pub struct Fanout {
     /// Every block up to this entry has been fanned out.
     fanned: u64,
+    /// It has no members and is given no blocks. It continues after the entry at which the next member joins.
+    is_paused: bool,
     /// Bytes of all blocks fanned out, with their notifications.
     mark: u64,
     swept_mark: u64,
@@ -75,6 +78,15 @@ pub struct Changes {
     pub selected: Vec<SessionId>,
     /// Who may do what, or who sees what, has changed.
     pub configuration: bool,
+}
+
+impl Changes {
+    fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+            && self.locked.is_empty()
+            && self.selected.is_empty()
+            && !self.configuration
+    }
 }
 
 /// Whether a session has joined the fan-out.
@@ -114,6 +126,9 @@ impl Fanout {
         }
         if !outbox.lock().join(order, entry) {
             return Joined::Overtaken;
+        }
+        if std::mem::take(&mut self.is_paused) {
+            self.fanned = entry;
         }
         let group = self.group_of(&order.interest);
         let members = self.groups.entry(group).or_default();
@@ -191,6 +206,16 @@ impl Fanout {
         self.subscriber_index.forget_all();
         self.values.clear();
         self.fanned = entry;
+    }
+
+    /// Pauses if there is no member; true if it is paused. Everything that it knows of topics is dropped, since it will
+    /// miss their changes.
+    fn pause_if_empty(&mut self) -> bool {
+        if self.places.is_empty() && !self.is_paused {
+            self.skip_to(self.fanned);
+            self.is_paused = true;
+        }
+        self.is_paused
     }
 
     /// Makes a live session catch up again, from its cursor.
@@ -368,6 +393,22 @@ mod tests {
     /// The topic `a`, added or removed by this entry.
     fn block(entry: u64, effect: fn(Arc<TopicInfo>) -> Effect) -> Arc<Block> {
         block_of(entry, vec![effect(topic("a"))])
+    }
+
+    #[test]
+    fn a_fan_out_pauses_without_members_and_continues_where_the_next_one_joins() {
+        let mut fanout = Fanout::new(0);
+        let outbox = joined(&mut fanout, &Arc::default());
+        assert!(!fanout.pause_if_empty());
+        fanout.leave(&outbox);
+        assert!(fanout.pause_if_empty());
+        let queue = SessionQueue::new(Position::START, Arc::default(), Position::START);
+        let outbox = Arc::new(Outbox::new(SessionId(2), queue));
+        let Next::Read(order) = outbox.lock().next(&mut WriteBuffer::new(NOTHING)) else {
+            panic!("a session begins by catching up");
+        };
+        assert_eq!(fanout.join(&outbox, &order, 9), Joined::Live);
+        assert_eq!((fanout.pause_if_empty(), fanout.fanned()), (false, 9));
     }
 
     fn block_of(entry: u64, effects: Vec<Effect>) -> Arc<Block> {

@@ -1,10 +1,14 @@
-//! The one task per log that reads its journal for all live sessions.
+//! The task per log and worker that reads the journal for the live sessions of that worker.
+//!
+//! The first worker's task also passes the changes of sessions and rights on to the registry, so it reads every block.
+//! The others pause while they have no live session. After a block with such changes they wait for the first, so that no
+//! session is sent later events before it has been woken to check its rights.
 
 use std::sync::Arc;
 
+use super::Changes;
 use crate::domain::id::Position;
 use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::log_delivery::LogDelivery;
 use crate::gateway::log::Log;
 use crate::replica::Read;
 use crate::supervisor::StopSignal;
@@ -15,52 +19,75 @@ const BLOCKS_PER_TURN: usize = 64;
 /// Runs until `stop`.
 pub(in crate::gateway) async fn run(
     context: Arc<GatewayContext>,
-    delivery: Arc<LogDelivery>,
+    log: Log,
+    worker: usize,
     mut stop: StopSignal,
 ) {
-    let journal = delivery.journal().clone();
+    let delivery = context.delivery(log);
+    let (fanout, journal) = (delivery.fanout_of(worker), delivery.journal());
     let mut applied = journal.applied();
+    let mut passed = context.changes_passed.subscribe();
+    let is_first = worker == 0;
     loop {
+        if !is_first && fanout.lock().pause_if_empty() {
+            tokio::select! {
+                () = stop.stopped() => return,
+                () = fanout.resumed() => continue,
+            }
+        }
         let newest = *applied.borrow_and_update();
-        let fanned = delivery.fanout().fanned();
+        let fanned = fanout.lock().fanned();
         match journal.after(Position::end_of_entry(fanned), BLOCKS_PER_TURN) {
             Read::Blocks(blocks) => {
                 for block in blocks {
-                    let changed = delivery.fanout().fan_out(&block, context.now_us());
-                    if delivery.log() == Log::Node {
-                        // The local log only counts the requests of sessions.
+                    let changes = fanout.lock().fan_out(&block, context.now_us());
+                    // The local log only counts the requests of sessions.
+                    if log == Log::Node || changes.is_empty() {
                         continue;
                     }
-                    for session in changed.sessions {
-                        context.registry.changed(&session, || context.replication.view());
+                    if is_first {
+                        pass_on(&context, changes);
+                        context.changes_passed.send_replace(block.entry);
+                        continue;
                     }
-                    for session in changed.locked {
-                        context.registry.locked(session);
-                    }
-                    for session in changed.selected {
-                        context.registry.selected(session);
-                    }
-                    if changed.configuration {
-                        context.registry.all_may_have_changed();
+                    tokio::select! {
+                        () = stop.stopped() => return,
+                        _ = passed.wait_for(|passed| *passed >= block.entry) => {}
                     }
                 }
                 // Event sources that were woken run before the next blocks.
                 tokio::task::yield_now().await;
             }
             Read::CaughtUp => {
-                delivery.fanout().pass(newest);
+                fanout.lock().pass(newest);
                 tokio::select! {
                     () = stop.stopped() => return,
                     changed = applied.changed() => if changed.is_err() { return },
                 }
             }
             Read::Gone { oldest } => {
-                delivery.fanout().skip_to(oldest);
-                if delivery.log() == Log::Cluster {
+                fanout.lock().skip_to(oldest);
+                if log == Log::Cluster && is_first {
                     // Changes of sessions were missed with the events: the state has their result.
                     context.registry.compare_all(|| context.replication.view());
+                    context.changes_passed.send_replace(oldest);
                 }
             }
         }
+    }
+}
+
+fn pass_on(context: &GatewayContext, changes: Changes) {
+    for session in changes.sessions {
+        context.registry.changed(&session, || context.replication.view());
+    }
+    for session in changes.locked {
+        context.registry.locked(session);
+    }
+    for session in changes.selected {
+        context.registry.selected(session);
+    }
+    if changes.configuration {
+        context.registry.all_may_have_changed();
     }
 }
