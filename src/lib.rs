@@ -1,7 +1,7 @@
 //! Quorate: a persistent, log-structured, clustered topic server, and its client library.
 //!
 //! ```text
-//!      clients (QUIC)                                other nodes (QUIC, mTLS)
+//!  clients (QUIC, WebSocket, HTTP)                   other nodes (QUIC, mTLS)
 //!  ┌──────▼──────┐  Proposal   ┌─────────────┐          ┌─────▼─────┐
 //!  │   gateway   ├────────────►│ replication │◄────────►│   peer    │
 //!  │ requests in │◄────────────┤ one order   │          └───────────┘
@@ -21,10 +21,10 @@
 //! | 7 | `cli`: arguments, subcommands, exit codes |
 //! | 6 | `node`: builds and wires the parts |
 //! | 5 | `gateway`: client connections, the web console · `probes`: health and metrics over HTTP |
-//! | 4 | `replication`: one order for all commands, over `replica`: the state that follows a log, and `cluster`: the members · `local`: a node's own log · `routing`: which handler gets a request |
+//! | 4 | `replication`: one order for all commands · `replica`: the state that follows a log · `cluster`: the members · `local`: a node's own log · `routing`: which handler gets a request |
 //! | 3 | `peer`: one connection per pair of nodes · [`client`]: the public client library |
 //! | 2 | [`transport`]: endpoints, TLS, framed streams |
-//! | 1 | [`protocol`], [`config`], [`telemetry`], [`supervisor`], [`clock`], [`entropy`], `rate_limit`, `simulated_host` |
+//! | 1 | [`protocol`], [`config`], [`telemetry`], [`supervisor`], [`clock`], [`entropy`], `exit_code`, `rate_limit`, `simulated_host` |
 //! | 0 | [`domain`]: decides, pure |
 //!
 //! **Applications** use [`client::Client`]. They do not need the server:

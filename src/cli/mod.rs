@@ -1,6 +1,6 @@
 //! The command line: arguments, subcommands, exit codes.
 //!
-//! One file per subcommand; `output.rs` is the only one that prints.
+//! Subcommands are grouped by subject; `output.rs` is the only file that prints.
 
 mod bench;
 mod certificate;

@@ -49,8 +49,8 @@
 //! **Time limits.** The library keeps sending a command until it is answered or the session ends. If a
 //! call's time limit passes first, it returns [`RequestError::OutcomeUnknown`] with the command's
 //! number, and the command may still be applied. When no node can be reached for
-//! [`Patience::reconnect`], the session is over: every waiting call returns an error, every stream
-//! ends, and [`Client::states`] gives the reason.
+//! [`Patience::reconnect`], or [`Patience::outage`] if that is longer, the session is over: every
+//! waiting call returns an error, every stream ends, and [`Client::states`] gives the reason.
 
 mod completion;
 mod config;
@@ -363,10 +363,10 @@ impl Client {
         self.shared().deliveries().past_end()
     }
 
-    fn local_stream(&self, sort: StreamKind) -> EventStream {
+    fn local_stream(&self, kind: StreamKind) -> EventStream {
         let shared = Arc::clone(self.shared());
         let (sender, batches) = mpsc::channel(shared.config.event_batches.max(1));
-        let subscription = shared.deliveries().subscribe(sort, sender);
+        let subscription = shared.deliveries().subscribe(kind, sender);
         shared.to_deliver.notify_one();
         // The node must send heartbeats from now on.
         shared.to_send.notify_one();

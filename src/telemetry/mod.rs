@@ -1,7 +1,7 @@
 //! Logs, metrics and health.
 //!
 //! Defines event codes, names of metrics, the form of log lines, and readiness. Every part of the
-//! node counts and logs through this folder; the node sets its health, and the console serves
+//! node counts and logs through this folder; the node sets its health, and `probes` serves
 //! metrics and health over HTTP.
 
 pub mod event;

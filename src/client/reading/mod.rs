@@ -1,5 +1,5 @@
-//! Reads of topics, of the session and of the cluster's state; and changes of members and passwords,
-//! which are sent as reads.
+//! Reads of topics, of the session and of the cluster's state; changes of members and passwords,
+//! which are sent as reads; and the commands of views and collectors, beside their reads.
 
 pub(super) mod history;
 pub(super) mod metrics;

@@ -246,7 +246,8 @@ impl Client {
 
     /// Adds a selection to a named scope of the session, without creating an event stream. The events
     /// of its topics go to every [`subscribe`](Self::subscribe)d stream whose selector matches. Returns
-    /// when the cluster has applied the selection; the values follow on those streams.
+    /// when the cluster has applied the selection; the values follow on those streams. Scopes whose names begin
+    /// with `stream-` are those of `subscribe`: do not use them.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -417,12 +418,12 @@ impl Shared {
         weight: u32,
         write: impl FnOnce(&mut Outbox) -> Result<u64, RequestError>,
     ) -> Result<u64, RequestError> {
-        let reader = write(&mut self.outbox());
-        match reader {
+        let written = write(&mut self.outbox());
+        match written {
             Ok(_) => self.to_send.notify_one(),
             Err(_) => self.window.give_back(weight as usize),
         }
-        reader
+        written
     }
 
     /// The error of a call after the session's end.

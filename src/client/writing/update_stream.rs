@@ -1,4 +1,4 @@
-//! Update streams: an exclusive writer of one topic, with optimistic locking.
+//! Update streams: updates of one topic that are valid until it is written in another way.
 
 use crate::client::Client;
 use crate::client::completion::Pending;
@@ -7,7 +7,7 @@ use crate::client::value::Value;
 use crate::domain::id::{StreamId, TopicId};
 use crate::protocol::record::Target;
 
-/// The exclusive writer of a topic. It ends when another stream is opened for the topic, or when the
+/// A stream of updates to one topic. It ends when another stream is opened for the topic, or when the
 /// topic is set in another way or removed; every later update through it is refused with 307.
 #[derive(Debug)]
 pub struct UpdateStream {

@@ -95,8 +95,11 @@ impl<C: InternalRules> CommandRules for C {
 
 /// The lowest feature level at which the log may contain a command: the highest of its kind and of the fields it uses.
 pub(super) fn feature_level<C: CommandRules>(command: &C) -> FeatureLevel {
-    let adds_time_series = matches!(command.target(), Target::Path(_, access)
-        if access.specification().is_some_and(|added| added.time_series().is_some()));
-    let shared = (adds_time_series || command.asked_by().is_some()).then_some(FeatureLevel::VIEWS);
-    shared.max(command.level_of_fields()).map_or(C::LEVEL, |later| later.max(C::LEVEL))
+    let of_properties = match command.target() {
+        Target::Path(_, access) => access.specification().map(|added| added.feature_level()),
+        _ => None,
+    };
+    let of_asker = command.asked_by().map(|_| FeatureLevel::VIEWS);
+    let later = of_properties.max(of_asker).max(command.level_of_fields());
+    later.map_or(C::LEVEL, |later| later.max(C::LEVEL))
 }

@@ -53,7 +53,8 @@ pub enum Access<'a> {
 }
 
 impl<'a> Access<'a> {
-    /// The value that the command publishes if it succeeds.
+    /// The value that the command publishes if it succeeds. A topic's history and the index know only these values, so
+    /// they would miss one that a command computes.
     #[must_use]
     pub fn value(self) -> Option<&'a TypedValue> {
         match self {

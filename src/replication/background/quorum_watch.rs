@@ -2,8 +2,8 @@
 //!
 //! A leader that is a quorum alone always does. Any other leader does by the newest acknowledgement
 //! of a quorum; a follower by its last contact with a leader (that it still names one proves
-//! nothing). The quorum is lost when the newest sign is older than the lease and the longest
-//! election timeout together.
+//! nothing). The quorum is lost when the newest sign is older than `cluster.quorum_timeout`, which slow links
+//! and disks lengthen.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -2,6 +2,7 @@
 
 use super::Specification;
 use super::owner::{parse_owner, print_owner};
+use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::topic::series::retained_range::RetainedRange;
 
 /// A property and the texts that it can have, the default first.
@@ -11,10 +12,12 @@ pub(super) struct Property {
     pub(super) legal: &'static str,
     /// Copies and reference topics take it from their source, and a view can set it.
     is_inherited: bool,
+    /// The feature level from which a command may set it: older nodes cannot decode it.
+    level: FeatureLevel,
 }
 
-/// All properties, in the order of their keys. A topic does not pass on who may write it, when it is removed, and its
-/// own events.
+/// All properties, in the order of their keys. Copies and reference topics inherit only the rows marked `.inherited()`. A
+/// new row needs `.since(…)` with the newest feature level.
 pub(super) const PROPERTIES: &[Property] = &[
     row("COMPRESSION", &["low", "off", "medium", "high"], "off, low, medium or high").inherited(),
     row(
@@ -30,7 +33,7 @@ pub(super) const PROPERTIES: &[Property] = &[
     switch("PUBLISH_VALUES_ONLY").inherited(),
     row(REMOVAL, &[], "a removal policy"),
     switch(TIDY_ON_UNSUBSCRIBE).inherited(),
-    switch(TIME_SERIES),
+    switch(TIME_SERIES).since(FeatureLevel::VIEWS),
     row(
         RETAINED_RANGE,
         &["limit 10"],
@@ -50,7 +53,7 @@ pub(super) const RETAINED_RANGE: &str = "TIME_SERIES_RETAINED_RANGE";
 pub(super) const EVENT_VALUE_TYPE: &str = "TIME_SERIES_EVENT_VALUE_TYPE";
 
 const fn row(key: &'static str, values: &'static [&'static str], legal: &'static str) -> Property {
-    Property { key, values, legal, is_inherited: false }
+    Property { key, values, legal, is_inherited: false, level: FeatureLevel::OLDEST }
 }
 
 /// A property that is `false` by default, so a specification has its key only if it is `true`.
@@ -75,6 +78,13 @@ pub(super) fn listed_keys() -> String {
 }
 
 impl Specification {
+    /// The lowest feature level at which the log may contain it.
+    #[must_use]
+    pub fn feature_level(&self) -> FeatureLevel {
+        let set = PROPERTIES.iter().filter(|property| self.properties.contains_key(property.key));
+        set.map(|property| property.level).max().unwrap_or(FeatureLevel::OLDEST)
+    }
+
     /// Values that wait for a session when it deselects the topic are not sent.
     #[must_use]
     pub fn is_tidy(&self) -> bool {
@@ -89,6 +99,10 @@ pub(super) const KEYS_NOT_BUILT: [&str; 2] = ["SCHEMA", "TIME_SERIES_SUBSCRIPTIO
 impl Property {
     const fn inherited(self) -> Self {
         Self { is_inherited: true, ..self }
+    }
+
+    const fn since(self, level: FeatureLevel) -> Self {
+        Self { level, ..self }
     }
 
     /// The one text for a value that it can have.
