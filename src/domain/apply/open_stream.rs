@@ -125,8 +125,9 @@ impl OpenStream {
         // Updates through the stream carry no constraint: it is for the exclusive writer alone.
         check_writer(sessions.locks(), &path, context.origin.session, None)?;
         let target = Destination { path, specification, constraint };
-        target.check(topics, sessions.locks(), context.origin.session, value.as_ref())?;
-        let (topic, created) = target.find_or_add(topics, sessions, context, effects)?;
+        let found =
+            target.check(topics, sessions.locks(), context.origin.session, value.as_ref())?;
+        let (topic, created) = target.find_or_add(found, topics, sessions, context, effects)?;
         let id = StreamId(context.index.0);
         let hold = StreamHold { id, session: context.origin.session, epoch: context.origin.epoch };
         topics.set_stream(topic, Some(hold));

@@ -120,8 +120,8 @@ impl SetTopic {
     ) -> Decision {
         let Self { path, specification, constraint, value } = self;
         let target = Destination { path, specification, constraint };
-        target.check(topics, sessions.locks(), context.origin.session, Some(&value))?;
-        let (id, created) = target.find_or_add(topics, sessions, context, effects)?;
+        let found = target.check(topics, sessions.locks(), context.origin.session, Some(&value))?;
+        let (id, created) = target.find_or_add(found, topics, sessions, context, effects)?;
         let published = publish(topics, sessions, context, effects, id, &value, false);
         // A topic that was added just now has changed, also when its first value is null.
         let unchanged = !published && !created;
@@ -141,16 +141,16 @@ pub(super) struct Destination {
 
 impl Destination {
     /// Every reason for a rejection, in this order: a missing topic that is not to be added, an exclusive
-    /// writer, the constraint, another specification, the value.
+    /// writer, the constraint, another specification, the value. Returns the topic if it exists.
     pub(super) fn check(
         &self,
         topics: &TopicTree,
         locks: &LockTable,
         caller: SessionId,
         value: Option<&TypedValue>,
-    ) -> Result<(), Rejection> {
+    ) -> Result<Option<TopicId>, Rejection> {
         let there = topics.at(&self.path);
-        let topic = topics.written_at(&self.path);
+        let topic = there.filter(|topic| !topic.info().is_reference());
         if there.is_some() && topic.is_none() && self.specification.is_none() {
             return Err(Rejection::ReferenceTopic);
         }
@@ -162,18 +162,20 @@ impl Destination {
         if wanted.is_some_and(|wanted| wanted != specification) {
             return Err(Rejection::ExistsMismatch);
         }
-        value.map_or(Ok(()), |value| check_value(specification, value))
+        value.map_or(Ok(()), |value| check_value(specification, value))?;
+        Ok(topic.map(|topic| topic.info().id))
     }
 
-    /// The topic, and whether it was added now.
+    /// The topic, and whether it was added now. `found` is the result of [`check`](Self::check).
     pub(super) fn find_or_add(
         self,
+        found: Option<TopicId>,
         topics: &mut TopicTree,
         sessions: &SessionTable,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Result<(TopicId, bool), Rejection> {
-        if let Some(id) = topics.written_at(&self.path).map(|topic| topic.info().id) {
+        if let Some(id) = found {
             if self.specification.is_some() {
                 add_topic::join(topics, sessions, id, context)?;
             }

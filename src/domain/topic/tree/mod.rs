@@ -316,7 +316,8 @@ impl TopicTree {
         let (id, specification) = (TopicId(self.next_id), self.share(specification));
         let info = Arc::new(TopicInfo { id, path, specification, added, derivation: 0 });
         self.next_id = self.next_id.wrapping_add(1);
-        self.put(Topic::new(Arc::clone(&info), None, added, None, Headers::none()));
+        self.by_path.insert(ByPath(Arc::clone(&info)));
+        self.hold(Topic::new(Arc::clone(&info), None, added, None, Headers::none()));
         info
     }
 
@@ -409,17 +410,18 @@ impl TopicTree {
         Some(Arc::clone(&topic.info))
     }
 
-    /// Adds a topic of a snapshot; false if its path or identifier exists already.
+    /// Adds a topic of a snapshot; false if its path or identifier exists already, and the tree is not to be used then.
     pub(in crate::domain) fn restore(&mut self, topic: RestoredTopic) -> bool {
         let RestoredTopic { id, path, specification, added, version, value, .. } = topic;
         let RestoredTopic { stream, headers, derivation, .. } = topic;
-        if self.get(id).is_some() || self.by_path.contains(&path) {
+        if self.get(id).is_some() {
             return false;
         }
         let specification = self.share(specification);
         let info = Arc::new(TopicInfo { id, path, specification, added, derivation });
-        self.put(Topic::new(info, value, version, stream, headers));
-        true
+        let is_new = self.by_path.insert(ByPath(Arc::clone(&info))).is_none();
+        self.hold(Topic::new(info, value, version, stream, headers));
+        is_new
     }
 
     /// Sets the identifier that the next topic will have, from a snapshot.
@@ -435,11 +437,6 @@ impl TopicTree {
             self.reference_bytes += reference_bytes(topic);
             self.sum.add(topic.content_item());
         }
-    }
-
-    fn put(&mut self, topic: Topic) {
-        self.by_path.insert(ByPath(Arc::clone(&topic.info)));
-        self.hold(topic);
     }
 
     /// Adds a topic that is in path order already.
@@ -489,7 +486,10 @@ fn high_priority(topic: &Topic) -> usize {
 
 /// One byte sequence per specification, for sharing and for the state hash.
 pub(super) fn canonical(specification: &Specification) -> Vec<u8> {
-    let mut bytes = vec![specification.topic_type().code()];
+    /// Room for a few properties, so that the vector seldom grows: it is made twice for each topic that is added or loaded.
+    const BYTES: usize = 128;
+    let mut bytes = Vec::with_capacity(BYTES);
+    bytes.push(specification.topic_type().code());
     for (key, value) in specification.property_texts() {
         for text in [key, value] {
             bytes.put_u32_le(text.len() as u32);
