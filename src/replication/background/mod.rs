@@ -2,10 +2,10 @@
 //! for damage, metrics.
 
 pub(super) mod cluster_duties;
+pub(super) mod configured_quorum;
 mod figures;
 pub(super) mod node_state;
 pub(super) mod pace_keeper;
-pub(super) mod quorum_gate;
 pub(super) mod quorum_watch;
 pub(super) mod remote_links;
 pub(super) mod scrubber;

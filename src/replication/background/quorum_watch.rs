@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::{Clock, milliseconds};
-use crate::replication::background::quorum_gate::QuorumGate;
+use crate::replication::background::configured_quorum::QuorumGate;
 use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::state_store::Raft;
 use crate::replication::status::Quorum;
