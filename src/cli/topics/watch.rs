@@ -240,17 +240,15 @@ fn start_from(text: &str) -> Result<StartFrom, String> {
     if text == "start" {
         return Ok(StartFrom { lineage: None, position: Position::START });
     }
-    let refused = |error: &dyn std::fmt::Display| {
-        format!("{error}; give `start` or the position of an event, such as 78.3, not a time")
-    };
+    const REFUSED: &str = "give `start` or the position of an event, such as 78.3, not a time";
     let (lineage, position) = match text.split_once(':') {
         Some((lineage, position)) => {
-            let lineage: Lineage = lineage.parse().map_err(|error| refused(&error))?;
+            let lineage: Lineage = lineage.parse().map_err(|_| REFUSED)?;
             (Some(lineage), position)
         }
         None => (None, text),
     };
-    let position = position.parse().map_err(|error| refused(&error))?;
+    let position = position.parse().map_err(|_| REFUSED)?;
     Ok(StartFrom { lineage, position })
 }
 

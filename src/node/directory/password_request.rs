@@ -41,7 +41,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ATTEMPTS_PATIENCE: Duration = Duration::from_secs(10);
 /// Time limit of each of the two steps of an attempt: the read of the rules, and their change.
 const STEP_PATIENCE: Duration = Duration::from_secs(4);
-/// Time that the command waits: enough for all attempts of its own request, and of one before it.
+/// Time that the command waits: enough for all attempts of this request, and of one before it.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -100,7 +100,7 @@ impl SharedPort {
     }
 }
 
-/// One socket of a shared port: it returns the datagrams of its own connections, wherever they arrive, and those of no
+/// One socket of a shared port: it returns the datagrams of its connections, wherever they arrive, and those of no
 /// connection.
 #[derive(Debug)]
 struct WorkerSocket {
