@@ -1,7 +1,6 @@
 //! Nodes: names, addresses, membership.
 
 pub mod address;
-#[cfg(feature = "machine")]
 pub mod feature_level;
 #[cfg(feature = "machine")]
 pub mod members;
