@@ -65,8 +65,8 @@ pub enum PasswordRequestError {
     #[error("cannot use {}; run this as the user of the node", dir.display())]
     Denied { dir: PathBuf, source: io::Error },
     #[error(
-        "no node takes requests for {}: name the directory of one node that serves clients, such as quorate-dev/n1, and \
-         run this in its container if it has one",
+        "no node takes requests for {}: wait until it has started, which needs a quorum; name the directory of one \
+         node, such as quorate-dev/n1; run this in its container if it has one",
         dir.display()
     )]
     NotListening { dir: PathBuf },
