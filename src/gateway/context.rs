@@ -124,9 +124,6 @@ pub(super) struct GatewayContext {
     cluster_delivery: Arc<LogDelivery>,
     /// `None` if all topics are replicated.
     node_delivery: Option<Arc<LogDelivery>>,
-    /// The entry up to which the first worker has passed the changes of sessions and rights on to the registry. Entries
-    /// without such changes do not move it.
-    pub(super) changes_passed: watch::Sender<u64>,
     /// Spawns every task of the gateway.
     pub(super) supervisor: Supervisor,
     pub(super) clock: Clock,
@@ -177,7 +174,6 @@ impl GatewayContext {
         let workers = parent.worker_count();
         let cluster_delivery = Arc::new(LogDelivery::of_replicated(replication.clone(), workers));
         let node_delivery = local.map(|local| Arc::new(LogDelivery::of_local(local, workers)));
-        let changes_passed = watch::Sender::new(cluster_delivery.fanout_of(0).lock().fanned());
         let node = replication.member().id;
         let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
@@ -185,7 +181,6 @@ impl GatewayContext {
             replication,
             cluster_delivery,
             node_delivery,
-            changes_passed,
             supervisor: parent.group("gateway"),
             clock,
             registry,

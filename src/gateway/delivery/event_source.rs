@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
 use crate::domain::id::{Index, Position};
+use crate::domain::machine::Machine;
 use crate::domain::session::record::Session;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::fanout::Joined;
@@ -160,7 +161,8 @@ impl EventSource {
                         }
                     }
                     Next::Idle => {}
-                    Next::InterestTransition(items) => {
+                    Next::InterestTransition(mut items) => {
+                        items.set_withheld_after(self.cursor.revocation.end());
                         // Before anything of it is sent: its values follow at once.
                         let permit = match items.has_bulk() {
                             true => self.subscriber.bulk_permit().await,
@@ -220,6 +222,10 @@ impl EventSource {
                     self.prepare_past(order, &blocks).await;
                 }
                 let view = self.subscriber.delivery().view();
+                if !self.prepare_revocation(order, &view) {
+                    drop((blocks, view));
+                    return self.await_change().await;
+                }
                 let read = self.cursor.read(order, &blocks, &view, &mut self.write_buffer);
                 drop((blocks, view));
                 let narrowed = (!read.unsubscribed.is_empty())
@@ -233,11 +239,34 @@ impl EventSource {
                     let (position, skipped) = (read.to, read.skipped);
                     self.write_buffer.put(&Item::Lagged { position, skipped });
                 }
+                if read.awaits_change && self.write_buffer.is_empty() {
+                    return self.await_change().await;
+                }
                 tokio::task::yield_now().await;
             }
             Read::CaughtUp => self.caught_up(order, applied).await,
             Read::Gone { .. } => self.subscriber.start_over(ResetReason::Purged),
         }
+    }
+
+    /// Compares the session's access at the cursor with that ahead. False: the session has ended, and receives nothing more.
+    fn prepare_revocation(&mut self, order: &ReadOrder, view: &Machine) -> bool {
+        // The positions of the local log have no order with those of a revocation.
+        if self.subscriber.delivery().log() == Log::Node {
+            return true;
+        }
+        let session = self.outbox.session();
+        let Some(record) = view.session(session) else { return false };
+        let newest = || Arc::new(self.context.interest_of(view, record));
+        let ahead = order.next.clone().unwrap_or_else(newest);
+        self.cursor.revocation.prepare(session, order, &ahead);
+        true
+    }
+
+    /// Waits until the session has queued a change of its interest, or has left the connection.
+    async fn await_change(&self) {
+        self.context.registry.selected(self.outbox.session());
+        let _looks_again = tokio::time::timeout(self.heartbeat, self.outbox.woken()).await;
     }
 
     /// Finds out what the session may receive of these blocks, which begin before it was opened.

@@ -119,6 +119,19 @@ impl Interest {
         self.readable == other.readable
     }
 
+    /// Both may read the same topics and see them at the same paths.
+    #[must_use]
+    pub(in crate::gateway) fn has_access_of(&self, other: &Self) -> bool {
+        self.reads_as(other) && self.sees_as(other)
+    }
+
+    /// With `next` the session is not subscribed to a topic, and would not be with its present selections either.
+    #[must_use]
+    pub(in crate::gateway) fn loses_access(&self, next: &Self, topic: &TopicInfo) -> bool {
+        let keeps = |path: &TopicPath| self.has_selected(path) && next.may_read(path);
+        !next.wants(topic) && !next.sees(topic, keeps)
+    }
+
     /// The session has selected this topic, whether it may read it or not.
     #[must_use]
     pub fn selects(&self, topic: &TopicInfo) -> bool {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::domain::id::{Lineage, Position};
+use crate::domain::id::{Index, Lineage, Position};
 use crate::domain::machine::Machine;
 use crate::domain::selector::Selections;
 use crate::domain::topic::info::TopicInfo;
@@ -29,6 +29,8 @@ pub struct InterestTransition {
     notices: Vec<Notice>,
     /// Why topics are unsubscribed.
     reason: UnsubscribeReason,
+    /// Topics that were added after this command, and that the session may not see, are unknown to its client.
+    withheld_after: Option<Index>,
     walk: Option<TopicWalk>,
     /// Initial values, to be sent when all notices have been written.
     bulk: Option<BulkOrder>,
@@ -80,6 +82,7 @@ impl InterestTransition {
             after,
             notices,
             reason,
+            withheld_after: None,
             walk: None,
             bulk: None,
             _held: HeldState::new(),
@@ -147,6 +150,11 @@ impl InterestTransition {
         Self { position, ..self }
     }
 
+    /// Events after this command were withheld if this change takes the access to their topic away.
+    pub(in crate::gateway) fn set_withheld_after(&mut self, command: Option<Index>) {
+        self.withheld_after = command;
+    }
+
     /// Appends the next items; true when all have been written.
     pub fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
         while !write_buffer.is_full() {
@@ -162,8 +170,10 @@ impl InterestTransition {
                     let (before, after) = (Arc::clone(&self.before), Arc::clone(&self.after));
                     let (position, reason) = (self.position, self.reason);
                     let ranges = before.ranges_beyond(&after);
+                    let withheld = self.withheld_after;
                     let more = self.page(ranges, write_buffer, |topic| {
-                        if !before.wants(topic) {
+                        let is_new = withheld.is_some_and(|after| topic.added > after);
+                        if !before.wants(topic) || is_new && before.loses_access(&after, topic) {
                             return None;
                         }
                         let (last, stays) = (false, after.wants(topic));
@@ -209,10 +219,13 @@ impl InterestTransition {
         if reads_the_same && held.iter().all(|held| *held == now) {
             return false;
         }
-        let position = self.position;
+        let (position, withheld) = (self.position, self.withheld_after);
         let ranges = held.iter().chain([&now]).flat_map(|selections| selected_ranges(selections));
         self.page(PathRange::merged(ranges.collect()), write_buffer, |topic| {
             let (read, reads) = (before.may_read(&topic.path), after.may_read(&topic.path));
+            if !reads && withheld.is_some_and(|after| topic.added > after) {
+                return None;
+            }
             let change = if reads && now.matches(&topic.path) {
                 let always = read && held.iter().all(|held| held.matches(&topic.path));
                 (!always).then_some(NotifiedChange::Selected)

@@ -235,6 +235,13 @@ impl Subscriber {
         }
     }
 
+    /// Whether the queued changes of interest end with the access that the session has in this state of the cluster's log.
+    #[must_use]
+    pub(in crate::gateway) fn follows_access(&self, view: &Machine) -> bool {
+        let queued = Arc::clone(self.outbox.lock().newest_interest());
+        queued.has_access_of(&interest_of(&self.context, view, self.session))
+    }
+
     /// Delivers events in this way from now on.
     pub(in crate::gateway) fn set_delivery(&self, settings: DeliverySettings) {
         self.outbox.lock().set_delivery(settings);

@@ -239,6 +239,127 @@ async fn a_change_is_void_if_the_right_to_it_was_revoked_before_it_in_the_log() 
     assert_eq!(soon(admin.security_rules(None)).await.unwrap().version, 0);
 }
 
+/// Ways to end a session's access to the branch `secret`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Revocation {
+    Rule,
+    Role,
+    Close,
+}
+
+/// Values and paths that a stream delivers, until it ends or has delivered the topic `end` and the end of two others.
+async fn delivered(events: &mut EventStream) -> Vec<String> {
+    let mut lines = Vec::new();
+    while let Some(event) = soon(events.next()).await {
+        lines.push(match event {
+            Event::Value { topic, value: Some(bytes), initial: false, .. } => {
+                let value = Value::of_type(TopicType::Int64, Some(&bytes));
+                let Some(Value::Int64(value)) = value else { panic!("{bytes:?}") };
+                format!("{} = {value}", topic.path)
+            }
+            Event::Subscribed { topic, .. } | Event::Added { topic, .. } => {
+                format!("+ {}", topic.path)
+            }
+            Event::Unsubscribed { topic, .. }
+            | Event::Removed { topic, .. }
+            | Event::Deselected { topic, .. } => format!("- {}", topic.path),
+            _ => continue,
+        });
+        if lines.iter().filter(|line| *line == "+ end" || line.starts_with('-')).count() == 3 {
+            break;
+        }
+    }
+    lines
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_that_follows_a_revocation_in_the_log_is_delivered() {
+    for revocation in [Revocation::Rule, Revocation::Role, Revocation::Close] {
+        let mut cluster = TestCluster::new(1, &["n1"]);
+        let disk = FaultyDisk::new(Arc::new(RealDisk));
+        cluster.disks.insert("n1".to_owned(), disk.clone());
+        cluster.start_all().await;
+        cluster.settle().await;
+        let gateways = Gateways::open(&cluster);
+        let admin = gateways.client(&["n1"]).await;
+        let rules = "add principal \"ann\" \"secret\" [\"INSIDER\"]\n\
+                     set \"CLIENT\" path \"secret\" permissions []\n\
+                     set \"ADMINISTRATOR\" path \"secret\" permissions [UPDATE_TOPIC MODIFY_TOPIC]\n\
+                     set \"INSIDER\" path \"secret\" permissions [READ_TOPIC]";
+        apply(&admin, rules).await.unwrap();
+        for path in ["open", "secret/a", "secret/b"] {
+            soon(admin.add_topic(path, TopicType::Int64)).await.unwrap();
+        }
+        let client = gateways.client_with(&["n1"], ann).await.unwrap();
+        let mut values = soon(client.subscribe("?.*//")).await.unwrap();
+        let mut paths = soon(client.listen("?.*//")).await.unwrap();
+        while !matches!(soon(values.next()).await.unwrap(), Event::Current { .. }) {}
+        for _ in 0..3 {
+            while !matches!(soon(paths.next()).await.unwrap(), Event::Selected { .. }) {}
+        }
+        let sessions = [client.session()];
+        let remove_roles = vec!["INSIDER".to_owned()];
+        let role = SessionControl::Change(SessionChange { remove_roles, ..Default::default() });
+        let revoke = async {
+            match revocation {
+                Revocation::Rule => {
+                    apply(&admin, "set \"INSIDER\" path \"secret\" permissions []").await
+                }
+                Revocation::Role => admin.control_sessions(&sessions, &role).await,
+                Revocation::Close => {
+                    admin.control_sessions(&sessions, &SessionControl::Close).await
+                }
+            }
+        };
+
+        // All of it waits for one flush, and is applied at once.
+        let flush = disk.hold(DiskOperation::Sync);
+        let turn = |number: u64| tokio::time::sleep(Duration::from_millis(number * 150));
+        let set = |number, path, value| {
+            let admin = &admin;
+            async move {
+                turn(number).await;
+                admin.set(path, Value::Int64(value)).await.unwrap();
+            }
+        };
+        let all = async {
+            tokio::join!(
+                set(0, "open", 1),
+                set(1, "secret/a", 1),
+                async { (turn(2).await, revoke.await.unwrap()) },
+                set(5, "secret/a", 2),
+                set(6, "open", 2),
+                async { (turn(7).await, admin.remove(">secret/b").await.unwrap()) },
+                async {
+                    (turn(8).await, admin.add_topic("secret/c", TopicType::Int64).await.unwrap())
+                },
+                async { (turn(9).await, drop(flush)) },
+            )
+        };
+        soon(all).await;
+        soon(admin.add_topic("end", TopicType::Int64)).await.unwrap();
+
+        let (values, paths) = (delivered(&mut values).await, delivered(&mut paths).await);
+        if revocation == Revocation::Close {
+            let before = ["open = 1", "secret/a = 1"];
+            assert!(values.iter().all(|line| before.contains(&line.as_str())), "{values:?}");
+            assert_eq!(paths, [""; 0]);
+            continue;
+        }
+        // The ends come at the newest entry, which may be that of `end`.
+        let split = |lines: Vec<String>| -> (Vec<_>, Vec<_>) {
+            let (mut ends, others): (Vec<_>, _) =
+                lines.into_iter().partition(|line| line.starts_with('-'));
+            ends.sort();
+            (ends, others)
+        };
+        let ((values_ends, values), (paths_ends, paths)) = (split(values), split(paths));
+        assert_eq!(values, ["open = 1", "secret/a = 1", "open = 2", "+ end"], "{revocation:?}");
+        assert_eq!(paths, ["+ end"], "{revocation:?}");
+        assert_eq!([values_ends, paths_ends], [["- secret/a", "- secret/b"]; 2], "{revocation:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_open_sessions_on_every_node_until_they_are_revoked() {
     let cluster = TestCluster::three().await;

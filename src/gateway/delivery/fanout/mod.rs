@@ -13,6 +13,7 @@ pub mod session_queue;
 pub(in crate::gateway) mod task;
 mod wanted_items;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use self::batch::{Base, Batch, BlockItems};
@@ -24,6 +25,7 @@ use crate::domain::id::{SessionId, TopicId};
 use crate::domain::topic::info::TopicInfo;
 use crate::entropy::HashMap;
 use crate::gateway::delivery::interest::Interest;
+use crate::gateway::delivery::journal_cursor::revocation::Concerned;
 use crate::protocol::value_delta::VALUE_BYTES_MIN;
 use crate::replica::Block;
 use crate::telemetry::{event, metrics};
@@ -48,9 +50,9 @@ pub struct Fanout {
     subscriber_index: SubscriberIndex,
     groups: HashMap<GroupId, Vec<Member>>,
     by_interest: HashMap<Arc<Interest>, GroupId>,
-    /// Group and place of each member, by the address of its outbox: two connections of one session may
+    /// Group and place of each member, by its session and the address of its outbox: two connections of one session may
     /// both be members for a moment.
-    places: HashMap<usize, (GroupId, usize)>,
+    places: BTreeMap<(SessionId, usize), (GroupId, usize)>,
     empty_groups: usize,
     /// Members that take deltas.
     with_deltas: usize,
@@ -78,15 +80,6 @@ pub struct Changes {
     pub selected: Vec<SessionId>,
     /// Who may do what, or who sees what, has changed.
     pub configuration: bool,
-}
-
-impl Changes {
-    fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
-            && self.locked.is_empty()
-            && self.selected.is_empty()
-            && !self.configuration
-    }
 }
 
 /// Whether a session has joined the fan-out.
@@ -178,6 +171,9 @@ impl Fanout {
     /// are woken.
     pub fn fan_out(&mut self, block: &Arc<Block>, now_us: u64) -> Changes {
         self.mark += block.bytes as u64;
+        for concerned in block.events.iter().filter_map(|event| Concerned::by(&event.effect)) {
+            self.send_to_journal(concerned, block.entry);
+        }
         // Before the selection, which forgets the topics that the block removes.
         let bases = self.take_bases(block);
         let (drafts, items, changed) = self.select(block);
@@ -216,6 +212,22 @@ impl Fanout {
             self.is_paused = true;
         }
         self.is_paused
+    }
+
+    /// Members whose access the block of `entry` may change read it from the journal, where that is checked.
+    fn send_to_journal(&mut self, concerned: Concerned, entry: u64) {
+        let places = match concerned {
+            Concerned::All => self.places.range(..),
+            Concerned::One(session) => self.places.range((session, 0)..=(session, usize::MAX)),
+        };
+        let members = places.filter_map(|(_, (group, place))| self.groups.get(group)?.get(*place));
+        let unread = members.filter(|member| member.live_after < entry);
+        let outboxes: Vec<_> = unread.map(|member| Arc::clone(&member.outbox)).collect();
+        for outbox in outboxes {
+            self.leave(&outbox);
+            outbox.lock().read_from_journal(entry);
+            outbox.wake();
+        }
     }
 
     /// Makes a live session catch up again, from its cursor.
@@ -339,8 +351,8 @@ fn report_behind(outbox: &Outbox) {
 }
 
 /// Unique among members, each of which holds its outbox.
-fn place_key(outbox: &Arc<Outbox>) -> usize {
-    Arc::as_ptr(outbox).addr()
+fn place_key(outbox: &Arc<Outbox>) -> (SessionId, usize) {
+    (outbox.session(), Arc::as_ptr(outbox).addr())
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! *catches up*: its event source reads the journal from the session's cursor, and joins the fan-out at
 //! the end. A session starts by catching up, and returns to it when its queue is full, when its oldest
 //! reference would outlive the journal's ring, when a block has more notifications for it than are encoded
-//! for all sessions, or when its interest changes. That loses no event: the cursor stays at the last one
-//! that was handed out.
+//! for all sessions, or when its interest or its access may change. That loses no event: the cursor stays at the
+//! last one that was handed out.
 //!
 //! Pure: no clock, no tasks, no journal. The event source reads the journal outside the lock and reports
 //! with [`SessionQueue::advance`], which refuses a report that a change of interest or a restart has
@@ -115,6 +115,8 @@ pub struct ReadOrder {
     /// Up to and including this, which is the end of an entry or of the log.
     pub until: Position,
     pub interest: Arc<Interest>,
+    /// The interest after `until`, if a change of it is ahead.
+    pub next: Option<Arc<Interest>>,
     /// Values after this may be left out if a newer one of their topic follows.
     pub conflate_after: Position,
     /// What the session wants for itself.
@@ -230,8 +232,7 @@ impl SessionQueue {
             _ => false,
         };
         if reads_journal {
-            // It is not slow before as many wait as for any other session.
-            self.demote(Position::end_of_entry(batch.entry() + self.events_max as u64));
+            self.read_from_journal(batch.entry());
             return Pushed::FromJournal;
         }
         *events += batch.events();
@@ -308,6 +309,7 @@ impl SessionQueue {
                     after: self.cursor,
                     until,
                     interest: Arc::clone(&self.interest),
+                    next: self.switches.front().map(|switch| Arc::clone(&switch.interest)),
                     conflate_after,
                     conflation,
                     later,
@@ -344,7 +346,7 @@ impl SessionQueue {
         narrowed: Option<Arc<Interest>>,
     ) -> bool {
         let until = self.switches.front().map_or(END, |switch| switch.after);
-        if self.version != order.version || self.is_live() || to > until {
+        if self.version != order.version || self.is_live() || order.until != until {
             return false;
         }
         self.cursor = self.cursor.max(to);
@@ -353,6 +355,11 @@ impl SessionQueue {
             self.version += 1;
         }
         true
+    }
+
+    /// The session reads the block of `entry` from the journal. It is not slow before as many events wait as for any other.
+    pub(super) fn read_from_journal(&mut self, entry: u64) {
+        self.demote(Position::end_of_entry(entry + self.events_max as u64));
     }
 
     /// The session is too slow: it catches up, and what may be left out is.
@@ -383,7 +390,7 @@ impl SessionQueue {
         if self.is_live() || self.cursor > Position::end_of_entry(entry) {
             return false;
         }
-        // A read that is under way may have gone past the entry: `advance` refuses it.
+        // A read that is under way does not know of it: `advance` refuses it.
         let (after, transition) = (Position::end_of_entry(entry), Box::new(transition));
         self.switches.push_back(Switch { after, interest, transition });
         true

@@ -1,8 +1,7 @@
 //! The task per log and worker that reads the journal for the live sessions of that worker.
 //!
 //! The first worker's task also passes the changes of sessions and rights on to the registry, so it reads every block.
-//! The others pause while they have no live session. After a block with such changes they wait for the first, so that no
-//! session is sent later events before it has been woken to check its rights.
+//! The others pause while they have no live session.
 
 use std::sync::Arc;
 
@@ -26,7 +25,6 @@ pub(in crate::gateway) async fn run(
     let delivery = context.delivery(log);
     let (fanout, journal) = (delivery.fanout_of(worker), delivery.journal());
     let mut applied = journal.applied();
-    let mut passed = context.changes_passed.subscribe();
     let is_first = worker == 0;
     loop {
         if !is_first && fanout.lock().pause_if_empty() {
@@ -42,17 +40,8 @@ pub(in crate::gateway) async fn run(
                 for block in blocks {
                     let changes = fanout.lock().fan_out(&block, context.now_us());
                     // The local log only counts the requests of sessions.
-                    if log == Log::Node || changes.is_empty() {
-                        continue;
-                    }
-                    if is_first {
+                    if log == Log::Cluster && is_first {
                         pass_on(&context, changes);
-                        context.changes_passed.send_replace(block.entry);
-                        continue;
-                    }
-                    tokio::select! {
-                        () = stop.stopped() => return,
-                        _ = passed.wait_for(|passed| *passed >= block.entry) => {}
                     }
                 }
                 // Event sources that were woken run before the next blocks.
@@ -70,7 +59,6 @@ pub(in crate::gateway) async fn run(
                 if log == Log::Cluster && is_first {
                     // Changes of sessions were missed with the events: the state has their result.
                     context.registry.compare_all(|| context.replication.view());
-                    context.changes_passed.send_replace(oldest);
                 }
             }
         }

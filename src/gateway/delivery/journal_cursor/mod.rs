@@ -3,6 +3,7 @@
 
 mod conflation;
 pub(in crate::gateway) mod past_edits;
+pub(in crate::gateway) mod revocation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::item::{Item, notified_listeners, topic_of};
 use crate::gateway::delivery::journal_cursor::conflation::{Conflated, conflate};
 use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
+use crate::gateway::delivery::journal_cursor::revocation::Revocation;
 use crate::gateway::delivery::write_buffer::WriteBuffer;
 use crate::protocol::delivery::UnsubscribeReason;
 use crate::replica::Block;
@@ -38,6 +40,7 @@ pub(in crate::gateway) struct JournalCursor {
     announce_until: Option<Position>,
     /// What the session may receive of the time before it was opened.
     pub(super) past: PastEdits,
+    pub(super) revocation: Revocation,
 }
 
 /// How far one read has come.
@@ -49,6 +52,8 @@ pub(in crate::gateway) struct Progress {
     pub(in crate::gateway) skipped: u64,
     /// Topics that the session is unsubscribed from since it is too slow for them.
     pub(in crate::gateway) unsubscribed: BTreeSet<TopicId>,
+    /// The next event may have revoked access, and the session has not queued its change of interest.
+    pub(in crate::gateway) awaits_change: bool,
 }
 
 impl JournalCursor {
@@ -79,7 +84,9 @@ impl JournalCursor {
             self.wanted.clear();
             self.interest = Arc::clone(&order.interest);
         }
-        let mut progress = Progress { to: order.after, skipped: 0, unsubscribed: BTreeSet::new() };
+        let unsubscribed = BTreeSet::new();
+        let mut progress =
+            Progress { to: order.after, skipped: 0, unsubscribed, awaits_change: false };
         for block in blocks {
             if Position::end_of_entry(block.entry) > order.until {
                 progress.to = order.until;
@@ -88,6 +95,9 @@ impl JournalCursor {
             for event in block.after(order.after) {
                 if write_buffer.is_full() {
                     return progress;
+                }
+                if !self.revocation.passes(event, order) {
+                    return Progress { awaits_change: true, ..progress };
                 }
                 self.deliver(order, event, view, write_buffer, &mut progress);
                 progress.to = event.position;
@@ -106,12 +116,18 @@ impl JournalCursor {
         progress: &mut Progress,
     ) {
         let Some(topic) = topic_of(event) else { return };
-        for listener in notified_listeners(event, &order.interest) {
-            put(write_buffer, Item::notification(event, listener));
+        let limit = self.revocation.limit(event, topic, order);
+        if limit.is_none_or(|limit| limit.may_read(&topic.path)) {
+            for listener in notified_listeners(event, &order.interest) {
+                put(write_buffer, Item::notification(event, listener));
+            }
         }
         let is_end = matches!(event.effect, Effect::TopicRemoved(_));
         let wants = self.wants(order, topic) || is_end && order.interest.may_have_wanted(topic);
         if !wants || progress.unsubscribed.contains(&topic.id) {
+            return;
+        }
+        if limit.is_some_and(|limit| order.interest.loses_access(limit, topic)) {
             return;
         }
         if self.announce_until.is_some() && matches!(event.effect, Effect::TopicAdded(_)) {

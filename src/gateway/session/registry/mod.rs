@@ -283,7 +283,7 @@ impl Registry {
         }
     }
 
-    /// Another session has changed the selections of this one.
+    /// What this session receives may have been changed by others.
     pub(in crate::gateway) fn selected(&self, session: SessionId) {
         if let Some(entry) = self.lock().get(&session) {
             entry.record_changed();

@@ -252,7 +252,9 @@ impl Session {
             return;
         }
         let count = view.changes_by_others(record);
-        if std::mem::replace(&mut self.events.selected_by_others, count) != count {
+        let is_counted = std::mem::replace(&mut self.events.selected_by_others, count) != count;
+        // Its event source waits for any change of access, and older feature levels do not count all of them.
+        if is_counted || self.events.have_begun && !self.events.subscriber.follows_access(&view) {
             let applied = Index::new(view.applied(), 0);
             drop(view);
             self.follow(BY_OTHERS + u64::from(count), applied, out);

@@ -5,7 +5,8 @@
 //! The journal is what [replaying](crate::replay) the log emits, so an update that changes nothing
 //! is in no stream. Values of conflatable topics may be skipped where the stream says so. A reset
 //! must have a possible reason, and the values after it must be current. The topics of views are
-//! topics like all others here: what replaying the log derives.
+//! topics like all others here: what replaying the log derives. No value follows the loss of the permission to read it;
+//! the last ones before it may be missing.
 
 mod planted_faults;
 
@@ -287,6 +288,11 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// The session may not read a path in the state after this entry.
+    fn is_denied(&self, entry: u64, path: &str) -> bool {
+        self.replay.after(entry).is_some_and(|state| !self.may_read(state, path))
+    }
+
     fn unsubscribed(
         &mut self,
         topic: TopicId,
@@ -313,6 +319,13 @@ impl<'a> Reader<'a> {
                 if state.is_some_and(|state| self.may_read(state, &life.path)) {
                     return Err("the session may still read the topic there".to_owned());
                 }
+                // The state before its entry counts too: the revocation may be a later command of the same one.
+                if let Sent::Until(last) = sent
+                    && (last.index.entry().saturating_sub(1)..=at.index.entry())
+                        .all(|entry| self.is_denied(entry, &life.path))
+                {
+                    return Err(format!("the value at {last} was sent after the revocation"));
+                }
             }
             UnsubscribeReason::BackPressure if life.conflation == Conflation::Unsubscribe => {
                 return Ok(());
@@ -323,8 +336,16 @@ impl<'a> Reader<'a> {
             Sent::Initial(until) | Sent::Until(until) => between(life, until, at),
             Sent::Introduced(introduced) => self.missed_first(life, introduced, at),
         };
-        let missed = missed.iter().find(|one| sent.owes(life, one));
-        missed.map_or(Ok(()), |missed| self.may_miss(life, *missed))
+        let Some(missed) = missed.iter().find(|one| sent.owes(life, one)) else { return Ok(()) };
+        // A removal is sent before the change of interest that has withheld values.
+        let end = match reason {
+            UnsubscribeReason::Removed => self.replay.last(),
+            _ => at.index.entry(),
+        };
+        match (missed.0.index.entry()..=end).any(|entry| self.is_denied(entry, &life.path)) {
+            true => Ok(()),
+            false => self.may_miss(life, *missed),
+        }
     }
 
     /// Everything that was acknowledged before the stream was opened has been sent.
