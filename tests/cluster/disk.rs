@@ -5,12 +5,14 @@ use std::time::Duration;
 use quorate::domain::id::TopicId;
 use quorate::domain::outcome::Outcome;
 use quorate::replica::{ProposeError, Refusal};
-use quorate::replication::{NodeState, NodeStatus, Role};
+use quorate::replication::{NodeState, NodeStatus, Role, TransferError};
 use quorate::supervisor::ExitCode;
 use quorate_storage::DiskOperation;
 use quorate_storage::disk::{FaultKind, FaultyDisk, RealDisk};
 
-use crate::test_cluster::{PATIENCE, TestCluster, Writer, number, path, until, update};
+use crate::test_cluster::{
+    PATIENCE, TestCluster, Writer, hold_flushes, name, number, path, until, update,
+};
 
 /// Three nodes on disks that can be made to fail; a leader; a writer on a follower.
 struct Scenario {
@@ -41,6 +43,12 @@ impl Scenario {
         for value in numbers {
             assert_eq!(self.writer.ask(&update(self.topic, value)).await.0, Outcome::Done);
         }
+    }
+
+    /// The follower that has no writer.
+    fn third(&self) -> String {
+        let mut nodes = self.cluster.up.keys();
+        nodes.find(|node| **node != self.leader && **node != self.host).unwrap().clone()
     }
 
     async fn another_leads(&self) {
@@ -192,5 +200,48 @@ async fn a_node_with_a_full_disk_can_be_stopped() {
     scenario.write(7..=9).await;
     scenario.cluster.settle().await;
     assert_eq!(number(scenario.cluster.node(&scenario.leader), "kept"), Some(9));
+    scenario.cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_answer_heartbeats_while_they_wait_for_a_flush() {
+    let mut scenario = Scenario::set().await;
+    scenario.write(1..=1).await;
+    let leader = scenario.cluster.node(&scenario.leader).clone();
+    let term = leader.consensus_status().term;
+    let held = [
+        hold_flushes(scenario.cluster.node(&scenario.host)).await,
+        hold_flushes(scenario.cluster.node(&scenario.third())).await,
+    ];
+    scenario.writer.send(&update(scenario.topic, 2)).await;
+    let (mut quorum, time) = (leader.quorum(), 2 * scenario.cluster.timing.quorum_timeout);
+    let is_lost = quorum.wait_for(|quorum| !quorum.is_quorate());
+    assert!(tokio::time::timeout(time, is_lost).await.is_err(), "the leader has lost its quorum");
+    assert_eq!(number(&leader, "kept"), Some(1), "such an answer acknowledges no entry");
+    drop(held);
+    scenario.write(3..=3).await;
+    assert_eq!(leader.consensus_status().term, term);
+    drop(leader);
+    scenario.cluster.stop_all().await;
+}
+
+/// It could not be elected, and nothing is written from the transfer until an election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_is_not_transferred_to_a_member_until_it_has_caught_up() {
+    let mut scenario = Scenario::set().await;
+    let (leader, behind) = (scenario.cluster.node(&scenario.leader).clone(), scenario.third());
+    let (term, id) = (leader.consensus_status().term, scenario.cluster.node(&behind).member().id);
+    let held = hold_flushes(scenario.cluster.node(&behind)).await;
+    scenario.write(1..=110).await;
+    let refused = leader.hand_over(Some(id), Duration::from_secs(5)).await;
+    assert_eq!(refused, Err(TransferError::Silent { successor: Some(name(&behind)) }));
+    scenario.write(111..=111).await;
+    assert_eq!(leader.consensus_status().term, term);
+    drop(held);
+    scenario.cluster.settle().await;
+    let log = scenario.cluster.node(&behind).log();
+    until("it has flushed everything", || log.durable() >= leader.log().durable()).await;
+    assert_eq!(leader.hand_over(Some(id), PATIENCE).await, Ok(()));
+    drop(leader);
     scenario.cluster.stop_all().await;
 }

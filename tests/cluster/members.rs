@@ -4,15 +4,18 @@ use std::time::Duration;
 
 use futures::future::join;
 use quorate::client::ErrorCode;
-use quorate::domain::command::{Command, SetMemberRole};
+use quorate::domain::command::{AddMember, Command, NodeStarted, SetMemberRole};
 use quorate::domain::id::NodeId;
+use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::members::MemberRole;
 use quorate::domain::outcome::Outcome;
 use quorate::replication::{NodeState, TransferError};
 use quorate::supervisor::ExitCode;
 
 use crate::clients::{Gateways, pause, soon};
-use crate::test_cluster::{PATIENCE, TestCluster, Writer, name, number, propose, until, update};
+use crate::test_cluster::{
+    PATIENCE, TestCluster, Writer, hold_flushes, name, number, propose, until, update,
+};
 
 /// A cluster of `founders`; `others` are to join it.
 async fn cluster_of(founders: &[&str], others: &[&str]) -> TestCluster {
@@ -379,4 +382,45 @@ async fn a_stop_is_not_safe_while_another_member_is_catching_up() {
     assert!(!first.is_safe_to_stop());
     has_started("n3");
     until("it is safe", || first.is_safe_to_stop()).await;
+}
+
+/// The entry that raises the level precedes the one that records the node, and is applied after the node has asked.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_outdated_while_it_joins_leaves_no_member_behind() {
+    let mut cluster = TestCluster::new(1, &["n1", "n2"]);
+    cluster.joining.insert("n2".to_owned(), false);
+    cluster.feature_levels = ["n1", "n2"].map(|node| (node.to_owned(), FeatureLevel::VIEWS)).into();
+    cluster.start(&["n1"]).await;
+    // The level stays until this member has started with a newer one too.
+    let add = AddMember { name: "last".to_owned(), nonce: 7, replica: true };
+    propose(cluster.node("n1"), &Command::AddMember(add)).await;
+    cluster.feature_levels.remove("n1");
+    cluster.restart("n1").await;
+    let n1 = cluster.node("n1");
+    let level = || n1.view().configuration().feature_level();
+    assert_eq!(level(), FeatureLevel::VIEWS);
+    let node = n1.view().configuration().members().named("last").unwrap().0;
+    let feature_level = FeatureLevel::NEWEST;
+    let upgraded = Command::NodeStarted(NodeStarted { node, incarnation: 1, feature_level });
+
+    let held = hold_flushes(n1).await;
+    let unanswered = async |count| {
+        until("it is proposed", || n1.consensus_status().unanswered >= count).await;
+    };
+    let joining = async {
+        unanswered(1).await;
+        cluster.try_start("n2", cluster.dir_of("n2")).await.map(|_| ())
+    };
+    let recording = async {
+        unanswered(2).await;
+        drop(held);
+        until("both are applied", || n1.consensus_status().unanswered == 0).await;
+        assert_eq!(level(), FeatureLevel::NEWEST);
+        has_role(&cluster, "n1", "n2", None).await;
+    };
+    tokio::select! {
+        joined = Box::pin(joining) => panic!("n2 has not been kept waiting: {joined:?}"),
+        _ = Box::pin(join(propose(n1, &upgraded), recording)) => {}
+    }
+    cluster.stop_all().await;
 }

@@ -14,10 +14,11 @@ use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::domain::topic::value::TypedValue;
 use quorate::replication::backup;
+use quorate::telemetry::event;
 use quorate_storage::disk::{FaultKind, FaultyDisk, RealDisk};
 use quorate_storage::{Disk, DiskOperation};
 
-use crate::test_cluster::{PATIENCE, TestCluster, Writer, path, until};
+use crate::test_cluster::{PATIENCE, TestCluster, Writer, hold_flushes, path, until};
 
 const VALUE_BYTES: usize = 64 << 10;
 
@@ -51,6 +52,7 @@ async fn one_is_behind() -> (TestCluster, Writer, TopicId, String) {
     cluster.retention.segment_bytes = 1 << 20;
     cluster.retention.snapshot_every_bytes = 4 << 20;
     cluster.retention.retain_bytes = 0;
+    cluster.elect_late();
     cluster.start_all().await;
     let away = cluster.follower().await;
     let leader = cluster.leader().await;
@@ -279,4 +281,58 @@ async fn a_backup_is_tried_again_when_a_file_is_gone() {
         faulty.fail(DiskOperation::Read, nth, FaultKind::Io);
         assert_eq!(back_up(nth).unwrap(), whole, "read {nth} of {reads}");
     }
+}
+
+/// Otherwise it would be sent one snapshot after the other for as long as much is written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_after_a_snapshot_is_kept_until_its_receiver_has_caught_up() {
+    let (mut cluster, mut writer, last, away) = one_is_behind().await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let running = cluster.try_start(&away, cluster.dir_of(&away)).await.unwrap();
+    // It cannot install the snapshot.
+    let held = hold_flushes(&running.node).await;
+    let snapshots = cluster.dir_of(&away).join("snapshots");
+    until("it has received one", || !files(&snapshots, ".snapshot").is_empty()).await;
+    let needed = cluster.node(&leader).log().next_index();
+    for number in 0..48 {
+        writer.ask(&set_bytes(last, vec![number; VALUE_BYTES])).await;
+    }
+    cluster.snapshot_all().await;
+    let first = |cluster: &TestCluster, node| cluster.node(node).log().first_index();
+    until("another node purges it", || first(&cluster, &follower) > needed).await;
+    // The leader looks twice a second what it can purge.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(first(&cluster, &leader) <= needed, "entry {needed} is purged");
+    drop(held);
+    cluster.up.insert(away, running);
+    cluster.settle().await;
+    until("the leader purges it too", || first(&cluster, &leader) > needed).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_purge_is_logged_when_it_is_done_and_not_when_it_fails() {
+    let lines = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(lines.reopen().unwrap()).finish();
+    // One thread: the node's tasks log here too.
+    let _guard = tracing::subscriber::set_default(subscriber);
+    // With a single dispatcher in the process, another test's thread could disable an event for all.
+    let _another = tracing::Dispatch::new(tracing_subscriber::registry());
+    let is_logged = |text| std::fs::read_to_string(lines.path()).unwrap().contains(text);
+    let mut cluster = TestCluster::new(1, &["n1"]);
+    let disk = FaultyDisk::new(Arc::new(RealDisk));
+    cluster.disks.insert("n1".to_owned(), disk.clone());
+    cluster.start_all().await;
+    fill(&mut Writer::open(cluster.node("n1"), 7).await, 40).await;
+    cluster.snapshot_all().await;
+    let first = || cluster.node("n1").log().first_index();
+    disk.set_full(true);
+    until("a purge has failed", || is_logged("a purge cannot be recorded")).await;
+    assert_eq!((first(), is_logged(event::LOG_PURGED)), (0, false));
+    // Space is still short, so the purge is tried again.
+    disk.report_free(0);
+    disk.set_full(false);
+    until("it is logged", || is_logged(event::LOG_PURGED)).await;
+    assert!(first() > 0);
+    cluster.stop_all().await;
 }

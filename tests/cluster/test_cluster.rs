@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ use quorate::transport::certificate::{Pem, make_ca, make_node};
 use quorate_storage::disk::{FaultyDisk, RealDisk};
 use quorate_storage::index::{IndexLocation, MemoryStore};
 use tokio::runtime::{self, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Time limit of every condition.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
@@ -388,6 +389,18 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
         }
     };
     tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+}
+
+/// The node's log flushes nothing until the result is dropped, as on a slow disk: its writer waits in a completion.
+pub(crate) async fn hold_flushes(node: &Replication) -> SyncSender<()> {
+    let ((release, held), (begun, begins)) = (sync_channel(1), oneshot::channel());
+    let wait = Box::new(move |_| {
+        let _ = begun.send(());
+        let _ = held.recv();
+    });
+    node.log().append(Vec::new(), wait).unwrap();
+    tokio::time::timeout(PATIENCE, begins).await.expect("the writer takes it").unwrap();
+    release
 }
 
 pub(crate) fn path(text: &str) -> TopicPath {

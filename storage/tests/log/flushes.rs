@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use quorate_storage::disk::{FaultKind, FaultyDisk, SimulatedDisk};
@@ -217,4 +218,18 @@ fn a_new_log_takes_five_flushes_of_files_and_three_of_its_folder() {
         (faulty.calls(DiskOperation::Sync), faulty.calls(DiskOperation::SyncDir)),
         (5, 3 + 1)
     );
+}
+
+/// A voter answers then, and an election waits for its answer.
+#[test]
+fn a_hard_state_is_durable_after_one_flush() {
+    let mut setup = Setup::new();
+    let (before, faulty) = (setup.flushes().0, setup.faulty.clone());
+    let (sender, receiver) = sync_channel(1);
+    let done = Box::new(move |saved: Result<(), _>| {
+        sender.send((saved.is_ok(), faulty.calls(DiskOperation::Sync) - before)).unwrap();
+    });
+    setup.log.log.save_hard_state(Bytes::from_static(b"term 3"), done).unwrap();
+    setup.log.drain();
+    assert_eq!(receiver.try_recv(), Ok((true, 1)));
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::client::{Patience, Value};
+use quorate::client::{Patience, Pending, Value};
 use quorate::domain::topic::specification::TopicType;
 
 use crate::faults::{SmallDisk, add};
@@ -21,6 +21,8 @@ const VALUE_BYTES: usize = 60_000;
 const TOPICS: usize = 40;
 /// Updates in flight.
 const WINDOW: usize = 32;
+/// Time limit of one of them.
+const UPDATE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Takes all that is free with a file.
 fn fill(disk: &SmallDisk) -> PathBuf {
@@ -61,16 +63,22 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
     });
     let times = if is_full() { 10 } else { 3 };
     let mut waiting = VecDeque::new();
+    // On a disk that stays full an update would wait for ever.
+    let acknowledged = async |sent: Pending| {
+        if let Err(error) = sent.within(UPDATE_PATIENCE).await {
+            panic!("{error}\n{}\n{}", running.page("/ready"), running.log());
+        }
+    };
     for number in 0..times * DISK_BYTES / VALUE_BYTES {
         let value = vec![number as u8; VALUE_BYTES];
         let sent = client.update(&topics[number % TOPICS], Value::Binary(&value)).await.unwrap();
         waiting.push_back(sent);
         if waiting.len() > WINDOW {
-            waiting.pop_front().unwrap().await.unwrap_or_else(|e| panic!("{e}\n{}", running.log()));
+            acknowledged(waiting.pop_front().unwrap()).await;
         }
     }
     for sent in waiting {
-        sent.await.unwrap();
+        acknowledged(sent).await;
     }
     has_ended.store(true, Ordering::Relaxed);
     let refused = watching.join().unwrap();
