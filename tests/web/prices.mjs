@@ -1,17 +1,20 @@
-// The page of docs/javascript.md in a real browser, against a running cluster that allows its origin.
+// The pages of docs/javascript.md and docs/http.md in a real browser, against a running cluster that allows them.
 //
 //   QUORATE_WEB=http://127.0.0.1:7403  QUORATE_PASSWORD=…  QUORATE_PAGES=http://127.0.0.1:8000  QUORATE_MODULES=DIR \
-//     node tests/web/prices.mjs
+//     QUORATE_PROGRAM=target/debug/quorate  QUORATE_PROFILE=client.toml  node tests/web/prices.mjs
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { setTimeout as pause } from 'node:timers/promises';
 
+import { connect } from '../../src/client/javascript/quorate.mjs';
 import { launch } from './browser.mjs';
 import { Writer } from './console/values.mjs';
 
-const { QUORATE_WEB, QUORATE_PASSWORD, QUORATE_PAGES } = process.env;
+const { QUORATE_WEB, QUORATE_PASSWORD, QUORATE_PAGES, QUORATE_PROGRAM } = process.env;
 const [node] = QUORATE_WEB.split(',');
 const text = readFileSync(new URL('../../docs/prices.html', import.meta.url), 'utf8');
 assert.ok(text.trimEnd().split('\n').length <= 30, 'the documentation promises a short page');
@@ -21,6 +24,46 @@ const served = text.replaceAll('http://127.0.0.1:7403', node);
 const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(served));
 const { hostname, port } = new URL(QUORATE_PAGES);
 await once(server.listen(Number(port), hostname), 'listening');
+
+const quorate = (words, input) => execFileSync(QUORATE_PROGRAM, words, { input });
+
+/** Runs the example of docs/http.md. `btoa` alone garbles the first password, and throws at the second. */
+async function logInByTicket(page) {
+  const manual = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8');
+  const [, example] = manual.match(/^### In a page$.*?^```text$(.*?)^```$/ms);
+  const code = example.replace('http://127.0.0.1:7403', node);
+  for (const password of ['pässwörd', 'пароль']) {
+    quorate(['security', 'apply', '-'], `add principal "page" "${password}" ["CLIENT"]`);
+    const run = `async (name, password) => {${code} window.example = { prices, source }; return typeof ticket; }`;
+    assert.equal(await page.evaluate(`(${run})('page', '${password}')`), 'string', `a ticket for ${password}`);
+    await page.waitForFunction(`example.prices.get('prices/gold')?.bid === 1943.5`);
+    await page.evaluate('example.source.close()');
+    quorate(['security', 'apply', '-'], 'remove principal "page"');
+  }
+}
+
+/** Two handlers select one topic at two paths: it is delivered at the first, as docs/javascript.md says. */
+async function selectAtTwoPaths() {
+  quorate(['session-trees', 'put', 'metals', '--row', 'all => prices']);
+  const session = await connect(node, { principal: 'admin', password: QUORATE_PASSWORD });
+  const calls = [];
+  for (const path of ['metals/gold', 'prices/gold', 'prices/copper']) {
+    const initial = new Promise((resolve) => session.addEventListener('initial', resolve, { once: true }));
+    session.on(path, (at, value) => calls.push(`${path}: ${at} ${value?.bid}`));
+    await initial;
+  }
+  await session.set('prices/gold', { bid: 1950 });
+  await session.set('prices/copper', { bid: 4 });
+  for (let tries = 0; !calls.includes('prices/copper: prices/copper 4') && tries < 1_000; tries += 1) await pause(10);
+  await session.close();
+  assert.deepEqual(calls, [
+    'metals/gold: metals/gold 1943.5',
+    'prices/copper: prices/copper 3.75',
+    'metals/gold: metals/gold 1950',
+    'prices/copper: prices/copper 4',
+  ]);
+  quorate(['session-trees', 'remove', 'metals']);
+}
 
 const browser = await launch();
 try {
@@ -45,6 +88,10 @@ try {
   await shows('gold', 1943.5);
   assert.deepEqual(faults, []);
   console.log('- the page of the documentation shows three live prices');
+  await logInByTicket(page);
+  console.log('- the example with a ticket takes passwords that are not ASCII');
+  await selectAtTwoPaths();
+  console.log('- a topic that is selected at two paths is delivered at the first');
 } finally {
   await browser.close();
   server.close();

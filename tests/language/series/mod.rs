@@ -1,6 +1,7 @@
 //! Runs the cases of queries of time series.
 
 use bytes::Bytes;
+use quorate::clock::Clock;
 use quorate::domain::command::{AddTopic, AppendEvent, Command, EditEvent};
 use quorate::domain::id::SessionId;
 use quorate::domain::outcome::Outcome;
@@ -44,6 +45,25 @@ fn series_cases() {
         }
     }
     assert!(checked >= 70, "{checked} expectations");
+}
+
+/// The shortest of many times counts, which a busy machine does not lengthen.
+#[test]
+fn one_event_of_a_long_series_is_found_about_as_quickly_as_one_of_a_short_series() {
+    let (query, limit) = query("values", "last 1", "the query");
+    let clock = Clock::system();
+    let [short, long] = [10, 10_000].map(|events| {
+        let values = vec!["a"; events].join(" ");
+        let series = made("limit 10000", &[("1000", &values)], "the series");
+        assert_eq!(series.len(), events);
+        let time = |_| {
+            let began = clock.now();
+            assert_eq!(series.select(&query, limit).events.len(), 1);
+            clock.since(began)
+        };
+        (0..200).map(time).min().unwrap()
+    });
+    assert!(long < 20 * short, "{long:?} and {short:?}");
 }
 
 /// The value and number of an event, and the number of its original.

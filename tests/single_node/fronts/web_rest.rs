@@ -507,3 +507,19 @@ async fn the_description_names_every_route() {
     ];
     assert_eq!(paths, expected);
 }
+
+/// OpenAPI ignores a parameter `Accept`, so the answer names both forms too. The parameter is promised and stays.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_description_has_optional_credentials_and_both_forms_of_a_list() {
+    let node = Node::start().await;
+    let description = Web::of(&node).await.ask_with("GET /openapi.json", &[], "").await.json();
+    let security = description["security"].as_array().unwrap();
+    assert!(security.contains(&serde_json::json!({})), "{security:?}");
+    let list = &description["paths"]["/v1/topics"]["get"];
+    let forms = &list["responses"]["200"]["content"];
+    for form in ["application/json", "application/x-ndjson"] {
+        assert!(forms[form]["schema"].is_object(), "{form}: {forms}");
+    }
+    let parameters = list["parameters"].as_array().unwrap();
+    assert!(parameters.iter().any(|one| one["name"] == "Accept" && one["in"] == "header"));
+}
