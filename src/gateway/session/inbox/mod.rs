@@ -1,11 +1,14 @@
 //! The node's events for one session, in one place to wait for.
 
+mod node_changes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use self::node_changes::{NodeChange, NodeChanges};
 use crate::domain::id::Lineage;
 use crate::domain::machine::Answered;
 use crate::gateway::context::GatewayContext;
@@ -13,7 +16,6 @@ use crate::gateway::session::registry::{Ending, Notice, Registration};
 use crate::gateway::session::request::reads::ReadDone;
 use crate::gateway::session::service::SessionEvent;
 use crate::protocol::ErrorCode;
-use crate::replication::{NodeState, Quorum};
 use crate::supervisor::StopSignal;
 
 /// The last part of a connection's time on a stopping node, in which no more answers are awaited: the
@@ -24,7 +26,6 @@ const CLOSING_TIME: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Inbox {
     context: Arc<GatewayContext>,
-    lineage: Lineage,
     registration: Registration,
     /// Notified when the client has a call to answer.
     called: Arc<Notify>,
@@ -32,8 +33,7 @@ pub struct Inbox {
     /// From the node's local log.
     local_answers: Option<mpsc::Receiver<Vec<Answered>>>,
     reads: mpsc::Receiver<Box<ReadDone>>,
-    quorum: watch::Receiver<Quorum>,
-    state: watch::Receiver<NodeState>,
+    node: NodeChanges,
     stop: StopSignal,
     heartbeat: Interval,
     /// Set when the node stops.
@@ -54,14 +54,12 @@ impl Inbox {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             context: Arc::clone(context),
-            lineage,
             called: registration.called(),
             registration,
             answers,
             local_answers,
             reads,
-            quorum: context.replication.quorum(),
-            state: context.replication.state(),
+            node: NodeChanges::new(context, lineage),
             stop: context.supervisor.stop_signal(),
             heartbeat,
             drains_until: None,
@@ -83,7 +81,7 @@ impl Inbox {
             return SessionEvent::Ended(draining());
         }
         // Seen here and not only as a change, so that a session that begins now ends as well.
-        if *self.state.borrow() == NodeState::Quarantined {
+        if replication.is_quarantined() {
             return SessionEvent::Ended(wrong_state());
         }
         tokio::select! {
@@ -92,13 +90,16 @@ impl Inbox {
                 Notice::RecordChanged => SessionEvent::RecordChanged,
                 Notice::Leave => SessionEvent::NodeChanged,
             },
-            // What the client was sent may continue events that are lost.
-            () = replication.lineage_over(self.lineage) => SessionEvent::Ended(wrong_state()),
-            () = self.stop.stopped(), if self.drains_until.is_none() => {
-                self.drains_until = Some(self.context.stops_by() - CLOSING_TIME);
-                // The front learns of it before it reads another request.
-                SessionEvent::NodeChanged
-            }
+            change = self.node.next() => match change {
+                // What the client was sent may continue events that are lost.
+                NodeChange::LineageOver => SessionEvent::Ended(wrong_state()),
+                NodeChange::Stops => {
+                    self.drains_until = Some(self.context.stops_by() - CLOSING_TIME);
+                    // The front learns of it before it reads another request.
+                    SessionEvent::NodeChanged
+                }
+                NodeChange::State => SessionEvent::NodeChanged,
+            },
             () = wait_until(self.drains_until), if self.drains_until.is_some() => {
                 SessionEvent::Ended(draining())
             }
@@ -117,8 +118,6 @@ impl Inbox {
             () = self.called.notified(), if takes_reads && self.drains_until.is_none() => {
                 SessionEvent::Called
             }
-            Ok(()) = self.quorum.changed() => SessionEvent::NodeChanged,
-            Ok(()) = self.state.changed() => SessionEvent::NodeChanged,
             _ = self.heartbeat.tick() => SessionEvent::Heartbeat,
         }
     }
