@@ -25,6 +25,7 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
+use self::commit_notice::NoticeSender;
 use self::unanswered::{Form, Unanswered, WaitingReads};
 use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
@@ -188,6 +189,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 sender,
                 receiver,
                 unanswered: Unanswered::new(version, self.reads.clone()),
+                notices: NoticeSender::default(),
                 state: PipelineState::Open,
                 clock: self.clock,
                 agreement: &mut self.agreement,
@@ -290,6 +292,7 @@ struct Pipeline<'s> {
     sender: FrameSender,
     receiver: FrameReceiver,
     unanswered: Unanswered,
+    notices: NoticeSender,
     state: PipelineState,
     clock: Clock,
     agreement: &'s mut LogAgreement,
@@ -374,10 +377,13 @@ impl Pipeline<'_> {
                     None if !self.is_used => return None,
                     None => {
                         self.state = PipelineState::Finishing;
-                        if self.sender.finish().await.is_err() {
+                        if self.send_waiting().is_err() || self.sender.finish().await.is_err() {
                             break unreachable(PeerFault::Closed);
                         }
                     }
+                },
+                () = until(self.notices.due()) => if self.send_waiting().is_err() {
+                    break unreachable(PeerFault::Closed);
                 },
                 () = &mut stalled, if in_flight > 0 => break unreachable(PeerFault::Deadline),
             }
@@ -407,19 +413,33 @@ impl Pipeline<'_> {
         self.queue(&request).map(|()| None)
     }
 
+    fn send_waiting(&mut self) -> Result<(), crate::peer::SendError> {
+        self.notices.take_waiting().map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head))
+    }
+
     fn queue(
         &mut self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<(), crate::peer::SendError> {
         if self.unanswered.sent(request) == Form::Notice {
-            return self.sender.queue(FRAME_NOTICE, &append_head_bytes(request));
+            let now = self.notices.notice(append_head_bytes(request), self.clock.now());
+            return now.map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head));
         }
+        self.notices.overtake(self.clock.now());
         self.is_used = true;
         self.sender.queue(FRAME_APPEND, &append_head_bytes(request))?;
         for entry in &request.entries {
             self.sender.queue_shared(FRAME_PAYLOAD, entry.payload().bytes().clone())?;
         }
         Ok(())
+    }
+}
+
+/// Waits until `time`; for ever if it is `None`.
+async fn until(time: Option<tokio::time::Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
     }
 }
 
