@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The node is pinged when a heartbeat is late by a quarter of its interval.
@@ -39,12 +40,15 @@ pub(in crate::client) struct LastSeen {
     /// The usual pause between frames, in microseconds: the longest recent one. It decays by an eighth
     /// with each frame.
     pause: AtomicU64,
+    /// Notified when that pause has halved.
+    shortened: Notify,
 }
 
 impl LastSeen {
     pub(in crate::client) fn new(now: Instant) -> Self {
         // Until frames come often, only heartbeats are expected.
-        Self { base: now, micros: AtomicU64::new(0), pause: AtomicU64::new(u64::from(u32::MAX)) }
+        let pause = AtomicU64::new(u64::from(u32::MAX));
+        Self { base: now, micros: AtomicU64::new(0), pause, shortened: Notify::new() }
     }
 
     pub(in crate::client) fn now(&self, now: Instant) {
@@ -54,6 +58,15 @@ impl LastSeen {
         let usual = self.pause.load(Ordering::Relaxed);
         let pause = (usual - usual / 8).max(micros.saturating_sub(before));
         self.pause.store(pause, Ordering::Relaxed);
+        let matters = Duration::from_micros(usual) * QUIET_PAUSES > QUIET_MIN;
+        if matters && pause.leading_zeros() > usual.leading_zeros() {
+            self.shortened.notify_one();
+        }
+    }
+
+    /// Completes when [`quiet`](Self::quiet) has become much shorter: a check that was planned by it comes too late.
+    pub(in crate::client) async fn shortened(&self) {
+        self.shortened.notified().await;
     }
 
     /// How long the node may be quiet before that is unusual.
@@ -219,5 +232,17 @@ mod tests {
         // Heartbeats alone are far apart.
         seen.now(last + MS(2_000));
         assert_eq!(seen.quiet(), MS(16_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_check_is_planned_anew_while_frames_become_frequent() {
+        use futures::FutureExt as _;
+        let start = crate::clock::Clock::system().now();
+        let (seen, mut planned_by) = (LastSeen::new(start), Vec::new());
+        for number in 0..1_000 {
+            seen.now(start + MS(20 * number));
+            planned_by.extend(seen.shortened().now_or_never().map(|()| seen.quiet()));
+        }
+        assert!(planned_by.len() < 20 && planned_by.last() < Some(&MS(530)), "{planned_by:?}");
     }
 }

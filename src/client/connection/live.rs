@@ -300,6 +300,7 @@ async fn write(
                 // Lets tasks that are about to queue requests add them to the batch.
                 tokio::task::yield_now().await;
             }
+            () = last_seen.shortened() => {}
             () = async {
                 match wake {
                     Some(wake) => tokio::time::sleep_until(wake).await,
