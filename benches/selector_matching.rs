@@ -1,10 +1,16 @@
 //! Speed of parsing and matching selectors: one path against each kind of selector, and a thousand
-//! paths against the selections of a session.
+//! paths against the selections of a session. Also a session filter over all sessions.
 
+use std::cell::LazyCell;
 use std::hint::black_box;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use quorate::domain::command::entry::{Payload, Proposal};
+use quorate::domain::command::{Command, OpenSession};
+use quorate::domain::id::{NodeId, Origin, SessionId};
+use quorate::domain::machine::Machine;
 use quorate::domain::selector::{Selections, Selector};
+use quorate::domain::session::filter::{FilteredSession, SessionFilter};
 use quorate::domain::topic::path::TopicPath;
 
 const KINDS: [(&str, &str); 9] = [
@@ -66,5 +72,43 @@ fn selections(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, matching, parsing, selections);
+/// A state with so many sessions, of a thousand principals and ten regions.
+fn with_sessions(count: u64) -> Machine {
+    let open = |number: u64| {
+        let open = OpenSession {
+            principal: format!("user{}", number % 1_000),
+            properties: [("Region".to_owned(), format!("r{}", number % 10))].into(),
+            ..OpenSession::plain(SessionId(number), NodeId(1), 1)
+        };
+        Proposal { origin: Origin::default(), command: Command::OpenSession(open).encode() }
+    };
+    let mut machine = Machine::new();
+    for (entry, first) in (1..).zip((1..=count).step_by(100)) {
+        let proposals = (first..first + 100).map(open).collect();
+        machine.apply(entry, &Payload { log_time_ms: 0, wall_time_ms: 0, proposals });
+    }
+    assert_eq!(machine.sessions().iter().count() as u64, count);
+    machine
+}
+
+fn filters(criterion: &mut Criterion) {
+    let is_test = !std::env::args().any(|argument| argument == "--bench");
+    let mut group = criterion.benchmark_group("session_filter");
+    let filter =
+        SessionFilter::parse("Region is 'r3' and not $Principal is 'user3'").expect("legal");
+    for count in [10_000, 100_000] {
+        let machine = LazyCell::new(|| with_sessions(if is_test { count / 100 } else { count }));
+        group.throughput(Throughput::Elements(count));
+        group.bench_function(format!("over_{count}"), |bench| {
+            let (sessions, members) = (machine.sessions(), machine.configuration().members());
+            bench.iter(|| {
+                let seen = sessions.iter().map(|session| FilteredSession::of(session, members));
+                seen.filter(|session| filter.matches(session)).count()
+            });
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, matching, parsing, selections, filters);
 criterion_main!(benches);

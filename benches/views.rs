@@ -1,5 +1,5 @@
-//! What topic views cost: an update of a source with 0, 1 and 10 views, and with one of 1,000 that select other topics;
-//! new topics with one view and with 1,000; and a view of 100,000 topics.
+//! What topic views cost: an update of a source with 0, 1 and 10 views, and with one of 100 or 1,000 that select other
+//! topics; new topics with 1, 100 and 1,000 views; and a view of 10,000 or 100,000 topics.
 #![expect(clippy::unwrap_used, reason = "a benchmark stops at the first surprise")]
 
 use std::cell::{LazyCell, RefCell};
@@ -123,9 +123,13 @@ fn views(criterion: &mut Criterion) {
     let topics = Load::with_topics(count);
     let mut group = criterion.benchmark_group("views");
     group.throughput(Throughput::Elements(BATCH));
-    for (what, matching, selective) in
-        [("0", 0, 0), ("1", 1, 0), ("10", 10, 0), ("one of 1,000", 0, 1_000)]
-    {
+    for (what, matching, selective) in [
+        ("0", 0, 0),
+        ("1", 1, 0),
+        ("10", 10, 0),
+        ("one of 100", 0, 100),
+        ("one of 1,000", 0, 1_000),
+    ] {
         // The node remembers which views select a topic: of so few, all are known after the benchmark has warmed up.
         let count = if selective == 0 { count } else { 1_000 };
         // Only if it is asked for.
@@ -155,7 +159,7 @@ fn views(criterion: &mut Criterion) {
             );
         });
     }
-    for (what, selective) in [("one view", 1), ("1,000 views", 1_000)] {
+    for (what, selective) in [("one view", 1), ("100 views", 100), ("1,000 views", 1_000)] {
         let load = LazyCell::new(|| {
             let mut load = Load::with_topics(1_000);
             load.put_selective(selective);
@@ -177,20 +181,30 @@ fn views(criterion: &mut Criterion) {
             );
         });
     }
-    group.throughput(Throughput::Elements(count));
-    group.sample_size(10);
-    group.bench_function("put a view of 100,000 topics", |bencher| {
-        bencher.iter_batched(
-            || topics.clone(),
-            |mut load| {
-                load.put("v", "map ?flights// to delays/<path(1)> as <value(/delay)>");
-                load
-            },
-            BatchSize::PerIteration,
-        );
-    });
     group.finish();
 }
 
-criterion_group!(benches, views);
+fn first_derivation(criterion: &mut Criterion) {
+    let is_test = !std::env::args().any(|argument| argument == "--bench");
+    let mut group = criterion.benchmark_group("views");
+    group.sample_size(10);
+    for (what, count) in [("10,000", 10_000), ("100,000", 100_000)] {
+        let count = if is_test { count / 100 } else { count };
+        let topics = LazyCell::new(|| Load::with_topics(count));
+        group.throughput(Throughput::Elements(count));
+        group.bench_function(format!("put a view of {what} topics"), |bencher| {
+            bencher.iter_batched(
+                || Load::clone(&topics),
+                |mut load| {
+                    load.put("v", "map ?flights// to delays/<path(1)> as <value(/delay)>");
+                    load
+                },
+                BatchSize::PerIteration,
+            );
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, views, first_derivation);
 criterion_main!(benches);

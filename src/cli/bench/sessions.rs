@@ -21,6 +21,8 @@ use super::workload::web_client::WebPool;
 
 /// How long the sessions idle before memory is read.
 const HOLD: Duration = Duration::from_secs(4);
+/// Connections that a node allows beyond the measured ones; with the default count that is the default limit.
+const SPARE_CONNECTIONS: u32 = 10_000;
 const COLUMNS: &[Column] = &[
     ("sessions", |row| column::setting(row, "sessions")),
     ("connect + subscribe /s", column::rate),
@@ -35,8 +37,11 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Arguments {
     /// How many sessions; 64 connect at a time.
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,
+    /// Seconds between the heartbeats of a session over QUIC; they are what an idle one costs in processor time.
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
+    heartbeat: u64,
     /// Sockets that the sessions share, at most one each.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
@@ -54,7 +59,8 @@ pub(in crate::cli) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let profile = arguments.choice.profile.as_deref();
-    testbed::run(&arguments.testbed, profile, arguments.nodes, async |testbed| {
+    let testbed = arguments.testbed.with_connections(arguments.count + SPARE_CONNECTIONS);
+    testbed::run(&testbed, profile, arguments.nodes, async |testbed| {
         let client = testbed.connect_to_leader().await?;
         let mut report = Report::new("sessions", COLUMNS, arguments.testbed.json);
         report.add(measure(testbed, &client, arguments).await?);
@@ -142,7 +148,9 @@ async fn measure(
     let servers = testbed.servers();
     let count = arguments.count;
     let endpoints = arguments.endpoints.min(count);
-    let pool = ClientPool::new(testbed.configuration()?, endpoints)?;
+    let mut config = testbed.configuration()?;
+    config.patience.heartbeat = Duration::from_secs(arguments.heartbeat);
+    let pool = ClientPool::new(config, endpoints)?;
     let web = arguments.web.then(|| WebPool::new(testbed)).transpose()?;
     let supervisor = Supervisor::new("bench");
     // The first password check at a node is slow by design, and is not measured.
@@ -189,6 +197,7 @@ async fn measure(
     });
     let mut settings = testbed.settings();
     settings.insert("sessions".into(), count.into());
+    settings.insert("heartbeat_s".into(), arguments.heartbeat.into());
     settings.insert("transport".into(), web.as_ref().map_or("QUIC", |_| "WebSocket").into());
     settings.insert("tls".into(), web.is_none().into());
     settings.insert("endpoints".into(), web.is_none().then_some(endpoints).into());

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 
 use crate::cli::failure::Failure;
-use crate::cli::nodes::local_cluster::{LocalCluster, Plan, free_base_port};
+use crate::cli::nodes::local_cluster::{LocalCluster, NodePlace, Plan, free_base_port};
 use crate::cli::nodes::scratch;
 use crate::cli::output;
 use crate::cli::profile::{self, ProfileArguments};
@@ -43,6 +43,16 @@ pub(super) struct TestbedArguments {
     /// The last line of each scenario is a JSON object.
     #[arg(long)]
     pub(super) json: bool,
+    /// `limits.connections` of a scratch cluster's nodes, in place of the default.
+    #[arg(skip)]
+    connections: Option<u32>,
+}
+
+impl TestbedArguments {
+    /// The same for nodes that serve so many connections.
+    pub(super) fn with_connections(&self, count: u32) -> Self {
+        Self { connections: Some(count), ..self.clone() }
+    }
 }
 
 /// The cluster for a scenario that does not restart nodes.
@@ -66,13 +76,24 @@ impl Testbed {
     ///
     /// # Errors
     /// When the nodes cannot be started or do not become ready.
-    async fn start(profile: Option<&Path>, dir: &Path, nodes: u16) -> anyhow::Result<Self> {
+    async fn start(
+        profile: Option<&Path>,
+        dir: &Path,
+        nodes: u16,
+        connections: Option<u32>,
+    ) -> anyhow::Result<Self> {
         if let Some(profile) = profile {
             let profile = ProfileArguments::of(profile.to_owned());
             return Ok(Self { profile, cluster: None, dir: None });
         }
         let plan = Plan { nodes, base_port: free_base_port(nodes)? };
         let cluster = LocalCluster::prepare(dir, plan)?;
+        if let Some(connections) = connections {
+            for file in cluster.nodes().iter().map(NodePlace::configuration) {
+                let settings = std::fs::read_to_string(&file)?;
+                std::fs::write(file, format!("{settings}[limits]\nconnections = {connections}\n"))?;
+            }
+        }
         let profile = ProfileArguments::of(cluster.profile());
         let mut testbed = Self { profile, cluster: Some(cluster), dir: Some(dir.to_owned()) };
         testbed.start_nodes()?;
@@ -343,7 +364,7 @@ pub(super) fn run_on(
         output::note("this is a debug build: its figures say little");
     }
     scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
-        let mut testbed = Testbed::start(profile, &dir, nodes).await?;
+        let mut testbed = Testbed::start(profile, &dir, nodes, arguments.connections).await?;
         scenario(&mut testbed).await?;
         anyhow::Ok(ExitCode::DONE)
     })
