@@ -40,6 +40,7 @@ mod native;
 mod permits;
 mod remotes;
 pub mod session;
+mod tcp;
 #[cfg(test)]
 mod tests;
 mod web;
@@ -66,7 +67,8 @@ pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
 pub use session::request::{status_json, waiting_json};
-pub use web::{WebListenError, WebListener};
+pub use tcp::ListenError;
+pub use web::WebListener;
 
 /// What another node needs to take over a session, and at most for all of them.
 const HAND_OVER_TIME: Duration = Duration::from_millis(5);

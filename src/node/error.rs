@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::directory::Holder;
 use crate::config::ConfigError;
-use crate::gateway::WebListenError;
+use crate::gateway::ListenError;
 use crate::local::LocalLogError;
 use crate::probes::ProbesError;
 use crate::replication::{AcceptLossError, StartError};
@@ -52,7 +52,7 @@ pub enum NodeError {
     Probes(#[from] ProbesError),
     /// The port for browsers is not available.
     #[error("web.listen cannot be used")]
-    Web(#[from] WebListenError),
+    Web(#[from] ListenError),
     /// The port for clients is not available.
     #[error("client.listen cannot be used")]
     Client(#[from] BindError),

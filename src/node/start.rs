@@ -22,7 +22,7 @@ use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use crate::clock::Clock;
 use crate::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
 use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::gateway::{self, Gateway, Logs, NodeFigures, WebListenError, WebListener};
+use crate::gateway::{self, Gateway, ListenError, Logs, NodeFigures, WebListener};
 use crate::local::LocalLog;
 use crate::probes::{self, Sources};
 use crate::protocol::peer_message::PEER_VERSIONS;
@@ -265,7 +265,7 @@ async fn listen_for_browsers(
     let is_plain = settings.web.plain || has_none;
     match WebListener::open(settings.web.listen, (!is_plain).then_some(identity)).await {
         Ok(listener) => Ok(Some(listener.advertised_as(settings.web.advertise.as_ref()))),
-        Err(WebListenError::Bind { address, source })
+        Err(ListenError::Bind { address, source })
             if !settings.requires_web_port && source.kind() == ErrorKind::AddrInUse =>
         {
             let warning = format!(

@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
 use crate::clock::Clock;
+use crate::gateway::tcp::REFUSED_PAUSE;
 use crate::gateway::web::problem::Problem;
 use crate::protocol::ErrorCode;
 use crate::supervisor::Placement;
@@ -21,10 +22,6 @@ use crate::transport::ConnectionPermit;
 
 /// A connection on which no byte moves in either direction for so long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a connection whose client broke a limit is neither read nor closed. It counts towards the limits meanwhile: a
-/// client that is refused at once begins again at once, and takes the time of all others. HTTP/2 has other requests on the
-/// connection, which continues: those that come in this time wait for its end, except behind a proxy.
-pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Large bodies of requests that one connection of HTTP/2 has in memory.
 pub(super) const BODIES_MAX: usize = 8;
 /// From so many bytes on a body is large.

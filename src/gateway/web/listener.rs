@@ -3,17 +3,16 @@
 //! | limit | constant or place |
 //! |---|---|
 //! | connections of the node and of one address, faults of an address | as on the port for clients: `Endpoint::permit` |
-//! | TLS handshake | [`HANDSHAKE_TIMEOUT`] |
+//! | TLS handshake | `tcp/mod.rs` |
 //! | head of a request: time and bytes | `GatewayLimits::head_timeout`, [`HEAD_BYTES_MAX`] |
 //! | requests at once on one connection of HTTP/2 | [`STREAMS_MAX`] |
 //! | what has come of their bodies and is not read: of one, and of all | [`UNREAD_BYTES_MAX`], [`ALL_UNREAD_BYTES_MAX`] |
 //! | a connection on which nothing moves | `client_stream.rs` |
 //! | an answer over HTTP/2 that is not read | `GatewayLimits::body_timeout`, `unread.rs` |
-//! | a connection whose client broke a limit | [`REFUSED_PAUSE`] |
+//! | a connection whose client broke a limit | [`REFUSED_PAUSE`](tcp::REFUSED_PAUSE) |
 //! | body of a request: time and bytes | `GatewayLimits::body_timeout`, [`BODY_BYTES_MAX`](super::BODY_BYTES_MAX) |
 
 use std::convert::Infallible;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -31,27 +30,24 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use crate::domain::node::address::{NodeAddress, WebAddress};
 use crate::gateway::context::GatewayContext;
+use crate::gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
 use crate::gateway::web::WebContext;
-use crate::gateway::web::client_stream::{
-    BODIES_MAX, ClientConnection, ClientStream, REFUSED_PAUSE,
-};
+use crate::gateway::web::client_stream::{BODIES_MAX, ClientConnection, ClientStream};
 use crate::gateway::web::origin::Encryption;
 use crate::gateway::web::problem::Problem;
-use crate::gateway::web::{tls, unread};
+use crate::gateway::web::unread;
 use crate::protocol::ErrorCode;
-use crate::supervisor::{StopSignal, Supervisor};
+use crate::supervisor::Supervisor;
 use crate::telemetry::metrics;
-use crate::transport::TlsError;
 use crate::transport::tls::Identity;
 
-/// What a TLS handshake may take.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The names of HTTP/2 and HTTP/1.1 in the TLS handshake.
+const H2: &[u8] = b"h2";
+const HTTP_1_1: &[u8] = b"http/1.1";
 /// The longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// What a connection reads ahead, and gathers before it writes, in bytes.
@@ -64,51 +60,24 @@ const UNREAD_BYTES_MAX: u32 = 64 * 1024;
 /// The same of all of them. Large bodies that wait for a place fill half of it at most, as they would otherwise keep back
 /// those that have one.
 const ALL_UNREAD_BYTES_MAX: u32 = 2 * BODIES_MAX as u32 * UNREAD_BYTES_MAX;
-/// Pause after an accept that failed, as it does while no file descriptor is left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Connections over the limits that are kept open for that time; further ones are closed at once.
-const REFUSED_MAX: usize = 256;
-
-/// Connections of clients in the metrics.
-const EDGE: &str = "client";
 
 /// The port for browsers, before anything is accepted on it.
 pub struct WebListener {
-    listener: TcpListener,
-    local: SocketAddr,
-    tls: Option<TlsAcceptor>,
+    port: TcpPort,
     has_secure_proxy: bool,
-}
-
-/// Why the port for browsers cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum WebListenError {
-    /// The address is not available.
-    #[error("cannot listen on TCP {address}")]
-    Bind {
-        address: SocketAddr,
-        /// What the operating system says.
-        source: io::Error,
-    },
-    /// The certificate cannot be used.
-    #[error("the certificate is not usable")]
-    Tls(#[from] TlsError),
 }
 
 impl WebListener {
     /// Opens the port; port 0 takes any free one. Without a certificate it speaks plain HTTP.
     ///
     /// # Errors
-    /// [`WebListenError`].
+    /// [`ListenError`].
     pub async fn open(
         address: SocketAddr,
         identity: Option<&Identity>,
-    ) -> Result<Self, WebListenError> {
-        let tls = identity.map(tls::acceptor).transpose()?;
-        let refused = |source| WebListenError::Bind { address, source };
-        let listener = TcpListener::bind(address).await.map_err(refused)?;
-        let local = listener.local_addr().map_err(refused)?;
-        Ok(Self { listener, local, tls, has_secure_proxy: false })
+    ) -> Result<Self, ListenError> {
+        let port = TcpPort::open(address, identity, &[H2, HTTP_1_1]).await?;
+        Ok(Self { port, has_secure_proxy: false })
     }
 
     /// Browsers are sent to this address: that of a proxy, if it is not the own one.
@@ -120,26 +89,26 @@ impl WebListener {
     /// The address that it is bound to.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
-        self.local
+        self.port.local
     }
 
     /// Where browsers on this machine reach it.
     #[must_use]
     pub fn address(&self) -> Option<WebAddress> {
-        let address = NodeAddress::from_socket(self.local)?;
+        let address = NodeAddress::from_socket(self.port.local)?;
         Some(WebAddress::new(&address, !self.is_encrypted()))
     }
 
     /// It speaks TLS.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
-        self.tls.is_some()
+        self.port.tls.is_some()
     }
 
     /// What encrypts the connections of browsers.
     #[must_use]
     pub(super) fn encryption(&self) -> Encryption {
-        match (&self.tls, self.has_secure_proxy) {
+        match (&self.port.tls, self.has_secure_proxy) {
             (Some(_), _) => Encryption::Node,
             (None, true) => Encryption::Proxy,
             (None, false) => Encryption::None,
@@ -161,72 +130,34 @@ struct Client {
     connection: Arc<ClientConnection>,
 }
 
-/// Accepts until `stop`; each connection has a task.
-pub(super) async fn run(
-    context: Arc<WebContext>,
-    listener: WebListener,
-    router: Router,
-    mut stop: StopSignal,
-) {
-    let WebListener { listener, tls, .. } = listener;
-    let supervisor = context.gateway.supervisor.clone();
+/// Accepts until the gateway stops; each connection has a task.
+pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router: Router) {
+    let TcpPort { listener, tls, .. } = listener.port;
+    let (gateway, endpoint) = (Arc::clone(&context.gateway), context.endpoint.clone());
     let server = Arc::new(Server { context, router, tls });
-    let refused = Arc::new(Semaphore::new(REFUSED_MAX));
-    loop {
-        let accepted = tokio::select! {
-            () = stop.stopped() => return,
-            accepted = listener.accept() => accepted,
-        };
-        let Ok((stream, remote)) = accepted else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let Some(permit) = server.context.endpoint.permit(remote) else {
-            metrics::connection_refused(EDGE);
-            if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
-                let gateway = Arc::clone(&server.context.gateway);
-                supervisor.spawn("refused web client", async move {
-                    gateway.pause(REFUSED_PAUSE).await;
-                    drop((stream, place));
-                });
-            }
-            continue;
-        };
-        // The worker of the connection registers the socket anew, so that it is woken for it.
-        let Ok(stream) = stream.into_std() else { continue };
-        supervisor.spawn_placed("web client", 0, |placement| {
-            let connection = Arc::new(ClientConnection::new(permit).placed(placement));
-            serve(Arc::clone(&server), stream, Client { remote, connection })
-        });
-    }
+    let serve = |stream, TcpClient { remote, permit, placement }| {
+        let connection = Arc::new(ClientConnection::new(permit).placed(placement));
+        serve(Arc::clone(&server), stream, Client { remote, connection })
+    };
+    tcp::accept(gateway, endpoint, listener, "web client", serve).await;
 }
 
 /// One connection, until it ends or becomes a WebSocket.
 async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client) {
-    let Ok(stream) = TcpStream::from_std(stream) else { return metrics::connection_refused(EDGE) };
-    // Without it a short line could wait for the acknowledgement of the one before.
-    let _slower = stream.set_nodelay(true);
+    let Some(stream) = tcp::register(stream) else { return };
     let stream = ClientStream::new(stream, Arc::clone(&client.connection));
     let Some(acceptor) = &server.tls else {
         metrics::connection_accepted(EDGE);
         return Box::pin(server.http1(stream, client)).await;
     };
-    let mut stop = server.context.gateway.supervisor.stop_signal();
-    let accepting = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)));
-    let accepted = tokio::select! {
-        accepted = accepting => accepted,
-        () = stop.stopped() => return,
+    let Some(stream) = tcp::encrypt(&server.context.gateway, acceptor, stream).await else {
+        return;
     };
-    match accepted {
-        Ok(Ok(stream)) => {
-            metrics::connection_accepted(EDGE);
-            if stream.get_ref().1.alpn_protocol() == Some(tls::H2) {
-                Box::pin(server.http2(stream, client)).await;
-            } else {
-                Box::pin(server.http1(stream, client)).await;
-            }
-        }
-        Ok(Err(_)) | Err(_) => metrics::handshake_failed(EDGE),
+    metrics::connection_accepted(EDGE);
+    if stream.get_ref().1.alpn_protocol() == Some(H2) {
+        Box::pin(server.http2(stream, client)).await;
+    } else {
+        Box::pin(server.http1(stream, client)).await;
     }
 }
 

@@ -14,7 +14,7 @@
 //! |---|---|---|
 //! | web listener | one | the gateway |
 //! | web client | per connection with HTTP | its connection |
-//! | refused web client | per connection over the limits, as many as are kept open | a second |
+//! | refused TCP client | per connection over the limits, as many as are kept open | a second |
 //! | web request | per request over HTTP/2 | its answer, also if nobody reads that |
 //! | web socket upgrade | per WebSocket whose client has no session yet | its handshake |
 //! | web socket | per WebSocket | its connection |
@@ -34,7 +34,6 @@ mod origin;
 mod problem;
 mod rest;
 mod socket;
-mod tls;
 mod unread;
 
 use std::collections::BTreeMap;
@@ -69,7 +68,7 @@ use crate::supervisor::Task;
 use crate::telemetry::{event, metrics};
 use crate::transport::Endpoint;
 
-pub use listener::{WebListenError, WebListener};
+pub use listener::WebListener;
 
 /// Bytes of a request's body: a value, and what is written around it.
 const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 64 * 1024;
@@ -144,8 +143,8 @@ pub(super) fn start(
         is_encrypted = listener.is_encrypted(),
         "the listener for browsers is open"
     );
-    let (router, stop) = (router(&context), gateway.supervisor.stop_signal());
-    gateway.supervisor.spawn("web listener", listener::run(context, listener, router, stop))
+    let router = router(&context);
+    gateway.supervisor.spawn("web listener", listener::run(context, listener, router))
 }
 
 fn router(context: &Arc<WebContext>) -> Router {

@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
     use crate::domain::id::Index;
-    use crate::gateway::web::client_stream::REFUSED_PAUSE;
+    use crate::gateway::tcp::REFUSED_PAUSE;
     use crate::transport::Endpoint;
     use crate::transport::profile::EndpointRole;
 

@@ -1,4 +1,4 @@
-//! TLS for browsers, with the node's certificate.
+//! TLS on TCP ports, with the node's certificate for browsers.
 
 use std::sync::Arc;
 
@@ -9,22 +9,18 @@ use tokio_rustls::TlsAcceptor;
 use crate::transport::TlsError;
 use crate::transport::tls::Identity;
 
-/// The name of HTTP/2 in the handshake.
-pub(super) const H2: &[u8] = b"h2";
-const HTTP_1_1: &[u8] = b"http/1.1";
-
 /// Accepts TLS 1.3. The identity is asked for the certificate at each handshake, so a renewed one is shown from
-/// the next on.
+/// the next on. `protocols` are those that a client may choose.
 ///
 /// # Errors
 /// [`TlsError`]: the library does not know the version.
-pub(super) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, TlsError> {
+pub(super) fn acceptor(identity: &Identity, protocols: &[&[u8]]) -> Result<TlsAcceptor, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(|source| TlsError::Versions { source })?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(identity.clone()));
-    config.alpn_protocols = vec![H2.to_vec(), HTTP_1_1.to_vec()];
+    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
     // As on the other ports: a resumed handshake saves little.
     config.send_tls13_tickets = 0;
     Ok(TlsAcceptor::from(Arc::new(config)))
@@ -41,6 +37,9 @@ mod tests {
     use crate::domain::node::name::NodeName;
     use crate::transport::certificate::{make_ca, make_node};
 
+    const H2: &[u8] = b"h2";
+    const HTTP_1_1: &[u8] = b"http/1.1";
+
     #[tokio::test]
     async fn a_browser_sees_the_newest_certificate_and_chooses_the_version_of_http() {
         let ca = make_ca("test").unwrap();
@@ -51,7 +50,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca.certificate.as_bytes()).unwrap()).unwrap();
         let shown = identity();
-        let acceptor = acceptor(&shown).unwrap();
+        let acceptor = acceptor(&shown, &[H2, HTTP_1_1]).unwrap();
         let connect = async |protocols: &[&[u8]]| {
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let config = ClientConfig::builder_with_provider(provider);

@@ -1,0 +1,145 @@
+//! What the fronts on TCP share: a port, its TLS, and the limits of connections, which count as on the port for clients.
+
+mod tls;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::gateway::context::GatewayContext;
+use crate::supervisor::Placement;
+use crate::telemetry::metrics;
+use crate::transport::tls::Identity;
+use crate::transport::{ConnectionPermit, Endpoint, TlsError};
+
+/// What a TLS handshake may take.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after an accept that failed, as it does while no file descriptor is left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a connection whose client broke a limit is neither read nor closed. It counts towards the limits meanwhile: a
+/// client that is refused at once begins again at once, and takes the time of all others. HTTP/2 has other requests on the
+/// connection, which continues: those that come in this time wait for its end, except behind a proxy.
+pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// Connections over the limits that are kept open for that time; further ones are closed at once.
+const REFUSED_MAX: usize = 256;
+
+/// Connections of clients in the metrics.
+pub(super) const EDGE: &str = "client";
+
+/// Why a TCP port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// The address is not available.
+    #[error("cannot listen on TCP {address}")]
+    Bind {
+        address: SocketAddr,
+        /// What the operating system says.
+        source: io::Error,
+    },
+    /// The certificate cannot be used.
+    #[error("the certificate is not usable")]
+    Tls(#[from] TlsError),
+}
+
+/// A port, before anything is accepted on it.
+pub(super) struct TcpPort {
+    pub(super) listener: TcpListener,
+    /// The address that it is bound to.
+    pub(super) local: SocketAddr,
+    pub(super) tls: Option<TlsAcceptor>,
+}
+
+impl TcpPort {
+    /// Opens the port. With an identity it speaks TLS, in which a client may choose one of the `protocols`.
+    pub(super) async fn open(
+        address: SocketAddr,
+        identity: Option<&Identity>,
+        protocols: &[&[u8]],
+    ) -> Result<Self, ListenError> {
+        let tls = identity.map(|identity| tls::acceptor(identity, protocols)).transpose()?;
+        let refused = |source| ListenError::Bind { address, source };
+        let listener = TcpListener::bind(address).await.map_err(refused)?;
+        let local = listener.local_addr().map_err(refused)?;
+        Ok(Self { listener, local, tls })
+    }
+}
+
+/// A connection that the limits allow.
+pub(super) struct TcpClient {
+    pub(super) remote: SocketAddr,
+    pub(super) permit: ConnectionPermit,
+    /// Counts it for its worker.
+    pub(super) placement: Placement,
+}
+
+/// Accepts until the gateway stops. Each connection is a task with this `name`, on one of the workers.
+pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
+    context: Arc<GatewayContext>,
+    endpoint: Endpoint,
+    listener: TcpListener,
+    name: &'static str,
+    serve: impl Fn(std::net::TcpStream, TcpClient) -> F,
+) {
+    let mut stop = context.supervisor.stop_signal();
+    let refused = Arc::new(Semaphore::new(REFUSED_MAX));
+    loop {
+        let accepted = tokio::select! {
+            () = stop.stopped() => return,
+            accepted = listener.accept() => accepted,
+        };
+        let Ok((stream, remote)) = accepted else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let Some(permit) = endpoint.permit(remote) else {
+            metrics::connection_refused(EDGE);
+            if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
+                let gateway = Arc::clone(&context);
+                context.supervisor.spawn("refused TCP client", async move {
+                    gateway.pause(REFUSED_PAUSE).await;
+                    drop((stream, place));
+                });
+            }
+            continue;
+        };
+        let Ok(stream) = stream.into_std() else { continue };
+        let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
+        context.supervisor.spawn_placed(name, 0, serve);
+    }
+}
+
+/// Registers an accepted socket with the worker of its connection, so that this one is woken for it.
+pub(super) fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
+    let Ok(stream) = TcpStream::from_std(stream) else {
+        metrics::connection_refused(EDGE);
+        return None;
+    };
+    // Without it a short message could wait for the acknowledgement of the one before.
+    let _slower = stream.set_nodelay(true);
+    Some(stream)
+}
+
+/// Runs the TLS handshake; `None` if it fails, or the gateway stops.
+pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
+    context: &GatewayContext,
+    acceptor: &TlsAcceptor,
+    stream: S,
+) -> Option<TlsStream<S>> {
+    let mut stop = context.supervisor.stop_signal();
+    let accepting = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)));
+    let accepted = tokio::select! {
+        accepted = accepting => accepted.ok().and_then(Result::ok),
+        () = stop.stopped() => return None,
+    };
+    if accepted.is_none() {
+        metrics::handshake_failed(EDGE);
+    }
+    accepted
+}
