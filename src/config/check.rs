@@ -72,6 +72,18 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
             "operators and browsers need a TCP port each",
         ));
     }
+    let mut taken = vec![http, web];
+    for (key, address) in settings.mqtt.addresses() {
+        if taken.contains(&address) && address.port() != 0 {
+            return Err(value(
+                key,
+                address,
+                "not the address of another TCP port",
+                "choose a free one",
+            ));
+        }
+        taken.push(address);
+    }
     if settings.web.plain && !web.ip().is_loopback() {
         return Err(value(
             "web.plain",
@@ -83,7 +95,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
     if settings.tls.is_some() {
         return Ok(());
     }
-    for (key, address) in [("client.listen", client), ("peer.listen", peer), ("web.listen", web)] {
+    let always = [("client.listen", client), ("peer.listen", peer), ("web.listen", web)];
+    for (key, address) in always.into_iter().chain(settings.mqtt.addresses()) {
         if !address.ip().is_loopback() {
             return Err(value(
                 key,
@@ -129,6 +142,11 @@ fn warnings(settings: &NodeSettings) -> Vec<String> {
         warnings.push(format!(
             "http.listen = {}: HTTP has no authentication; keep it behind a firewall",
             settings.http.listen
+        ));
+    }
+    if let Some(address) = settings.mqtt.listen.filter(|address| !address.ip().is_loopback()) {
+        warnings.push(format!(
+            "mqtt.listen = {address}: passwords and messages are not encrypted; prefer mqtt.tls_listen"
         ));
     }
     warnings

@@ -40,6 +40,8 @@ pub struct NodeSettings {
     /// `web.listen` is set. Otherwise a node whose default port is taken starts without it: there were several on one
     /// machine before there was a port for browsers.
     pub requires_web_port: bool,
+    /// Where the node serves MQTT.
+    pub mqtt: MqttSettings,
     /// How the cluster is bootstrapped, its quorum and its timers.
     pub cluster: ClusterSettings,
     /// What is replicated, and what stays on the node.
@@ -131,6 +133,14 @@ settings! { written;
         key: Option<PathBuf> = None, shown "as certificate";
         /// Origins of pages that may use the node, as in `https://app.example`, beside the nodes' own.
         origins: Vec<WebAddress> = Vec::new(), shown "none";
+    }
+
+    /// Where a node serves MQTT.
+    MqttSettings "mqtt." {
+        /// TCP address for MQTT without encryption; the usual port is 1883.
+        listen: Option<SocketAddr> = None, shown "off";
+        /// TCP address for MQTT over TLS, with the certificate for browsers; the usual port is 8883.
+        tls_listen: Option<SocketAddr> = None, shown "off";
     }
 
     /// How the cluster is bootstrapped, its quorum and its timers.
@@ -335,6 +345,14 @@ pub struct RunFlags {
     pub expect: Option<i64>,
 }
 
+impl MqttSettings {
+    /// The addresses that are set, with their keys.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+        let both = [("mqtt.listen", self.listen), ("mqtt.tls_listen", self.tls_listen)];
+        both.into_iter().filter_map(|(key, address)| Some((key, address?)))
+    }
+}
+
 impl NodeSettings {
     /// Reads the file, if there is one, applies the flags over it, and checks all of it.
     ///
@@ -400,6 +418,7 @@ impl NodeSettings {
             http: HttpSettings::read(&written)?,
             web: WebSettings::read(&written)?,
             requires_web_port: written.get("web.listen").is_some(),
+            mqtt: MqttSettings::read(&written)?,
             cluster: ClusterSettings::read(&written)?,
             replication: ReplicationSwitches::read(&written)?,
             tls: tls_files(TlsSettings::read(&written)?)?,
@@ -458,6 +477,7 @@ impl NodeSettings {
             self.peer.rows(&defaults.peer),
             self.http.rows(&defaults.http),
             self.web.rows(&defaults.web),
+            self.mqtt.rows(&defaults.mqtt),
             self.cluster.rows(&defaults.cluster),
             self.replication.rows(&defaults.replication),
             tls(self).rows(&tls(&defaults)),

@@ -51,6 +51,9 @@ plain = true
 origins = ["https://app.example", "http://localhost:8080"]
 certificate = "web.pem"
 key = "web.key"
+[mqtt]
+listen = "127.0.0.1:1883"
+tls_listen = "0.0.0.0:8883"
 [cluster]
 seeds = ["a:1", "b:1", "c:1", "d:1", "a:1"]
 expect = 4
@@ -285,6 +288,8 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[peer]\nlisten = '0.0.0.0:7401'", "loopback only, without [tls]"),
         ("[web]\nlisten = '0.0.0.0:7403'", "web.listen = 0.0.0.0:7403: loopback only, without"),
         ("[web]\nlisten = '0.0.0.0:7403'\nplain = true", "web.plain = true: loopback only, and"),
+        ("[mqtt]\nlisten = '0.0.0.0:1883'", "mqtt.listen = 0.0.0.0:1883: loopback only, without"),
+        ("[mqtt]\ntls_listen = '127.0.0.1:7403'", "not the address of another TCP port"),
         ("[web]\nlisten = '127.0.0.1:7402'", "a TCP port each"),
         ("[web]\norigins = ['app.example']", "web.origins = app.example: http:// or https://"),
         // Bootstrap.

@@ -7,6 +7,7 @@
 //! ```text
 //!  front    native: frames over QUIC      bytes ⇄ requests, responses, items
 //!           web: JSON over HTTP
+//!           mqtt: its packets over TCP
 //!  ─────────────────────────────────────────────────────────────────────────
 //!  service  session: requests ─► checks ─► SessionProposer ─► log ─► answers
 //!           delivery: journal ─► fan-out ─► session queues ─► event sources
@@ -20,7 +21,7 @@
 //!
 //! | task | how many | ends with |
 //! |---|---|---|
-//! | listener | one per worker, and one for browsers: see `web/mod.rs` | the gateway |
+//! | listener | one per worker, and one per TCP port: see `web/mod.rs` and `mqtt/mod.rs` | the gateway |
 //! | fan-out | one per log and worker | the gateway |
 //! | local sessions | one, if there is a local log | the gateway |
 //! | orphan reaper | one | the gateway |
@@ -36,6 +37,7 @@ pub mod delivery;
 mod drain;
 mod log;
 mod metrics;
+mod mqtt;
 mod native;
 mod permits;
 mod remotes;
@@ -63,6 +65,7 @@ use crate::transport::Endpoint;
 
 pub use context::{GatewayLimits, Logs};
 pub use metrics::NodeFigures;
+pub use mqtt::MqttListener;
 pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
@@ -82,8 +85,8 @@ const TASK_TIME: Duration = Duration::from_millis(50);
 pub struct Gateway {
     context: Arc<context::GatewayContext>,
     endpoint: Endpoint,
-    /// Accepts browsers.
-    web: Option<Arc<Task>>,
+    /// Accept on TCP ports.
+    listeners: Vec<Arc<Task>>,
     supervisor: Supervisor,
 }
 
@@ -152,20 +155,28 @@ impl Gateway {
             address = %endpoint.local_address(),
             "the listener for clients is open"
         );
-        Ok(Self { context, endpoint, web: None, supervisor })
+        Ok(Self { context, endpoint, listeners: Vec::new(), supervisor })
     }
 
     /// Serves browsers too. `nodes` are the addresses that they may try, `origins` those of pages that may use the
     /// node, beside the nodes' own.
     #[must_use]
     pub fn with_web(
-        self,
+        mut self,
         listener: WebListener,
         nodes: watch::Receiver<Vec<NodeAddress>>,
         origins: Vec<WebAddress>,
     ) -> Self {
         let accepting = web::start(&self.context, &self.endpoint, listener, nodes, origins);
-        Self { web: Some(Arc::new(accepting)), ..self }
+        self.listeners.push(Arc::new(accepting));
+        self
+    }
+
+    /// Serves clients of MQTT too.
+    #[must_use]
+    pub fn with_mqtt(mut self, listener: MqttListener) -> Self {
+        self.listeners.push(Arc::new(mqtt::start(&self.context, &self.endpoint, listener)));
+        self
     }
 
     /// The address on which clients connect.
@@ -244,8 +255,6 @@ impl Gateway {
     /// Accepts no more connections; open ones are not affected.
     fn stop_listening(&self) {
         self.endpoint.stop_listening();
-        if let Some(accepting) = &self.web {
-            accepting.abort();
-        }
+        self.listeners.iter().for_each(|accepting| accepting.abort());
     }
 }

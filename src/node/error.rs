@@ -53,6 +53,9 @@ pub enum NodeError {
     /// The port for browsers is not available.
     #[error("web.listen cannot be used")]
     Web(#[from] ListenError),
+    /// A port for MQTT is not available.
+    #[error("{key} cannot be used")]
+    Mqtt { key: &'static str, source: Box<ListenError> },
     /// The port for clients is not available.
     #[error("client.listen cannot be used")]
     Client(#[from] BindError),
@@ -77,6 +80,7 @@ impl NodeError {
             self,
             Self::Probes(_)
                 | Self::Web(_)
+                | Self::Mqtt { .. }
                 | Self::Client(_)
                 | Self::Replication(StartError::Mesh(_))
         )
@@ -92,9 +96,12 @@ impl NodeError {
                 ExitCode::USAGE
             }
             Self::Loss(_) => ExitCode::DAMAGED,
-            Self::Tls(_) | Self::Setting(_) | Self::Probes(_) | Self::Web(_) | Self::Client(_) => {
-                ExitCode::USAGE
-            }
+            Self::Tls(_)
+            | Self::Setting(_)
+            | Self::Probes(_)
+            | Self::Web(_)
+            | Self::Mqtt { .. }
+            | Self::Client(_) => ExitCode::USAGE,
             Self::Ended { exit } => exit.code,
             Self::DirectoryInUse { .. }
             | Self::LinkToNowhere { .. }

@@ -22,7 +22,7 @@ use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use crate::clock::Clock;
 use crate::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
 use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::gateway::{self, Gateway, ListenError, Logs, NodeFigures, WebListener};
+use crate::gateway::{self, Gateway, ListenError, Logs, MqttListener, NodeFigures, WebListener};
 use crate::local::LocalLog;
 use crate::probes::{self, Sources};
 use crate::protocol::peer_message::PEER_VERSIONS;
@@ -128,7 +128,7 @@ pub(super) async fn build(
         spawn_quorum_duty(supervisor, &replication);
     }
     let generated_password = await_conditions(settings.client.start_when, &replication).await;
-    let Ports { endpoint, web_listener, listen_addresses, web_address } =
+    let Ports { endpoint, web_listener, mqtt_listeners, listen_addresses, web_address } =
         Ports::open(&settings, &setup, http, &replication, &endpoint_cell, &workers).await?;
     let addresses = spawn_addresses(supervisor, &replication, client_addresses);
     warn_of_anonymous(settings.security.anonymous, &replication);
@@ -148,6 +148,7 @@ pub(super) async fn build(
         let origins = settings.web.origins.clone();
         gateway = workers.on_worker(0, || gateway.with_web(listener, nodes, origins));
     }
+    gateway = workers.on_worker(0, || mqtt_listeners.into_iter().fold(gateway, Gateway::with_mqtt));
     if let Some(directory) = &directory {
         directory.write_ports(&listen_addresses, serves_browsers, supervisor)?;
     }
@@ -190,10 +191,11 @@ async fn open_local_log(
     Ok(Some(local))
 }
 
-/// The ports for clients and browsers: open, and not served yet.
+/// The ports for clients, browsers and MQTT: open, and not served yet.
 struct Ports {
     endpoint: Endpoint,
     web_listener: Option<WebListener>,
+    mqtt_listeners: Vec<MqttListener>,
     listen_addresses: ListenAddresses,
     web_address: Option<WebAddress>,
 }
@@ -239,7 +241,8 @@ impl Ports {
             http: http.unwrap_or(settings.http.listen),
             web: web_listener.as_ref().map_or(settings.web.listen, WebListener::local_address),
         };
-        Ok(Self { endpoint, web_listener, listen_addresses, web_address })
+        let mqtt_listeners = listen_for_mqtt(settings, &setup.web).await?;
+        Ok(Self { endpoint, web_listener, mqtt_listeners, listen_addresses, web_address })
     }
 }
 
@@ -277,6 +280,22 @@ async fn listen_for_browsers(
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Opens the ports for MQTT that the settings name.
+async fn listen_for_mqtt(
+    settings: &NodeSettings,
+    identity: &Identity,
+) -> Result<Vec<MqttListener>, NodeError> {
+    let (mqtt, mut listeners) = (&settings.mqtt, Vec::new());
+    for (key, address, identity) in
+        [("mqtt.listen", mqtt.listen, None), ("mqtt.tls_listen", mqtt.tls_listen, Some(identity))]
+    {
+        let Some(address) = address else { continue };
+        let opened = MqttListener::open(address, identity).await;
+        listeners.push(opened.map_err(|error| NodeError::Mqtt { key, source: error.into() })?);
+    }
+    Ok(listeners)
 }
 
 /// Waits for what must hold before the client port opens. Returns the administrator's password if this

@@ -188,6 +188,8 @@ events! {
     SESSION_CAUGHT_UP = "Q-404";
     /// The HTTP listener is open.
     HTTP_OPEN = "Q-410";
+    /// A listener for MQTT is open.
+    MQTT_OPEN = "Q-411";
     /// The topics of a remote server have been copied, and are followed.
     REMOTE_COPIED = "Q-420";
     /// The link to a remote server fails; logged once until it works again or the reason changes.

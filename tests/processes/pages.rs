@@ -265,6 +265,10 @@ fn follow_over_http(page: &str) -> usize {
         let (_, web) = settings.split_once("[web]\nlisten = \"").unwrap();
         let (address, _) = web.split_once('"').unwrap();
         page = page.replace(shown, address);
+        if node == "n1" {
+            let (_, port) = settings.split_once("[mqtt]\nlisten = \"127.0.0.1:").unwrap();
+            page = page.replace("-p 7404", &format!("-p {}", port.split_once('"').unwrap().0));
+        }
     }
     reader.follow(&page)
 }
@@ -272,6 +276,15 @@ fn follow_over_http(page: &str) -> usize {
 #[test]
 fn the_examples_of_topics_over_http_print_what_the_page_shows() {
     assert!(follow_over_http(&page("docs/http.md")) >= 15);
+}
+
+#[test]
+fn the_examples_of_mqtt_print_what_the_page_shows() {
+    if Command::new("mosquitto_pub").arg("--help").output().is_err() {
+        assert!(std::env::var_os("QUORATE_MODULES").is_none(), "CI installs mosquitto-clients");
+        return;
+    }
+    assert!(follow_over_http(&page("docs/mqtt.md")) >= 5);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(in crate::cli) struct Arguments {
     /// The cluster's directory; it is never deleted, and a later run continues in it.
     #[arg(long, default_value = "quorate-dev")]
     dir: PathBuf,
-    /// Node k listens on base + 10·k (clients), + 1 (peers), + 2 (HTTP) and + 3 (browsers), counted from 0.
+    /// Node k listens on base + 10·k (clients), + 1 (peers), + 2 (HTTP), + 3 (browsers) and + 4 (MQTT), counted from 0.
     #[arg(long, default_value_t = 7400)]
     base_port: u16,
     /// Do not restart a node that has ended; stay until Ctrl-C even when all have ended.
@@ -41,8 +41,9 @@ async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
         cluster.start(node)?;
     }
     for node in cluster.nodes() {
+        let mqtt = node.mqtt.map(|address| format!("  mqtt {address}")).unwrap_or_default();
         output::announce(format!(
-            "{}  clients {}  peers {}  http http://{}  web http://{}",
+            "{}  clients {}  peers {}  http http://{}  web http://{}{mqtt}",
             node.name, node.client, node.peer, node.http, node.web
         ));
     }

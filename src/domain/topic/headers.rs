@@ -99,7 +99,12 @@ impl Headers {
 
     /// The names and their texts, in the order in which they were written.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        Pairs::of(self.as_bytes()).into_iter().flatten()
+        Self::pairs_of(self.as_bytes())
+    }
+
+    /// The same of their [bytes](Self::as_bytes), without a copy.
+    pub(crate) fn pairs_of(bytes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
+        Pairs::of(bytes).into_iter().flatten()
     }
 
     /// The text of a name.

@@ -67,6 +67,12 @@ impl Interest {
         Self { ends_only: true, ..self.and_former(former) }
     }
 
+    /// The same access, with these selections and no listener.
+    #[must_use]
+    pub(in crate::gateway) fn with_selections(self, selections: Arc<Selections>) -> Self {
+        Self { readable: self.readable, tree: self.tree, ..Self::new(selections, Vec::new()) }
+    }
+
     /// The same without these topics.
     #[must_use]
     pub fn without(&self, topics: impl IntoIterator<Item = TopicId>) -> Self {
@@ -158,14 +164,18 @@ impl Interest {
     /// not subscribed.
     #[must_use]
     pub fn path_of(&self, topic: &TopicInfo) -> Option<TopicPath> {
-        let path = match &self.tree {
-            None => Some(&topic.path).filter(|path| self.is_subscribed_at(path)).cloned(),
+        self.subscribed_path(&topic.path).filter(|_| !self.except.contains(&topic.id))
+    }
+
+    /// The same for whichever topic is at a path.
+    #[must_use]
+    pub(in crate::gateway) fn subscribed_path(&self, own: &TopicPath) -> Option<TopicPath> {
+        match &self.tree {
+            None => Some(own).filter(|path| self.is_subscribed_at(path)).cloned(),
             Some(tree) => {
-                let mut paths = tree.session_paths(&topic.path).into_iter();
-                paths.find(|path| self.is_subscribed_at(path))
+                tree.session_paths(own).into_iter().find(|path| self.is_subscribed_at(path))
             }
-        };
-        path.filter(|_| !self.except.contains(&topic.id))
+        }
     }
 
     /// A topic as the session is subscribed to it, if that is under another path than the topic's own.

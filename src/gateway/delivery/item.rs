@@ -13,7 +13,7 @@ use crate::protocol::handshake::ResetReason;
 use crate::protocol::topic::WireSpecification;
 
 /// Encodings that a node can have; a block keeps its items encoded once for each.
-pub const ENCODINGS_MAX: usize = 4;
+pub const ENCODINGS_MAX: usize = 5;
 
 /// How one front writes items.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +41,8 @@ pub enum Item<'a> {
         /// No later event has the same index.
         last: bool,
         topic: TopicId,
+        /// The topic's own, also for a session that sees it at another one.
+        path: &'a str,
         topic_type: TopicType,
         /// As it was written; none is the null value.
         value: Option<&'a [u8]>,
@@ -184,6 +186,7 @@ impl<'a> Item<'a> {
                 position,
                 last,
                 topic: topic.id,
+                path: topic.path.as_str(),
                 topic_type: topic.specification.topic_type(),
                 value: value.as_deref(),
                 headers,

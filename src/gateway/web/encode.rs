@@ -176,6 +176,7 @@ mod tests {
                     position,
                     last,
                     topic,
+                    path: "",
                     topic_type,
                     value,
                     headers,

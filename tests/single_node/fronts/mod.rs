@@ -2,6 +2,7 @@
 
 mod http2;
 mod json_front;
+mod mqtt;
 mod native_socket;
 mod operations;
 mod past_events;

@@ -62,14 +62,15 @@ pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()>
 }
 
 fn node_toml(node: &NodePlace, seeds: &[String]) -> String {
-    let NodePlace { name, client, peer, http, .. } = node;
+    let NodePlace { name, client, peer, http, mqtt, .. } = node;
+    let mqtt = mqtt.map(|address| format!("[mqtt]\nlisten = \"{address}\"\n")).unwrap_or_default();
     let cluster = match seeds {
         [_alone] => String::new(),
         seeds => format!("[cluster]\nseeds = {seeds:?}\nexpect = {}\n", seeds.len()),
     };
     format!(
         "name = \"{name}\"\ndir = \".\"\n[client]\nlisten = \"{client}\"\n[peer]\n\
-         listen = \"{peer}\"\n[http]\nlisten = \"{http}\"\n{cluster}[tls]\nca = \"../ca.pem\"\n\
+         listen = \"{peer}\"\n[http]\nlisten = \"{http}\"\n{mqtt}{cluster}[tls]\nca = \"../ca.pem\"\n\
          certificate = \"node.pem\"\nkey = \"node.key\"\n[security]\n\
          admin_password_file = \"../admin.password\"\n{}",
         web_toml(node)

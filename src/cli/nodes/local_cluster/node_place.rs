@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Ports per node: clients, peers, HTTP, browsers, the rest unused for readable numbers.
+/// Ports per node: clients, peers, HTTP, browsers, MQTT, the rest unused for readable numbers.
 pub(super) const PORTS_PER_NODE: u16 = 10;
 /// How many of them are in use.
-const PORTS_USED: u16 = 4;
+const PORTS_USED: u16 = 5;
 
 /// What a directory was made for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli) struct Plan {
     /// How many nodes.
     pub(in crate::cli) nodes: u16,
-    /// Node k listens on base + 10·k + {0, 1, 2, 3}.
+    /// Node k listens on base + 10·k + {0, 1, 2, 3, 4}.
     pub(in crate::cli) base_port: u16,
 }
 
@@ -28,6 +28,8 @@ pub(in crate::cli) struct NodePlace {
     pub(in crate::cli) peer: SocketAddr,
     pub(in crate::cli) http: SocketAddr,
     pub(in crate::cli) web: SocketAddr,
+    /// `None` in a directory of an earlier version, which may be run by that version again.
+    pub(in crate::cli) mqtt: Option<SocketAddr>,
 }
 
 impl NodePlace {
@@ -45,7 +47,7 @@ impl NodePlace {
         let in_use = |error: std::io::Error| error.kind() == std::io::ErrorKind::AddrInUse;
         let datagrams = [self.client, self.peer];
         let taken = datagrams.into_iter().find(|at| UdpSocket::bind(at).is_err_and(in_use));
-        let mut streams = [self.http, self.web].into_iter();
+        let mut streams = [self.http, self.web].into_iter().chain(self.mqtt);
         taken.or_else(|| streams.find(|at| std::net::TcpListener::bind(at).is_err_and(in_use)))
     }
 }
@@ -55,8 +57,10 @@ pub(super) fn place(dir: &Path, plan: Plan, k: u16) -> NodePlace {
     let at = |offset| {
         SocketAddr::from((Ipv4Addr::LOCALHOST, plan.base_port + k * PORTS_PER_NODE + offset))
     };
-    let [client, peer, http, web] = [0, 1, 2, 3].map(at);
-    NodePlace { dir: dir.join(&name), name, client, peer, http, web }
+    let ([client, peer, http, web, mqtt], dir) = ([0, 1, 2, 3, 4].map(at), dir.join(&name));
+    let settings = std::fs::read_to_string(dir.join("node.toml")).ok();
+    let mqtt = settings.is_none_or(|text| text.contains("[mqtt]")).then_some(mqtt);
+    NodePlace { dir, name, client, peer, http, web, mqtt }
 }
 
 /// Finds ports for a scratch cluster: all of them were free a moment ago.

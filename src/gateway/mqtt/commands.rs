@@ -1,0 +1,165 @@
+//! The commands that a connection sends on behalf of its client: numbered, sent again when the node sheds them, and
+//! answered in the order of the client's packets \[MQTT-4.6.0-2, -3\]. Pure.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::reasons::Refusal;
+use crate::gateway::session::service::{RequestedCommand, SessionEvent};
+use crate::protocol::command::ClientCommand;
+
+/// Unanswered packets and commands from which on no more packets are read.
+const UNANSWERED_MAX: usize = 256;
+/// The same for the bytes of their values.
+const UNANSWERED_BYTES_MAX: usize = 1024 * 1024;
+
+/// What is done for a packet.
+#[derive(Debug, Clone)]
+pub(super) enum Action {
+    /// An update record is sent.
+    Update(Bytes),
+    Command(Box<ClientCommand>),
+    /// Nothing is sent: the result is known.
+    Decided(Result<(), Refusal>),
+}
+
+impl Action {
+    pub(super) fn of(command: ClientCommand) -> Self {
+        Self::Command(Box::new(command))
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Update(record) => record.len(),
+            Self::Command(_) | Self::Decided(_) => 0,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Entry<P> {
+    /// 0 if nothing is sent.
+    request: u64,
+    action: Action,
+    purpose: P,
+}
+
+/// The actions that have not been answered, each with its purpose `P`.
+#[derive(Debug)]
+pub(super) struct Commands<P> {
+    entries: VecDeque<Entry<P>>,
+    bytes: usize,
+    /// The highest number given.
+    last: u64,
+    /// The session has all requests up to this one.
+    sent: u64,
+}
+
+impl<P> Commands<P> {
+    /// For a new session.
+    pub(super) fn new() -> Self {
+        Self { entries: VecDeque::new(), bytes: 0, last: 0, sent: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() >= UNANSWERED_MAX || self.bytes >= UNANSWERED_BYTES_MAX
+    }
+
+    pub(super) fn push(&mut self, action: Action, purpose: P) {
+        let is_sent = !matches!(action, Action::Decided(_));
+        self.last += u64::from(is_sent);
+        self.bytes += action.bytes();
+        let request = if is_sent { self.last } else { 0 };
+        self.entries.push_back(Entry { request, action, purpose });
+    }
+
+    /// The requests that the session does not have; they count as sent.
+    pub(super) fn take_unsent(&mut self) -> Vec<SessionEvent> {
+        let sent = std::mem::replace(&mut self.sent, self.last);
+        let unsent = self.entries.iter().rev().filter(|entry| entry.request != 0);
+        let unsent = unsent.take_while(|entry| entry.request > sent).filter_map(|entry| {
+            let command = match entry.action.clone() {
+                Action::Update(record) => RequestedCommand::Update(record),
+                Action::Command(command) => RequestedCommand::Other(command),
+                Action::Decided(_) => return None,
+            };
+            Some(SessionEvent::Request { request: entry.request, command })
+        });
+        let mut unsent: Vec<_> = unsent.collect();
+        unsent.reverse();
+        unsent
+    }
+
+    /// The session has not taken this request and all after it.
+    pub(super) fn shed(&mut self, first: u64) {
+        self.sent = self.sent.min(first.saturating_sub(1));
+    }
+
+    /// The purpose of a request that has been answered. Answers come in order, each after [`decided`](Self::decided) has
+    /// given all that was before it.
+    pub(super) fn answered(&mut self, request: u64) -> Option<P> {
+        let entry = self.take_if(|entry| entry.request == request)?;
+        Some(entry.purpose)
+    }
+
+    /// The oldest action and its result, if it needs no answer.
+    pub(super) fn decided(&mut self) -> Option<(P, Result<(), Refusal>)> {
+        match self.take_if(|entry| entry.request == 0)? {
+            Entry { action: Action::Decided(result), purpose, .. } => Some((purpose, result)),
+            Entry { .. } => None,
+        }
+    }
+
+    fn take_if(&mut self, is_next: impl FnOnce(&mut Entry<P>) -> bool) -> Option<Entry<P>> {
+        let entry = self.entries.pop_front_if(is_next)?;
+        self.bytes -= entry.action.bytes();
+        if self.entries.is_empty() {
+            self.entries.shrink_to(4);
+        }
+        Some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unsent(commands: &mut Commands<char>) -> Vec<u64> {
+        let number = |event| match event {
+            SessionEvent::Request { request, .. } => request,
+            other => panic!("{other:?}"),
+        };
+        commands.take_unsent().into_iter().map(number).collect()
+    }
+
+    #[test]
+    fn shed_commands_are_sent_again_and_answers_keep_the_order_of_packets() {
+        let mut commands = Commands::new();
+        commands.push(Action::Update(Bytes::new()), 'a');
+        commands.push(Action::Decided(Ok(())), 'b');
+        commands.push(Action::Update(Bytes::new()), 'c');
+        assert_eq!((unsent(&mut commands), unsent(&mut commands)), (vec![1, 2], vec![]));
+        commands.shed(2);
+        commands.push(Action::Update(Bytes::new()), 'd');
+        assert_eq!(unsent(&mut commands), [2, 3]);
+        assert_eq!((commands.decided(), commands.answered(1)), (None, Some('a')));
+        assert_eq!((commands.decided(), commands.answered(2)), (Some(('b', Ok(()))), Some('c')));
+    }
+
+    #[test]
+    fn unanswered_commands_are_bounded_in_number_and_bytes() {
+        for (bytes, most) in [(0, UNANSWERED_MAX), (UNANSWERED_BYTES_MAX / 2, 2)] {
+            let (mut commands, mut count) = (Commands::new(), 0);
+            while !commands.is_full() {
+                commands.push(Action::Update(vec![0; bytes].into()), 'a');
+                count += 1;
+            }
+            assert_eq!((count, commands.answered(1), commands.is_full()), (most, Some('a'), false));
+        }
+    }
+}

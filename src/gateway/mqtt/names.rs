@@ -1,0 +1,144 @@
+//! Topic names as paths, and topic filters as selectors.
+//!
+//! A level of a name may be empty and a segment of a path may not. So a level of only percent signs, or of none, is a
+//! segment with one more; every other level is itself.
+
+use std::borrow::Cow;
+
+use crate::domain::topic::path::TopicPath;
+
+/// The beginning of a shared subscription.
+pub(super) const SHARED: &str = "$share/";
+
+fn has_only_percent_signs(level: &str) -> bool {
+    level.bytes().all(|byte| byte == b'%')
+}
+
+fn segment_of(level: &str) -> Cow<'_, str> {
+    match has_only_percent_signs(level) {
+        true => Cow::Owned(format!("{level}%")),
+        false => Cow::Borrowed(level),
+    }
+}
+
+/// The path of a topic name; `None` if that is too long.
+pub(super) fn path_of(name: &str) -> Option<TopicPath> {
+    if !name.split('/').any(has_only_percent_signs) {
+        return TopicPath::parse(name).ok();
+    }
+    TopicPath::parse(&name.split('/').map(segment_of).collect::<Vec<_>>().join("/")).ok()
+}
+
+/// The topic name of a path; `None` if it cannot have one.
+pub(super) fn name_of(path: &str) -> Option<Cow<'_, str>> {
+    if path == "%" || path.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0)) {
+        return None;
+    }
+    if !path.contains('%') {
+        return Some(Cow::Borrowed(path));
+    }
+    let levels = path.split('/').map(|segment| {
+        segment.strip_prefix('%').filter(|rest| has_only_percent_signs(rest)).unwrap_or(segment)
+    });
+    Some(Cow::Owned(levels.collect::<Vec<_>>().join("/")))
+}
+
+/// The selector of all topics that a filter matches, and of those below `$` that it does not; `None`: it is no filter.
+pub(super) fn selector_of(filter: &str) -> Option<String> {
+    if filter.is_empty() {
+        return None;
+    }
+    if !filter.contains(['+', '#']) {
+        return Some(format!(">{}", path_of(filter)?));
+    }
+    let (levels, below) = match filter.strip_suffix("/#") {
+        Some(levels) => (levels, "//"),
+        None if filter == "#" => ("+", "//"),
+        None => (filter, ""),
+    };
+    let pattern = |level: &str| match level {
+        "+" => Some(".*".to_owned()),
+        _ => (!level.contains(['+', '#'])).then(|| quoted(&segment_of(level))),
+    };
+    let patterns: Vec<String> = levels.split('/').map(pattern).collect::<Option<_>>()?;
+    Some(format!("?{}{below}", patterns.join("/")))
+}
+
+/// The pattern that matches only this segment.
+fn quoted(segment: &str) -> String {
+    let quote = |letter: char| r"\.*?^$|()[]{}".contains(letter).then_some('\\');
+    segment.chars().flat_map(|letter| quote(letter).into_iter().chain([letter])).collect()
+}
+
+/// Whether a filter matches a name. A wildcard at its beginning does not match `$` \[MQTT-4.7.2-1\].
+pub(super) fn matches(filter: &str, name: &str) -> bool {
+    if name.starts_with('$') && filter.starts_with(['+', '#']) {
+        return false;
+    }
+    let mut levels = name.split('/');
+    for wanted in filter.split('/') {
+        if wanted == "#" {
+            return true;
+        }
+        if !levels.next().is_some_and(|level| wanted == "+" || wanted == level) {
+            return false;
+        }
+    }
+    levels.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::domain::selector::Selector;
+
+    #[test]
+    fn only_levels_of_percent_signs_differ_from_their_segments() {
+        for (name, path) in [("a b/ü.1", "a b/ü.1"), ("/a//", "%/a/%/%"), ("%/5%", "%%/5%")] {
+            assert_eq!(path_of(name).unwrap().as_str(), path);
+        }
+        assert_eq!(["a/+", "a#", "%"].map(name_of), [None, None, None]);
+        assert_eq!(path_of(&"/".repeat(600)), None);
+    }
+
+    #[test]
+    fn filters_are_those_of_the_standard() {
+        for illegal in ["", "a#", "#/a", "a/#/#", "a+/b", "+a"] {
+            assert_eq!(selector_of(illegal), None, "{illegal}");
+        }
+        for (filter, name, expected) in [
+            ("a/#", "a", true),
+            ("a/+", "a", false),
+            ("a/+", "a/", true),
+            ("+", "/a", false),
+            ("#", "$SYS/a", false),
+            ("$SYS/#", "$SYS/a", true),
+        ] {
+            assert_eq!(matches(filter, name), expected, "{filter} {name}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_selector_selects_what_its_filter_matches(
+            levels in proptest::collection::vec(("[ -\"$-*,-.0-~ü\n]{0,2}", 0..4_u8), 1..4),
+            other in "[a%]{0,2}",
+            below in 0..3_usize,
+        ) {
+            let name = levels.iter().map(|(level, _)| level.as_str()).collect::<Vec<_>>().join("/");
+            let filter = levels.iter().map(|(level, choice)| match choice {
+                0 => "+",
+                1 => &other,
+                _ => level,
+            });
+            let filter = filter.collect::<Vec<_>>().join("/") + ["", "/#", "/+"][below];
+            prop_assume!(!name.is_empty() && !filter.is_empty() && !name.starts_with('$'));
+            let path = path_of(&name).unwrap();
+            prop_assert_eq!(name_of(path.as_str()).unwrap(), name.as_str());
+            let selector = Selector::parse(&selector_of(&filter).unwrap()).unwrap();
+            prop_assert_eq!(selector.matches(&path), matches(&filter, &name), "{}", selector);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Error codes as reason codes. The standard allows other ones in each kind of packet.
+
+use super::codec::Reason;
+use crate::protocol::ErrorCode;
+
+/// Why a command was not carried out, for the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) code: ErrorCode,
+    /// For people.
+    pub(super) text: String,
+}
+
+impl Refusal {
+    pub(super) fn new(code: ErrorCode, text: impl ToString) -> Self {
+        Self { code, text: text.to_string() }
+    }
+}
+
+/// In CONNACK.
+pub(super) fn of_connect(code: ErrorCode) -> Reason {
+    match code {
+        ErrorCode::BadCredentials => Reason::BAD_CREDENTIALS,
+        ErrorCode::AnonymousRefused | ErrorCode::ClientIdTaken => Reason::NOT_AUTHORIZED,
+        ErrorCode::InvalidSessionChange => Reason::INVALID_CLIENT_ID,
+        ErrorCode::Overloaded | ErrorCode::ClientIdBusy => Reason::BUSY,
+        ErrorCode::TooManySessions | ErrorCode::DiskFull => Reason::QUOTA_EXCEEDED,
+        code if code.is_transient() => Reason::UNAVAILABLE,
+        // The will is refused.
+        code => of_publish(code),
+    }
+}
+
+/// In PUBACK and PUBREC.
+pub(super) fn of_publish(code: ErrorCode) -> Reason {
+    match code {
+        ErrorCode::PermissionDenied
+        | ErrorCode::StaleRoles
+        | ErrorCode::ExclusiveWriter
+        | ErrorCode::ReferenceTopic
+        | ErrorCode::RemoteTopic => Reason::NOT_AUTHORIZED,
+        ErrorCode::InvalidPath | ErrorCode::OtherLog => Reason::INVALID_NAME,
+        ErrorCode::IncompatibleValue => Reason::INVALID_PAYLOAD,
+        ErrorCode::ValueTooLarge | ErrorCode::TooMany => Reason::QUOTA_EXCEEDED,
+        _ => Reason::IMPLEMENTATION_SPECIFIC,
+    }
+}
+
+/// In SUBACK and UNSUBACK.
+pub(super) fn of_filter(code: ErrorCode) -> Reason {
+    match code {
+        ErrorCode::PermissionDenied | ErrorCode::StaleRoles => Reason::NOT_AUTHORIZED,
+        ErrorCode::InvalidSelector => Reason::INVALID_FILTER,
+        ErrorCode::TooMany => Reason::QUOTA_EXCEEDED,
+        _ => Reason::IMPLEMENTATION_SPECIFIC,
+    }
+}
+
+/// In DISCONNECT.
+pub(super) fn of_end(code: ErrorCode) -> Reason {
+    match code {
+        ErrorCode::Replaced | ErrorCode::TakenOver => Reason::TAKEN_OVER,
+        ErrorCode::Draining => Reason::SHUTTING_DOWN,
+        ErrorCode::ClosedByController => Reason::ADMINISTRATIVE_ACTION,
+        ErrorCode::CredentialsExpired => Reason::NOT_AUTHORIZED,
+        ErrorCode::DiskFull => Reason::QUOTA_EXCEEDED,
+        code if code.is_transient() => Reason::BUSY,
+        _ => Reason::UNSPECIFIED,
+    }
+}

@@ -1,0 +1,184 @@
+//! A client of MQTT that writes and reads bytes as the standard has them, without the node's codec.
+
+use std::net::SocketAddr;
+
+use quorate::gateway::MqttListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::harness::{Node, soon};
+
+/// Opens a port for MQTT.
+pub(super) async fn serve_mqtt(node: &Node) -> SocketAddr {
+    let listener = MqttListener::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
+    let address = listener.local_address();
+    let _serves = node.gateway.clone().with_mqtt(listener);
+    address
+}
+
+pub(super) fn text(text: &str) -> Vec<u8> {
+    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
+}
+
+pub(super) fn packet(first: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let body = parts.concat();
+    let (mut bytes, mut length) = (vec![first], body.len());
+    while length >= 128 {
+        bytes.push(length as u8 | 128);
+        length /= 128;
+    }
+    [bytes, vec![length as u8], body].concat()
+}
+
+/// What a CONNECT has.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Login<'a> {
+    pub(super) version: u8,
+    pub(super) client_id: &'a str,
+    pub(super) user: &'a str,
+    pub(super) password: &'a str,
+    pub(super) keep_alive_s: u16,
+    pub(super) properties: &'a [u8],
+    /// Its name, and whether it is retained; its payload is `gone`.
+    pub(super) will: Option<(&'a str, bool)>,
+}
+
+pub(super) const FIVE: Login<'static> = Login {
+    version: 5,
+    client_id: "",
+    user: "admin",
+    password: "secret",
+    keep_alive_s: 0,
+    properties: &[],
+    will: None,
+};
+pub(super) const THREE: Login<'static> = Login { version: 4, ..FIVE };
+
+/// A PUBLISH that has been received.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Message {
+    /// Name, payload, QoS, and `retained` if it is.
+    pub(super) line: String,
+    pub(super) packet_id: u16,
+    pub(super) properties: Vec<u8>,
+}
+
+pub(super) struct Device {
+    pub(super) stream: TcpStream,
+    version: u8,
+}
+
+impl Device {
+    pub(super) async fn connect(address: SocketAddr, login: Login<'_>) -> Self {
+        let (device, code) = Self::try_connect(address, login).await;
+        assert_eq!(code, 0);
+        device
+    }
+
+    /// Also gives the code of the CONNACK.
+    pub(super) async fn try_connect(address: SocketAddr, login: Login<'_>) -> (Self, u8) {
+        let stream = TcpStream::connect(address).await.unwrap();
+        let mut device = Self { stream, version: login.version };
+        let (flags, will) = login.will.map_or((0, Vec::new()), |(name, retain)| {
+            let will = [device.properties(&[]), text(name), text("gone")].concat();
+            (if retain { 0x24 } else { 0x04 }, will)
+        });
+        let head = [text("MQTT"), vec![login.version, 0xc2 | flags]].concat();
+        let rest = [text(login.client_id), will, text(login.user), text(login.password)].concat();
+        let (keep_alive, properties) =
+            (login.keep_alive_s.to_be_bytes(), device.properties(login.properties));
+        device.send(&packet(0x10, &[&head, &keep_alive, &properties, &rest])).await;
+        let (first, body) = device.next().await.unwrap();
+        assert_eq!((first, body[0]), (0x20, 0), "a CONNACK without a session");
+        (device, body[1])
+    }
+
+    fn properties(&self, properties: &[u8]) -> Vec<u8> {
+        if self.version == 5 {
+            [&[properties.len() as u8], properties].concat()
+        } else {
+            Vec::new()
+        }
+    }
+
+    pub(super) async fn send(&mut self, bytes: &[u8]) {
+        soon(self.stream.write_all(bytes)).await.unwrap();
+    }
+
+    /// The next packet; `None` when the node has closed.
+    pub(super) async fn next(&mut self) -> Option<(u8, Vec<u8>)> {
+        let first = soon(self.stream.read_u8()).await.ok()?;
+        let mut length = 0;
+        for shift in [0, 7, 14, 21] {
+            let byte = self.stream.read_u8().await.unwrap();
+            length |= usize::from(byte & 127) << shift;
+            if byte < 128 {
+                break;
+            }
+        }
+        let mut body = vec![0; length];
+        self.stream.read_exact(&mut body).await.unwrap();
+        Some((first, body))
+    }
+
+    /// A PUBLISH; `flags` are the low bits of its first byte.
+    pub(super) fn message(
+        &self,
+        flags: u8,
+        packet_id: u16,
+        name: &str,
+        properties: &[u8],
+        payload: &str,
+    ) -> Vec<u8> {
+        let packet_id = if flags & 6 == 0 { Vec::new() } else { packet_id.to_be_bytes().to_vec() };
+        packet(
+            0x30 | flags,
+            &[&text(name), &packet_id, &self.properties(properties), payload.as_bytes()],
+        )
+    }
+
+    /// Publishes with QoS 1; gives the reason code.
+    pub(super) async fn publish(&mut self, name: &str, payload: &str, retain: bool) -> u8 {
+        self.send(&self.message(2 | u8::from(retain), 7, name, &[], payload)).await;
+        self.acknowledgement(0x40, 7).await
+    }
+
+    /// The reason code of the next packet, which has to be this acknowledgement.
+    pub(super) async fn acknowledgement(&mut self, first: u8, packet_id: u16) -> u8 {
+        let (found, body) = self.next().await.unwrap();
+        assert_eq!((found, &body[..2]), (first, &packet_id.to_be_bytes()[..]), "{body:?}");
+        body.get(2).copied().unwrap_or(0)
+    }
+
+    /// Gives the reason code.
+    pub(super) async fn subscribe(&mut self, filter: &str, options: u8, properties: &[u8]) -> u8 {
+        let parts: [&[u8]; 4] = [&[0, 9], &self.properties(properties), &text(filter), &[options]];
+        self.send(&packet(0x82, &parts)).await;
+        let (first, body) = self.next().await.unwrap();
+        assert_eq!(first, 0x90, "{body:?}");
+        *body.last().unwrap()
+    }
+
+    pub(super) async fn receive(&mut self) -> Message {
+        let (first, body) = self.next().await.unwrap();
+        assert_eq!(first & 0xf8, 0x30, "{body:?}");
+        let (qos, retained) = ((first >> 1) & 3, if first & 1 == 1 { " retained" } else { "" });
+        let (name, rest) = body[2..].split_at(u16::from_be_bytes([body[0], body[1]]).into());
+        let (packet_id, rest) = rest.split_at(if qos == 0 { 0 } else { 2 });
+        let (properties, payload) =
+            if self.version == 5 { rest[1..].split_at(rest[0].into()) } else { (&[][..], rest) };
+        let [name, payload] = [name, payload].map(String::from_utf8_lossy);
+        Message {
+            line: format!("{name} {payload} {qos}{retained}"),
+            packet_id: packet_id.try_into().map_or(0, u16::from_be_bytes),
+            properties: properties.to_vec(),
+        }
+    }
+
+    /// The reason code of the DISCONNECT that ends the connection.
+    pub(super) async fn disconnected(&mut self) -> u8 {
+        let (first, body) = self.next().await.unwrap();
+        assert_eq!((first, self.next().await), (0xe0, None), "{body:?}");
+        body[0]
+    }
+}

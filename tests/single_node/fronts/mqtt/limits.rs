@@ -1,0 +1,79 @@
+//! What one client of MQTT can make a node keep.
+
+use std::time::Duration;
+
+use quorate::gateway::GatewayLimits;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::device::{Device, FIVE, Login, serve_mqtt};
+use crate::harness::{Node, soon};
+
+#[tokio::test]
+async fn packets_are_refused_by_their_announced_length() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut unknown = TcpStream::connect(address).await.unwrap();
+    unknown.write_all(b"\x10\x80\x80\x08").await.unwrap();
+    let closed = tokio::time::timeout(Duration::from_secs(3), unknown.read(&mut [0])).await;
+    assert_eq!(closed.unwrap().unwrap(), 0);
+    let mut device = Device::connect(address, FIVE).await;
+    assert_eq!(device.publish("a", &"x".repeat(1 << 20), true).await, 0);
+    assert_eq!(device.publish("a", &"x".repeat((1 << 20) + 1), true).await, 0x97);
+    device.send(b"\x30\x80\x80\x44").await;
+    assert_eq!(device.disconnected().await, 0x95);
+}
+
+#[tokio::test]
+async fn aliases_and_unreleased_messages_are_limited() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut device = Device::connect(address, FIVE).await;
+    device.subscribe("a", 0, &[]).await;
+    for name in ["a", ""] {
+        device.send(&device.message(0, 0, name, &[0x23, 0, 16], "1")).await;
+        let message = device.receive().await;
+        assert_eq!((&*message.line, &*message.properties), ("a 1 0", &[][..]));
+    }
+    device.send(&device.message(0, 0, "a", &[0x23, 0, 17], "1")).await;
+    assert_eq!(device.disconnected().await, 0x94);
+
+    let mut device = Device::connect(address, FIVE).await;
+    for packet_id in 1..=65 {
+        device.send(&device.message(4, packet_id, "a", &[], "1")).await;
+    }
+    for packet_id in 1..=64 {
+        assert_eq!(device.acknowledgement(0x50, packet_id).await, 0);
+    }
+    assert_eq!(device.disconnected().await, 0x93);
+}
+
+#[tokio::test]
+async fn a_client_that_reads_no_answers_is_not_read() {
+    let node = Node::start().await;
+    let mut device = Device::connect(serve_mqtt(&node).await, FIVE).await;
+    let pings = b"\xc0\0".repeat(32 * 1024);
+    let mut sent = 0;
+    while tokio::time::timeout(Duration::from_secs(5), device.stream.write_all(&pings))
+        .await
+        .is_ok()
+    {
+        sent += pings.len();
+        assert!(sent < 64 << 20, "the node keeps an answer to each ping");
+    }
+    assert_eq!(device.next().await, Some((0xd0, Vec::new())));
+}
+
+#[tokio::test]
+async fn retained_messages_wait_for_a_limited_time() {
+    let bulk_timeout = Duration::from_millis(300);
+    let node = Node::start_with(GatewayLimits { bulk_timeout, ..GatewayLimits::default() }).await;
+    let address = serve_mqtt(&node).await;
+    let mut device = Device::connect(address, Login { properties: &[0x21, 0, 1], ..FIVE }).await;
+    for name in ["a", "b"] {
+        device.publish(name, "1", true).await;
+    }
+    device.subscribe("#", 1, &[]).await;
+    assert_eq!(device.receive().await.line, "a 1 1 retained");
+    assert_eq!(soon(device.disconnected()).await, 0x97);
+}

@@ -1,0 +1,203 @@
+//! The port for MQTT: messages, subscriptions, wills and permissions.
+#![expect(clippy::indexing_slicing, reason = "a packet that is too short fails the test")]
+
+mod device;
+mod limits;
+
+use std::time::Duration;
+
+use quorate::client::{Event, ScriptOptions, Value};
+use quorate::domain::topic::specification::TopicType;
+
+use self::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
+use crate::harness::{Node, soon};
+
+#[tokio::test]
+async fn both_versions_and_native_clients_share_the_topics() {
+    let node = Node::start().await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    soon(client.add_topic("room/heat", TopicType::Double)).await.unwrap();
+    soon(client.set("room/heat", Value::Double(20.5))).await.unwrap();
+    let mut events = soon(client.subscribe("?room//")).await.unwrap();
+    let [mut three, mut five] =
+        [Device::connect(address, THREE).await, Device::connect(address, FIVE).await];
+    assert_eq!(three.subscribe("room/#", 1, &[]).await, 1);
+    assert_eq!(three.receive().await.line, "room/heat 20.5 1 retained");
+
+    let user = [&[0x26][..], &text("unit"), &text("C")].concat();
+    five.send(&five.message(0, 0, "room/heat", &user, "21")).await;
+    assert_eq!(three.receive().await.line, "room/heat 21.0 0");
+    loop {
+        if let Event::Value { initial: false, transient, headers, .. } =
+            soon(events.next()).await.unwrap()
+        {
+            break assert_eq!((transient, headers.get("unit")), (true, Some("C")));
+        }
+    }
+    assert_eq!(five.publish("room/heat", "warm", true).await, 0x99);
+    assert_eq!(five.publish("$SYS/x", "1", true).await, 0x87);
+    // Equal messages are published, and empty levels are kept.
+    for _ in 0..2 {
+        assert_eq!(five.publish("room//door/", "open", true).await, 0);
+        assert_eq!(three.receive().await.line, "room//door/ open 1");
+    }
+    five.subscribe("room/+/+/+", 2, &[]).await;
+    assert_eq!(five.receive().await.line, "room//door/ open 1 retained");
+    // It cannot be refused in any other way.
+    three.send(&three.message(2, 1, "room/heat", &[], "warm")).await;
+    assert_eq!(three.next().await, None);
+}
+
+#[tokio::test]
+async fn each_subscription_begins_with_the_retained_messages_that_it_asks_for() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let [mut sender, mut device] =
+        [Device::connect(address, FIVE).await, Device::connect(address, FIVE).await];
+    for (name, payload, retain) in
+        [("a/1", "x", true), ("a/1", "y", false), ("a/2", "x", true), ("a/2", "", true)]
+    {
+        assert_eq!(sender.publish(name, payload, retain).await, 0);
+    }
+    // Retain Handling 0, 0 again, 1 for a known and for a new filter, and 2.
+    for (filter, handling, has) in
+        [("a/#", 0, true), ("a/#", 0, true), ("a/#", 1, false), ("a/+", 1, true), ("#", 2, false)]
+    {
+        device.subscribe(filter, handling << 4, &[]).await;
+        if has {
+            assert_eq!(device.receive().await.line, "a/1 x 0 retained");
+        }
+        sender.publish("a/3", "next", false).await;
+        assert_eq!(device.receive().await.line, "a/3 next 0", "{filter} {handling}");
+    }
+}
+
+#[tokio::test]
+async fn overlapping_subscriptions_get_one_message_with_all_their_options() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let [mut sender, mut device] =
+        [Device::connect(address, FIVE).await, Device::connect(address, FIVE).await];
+    device.subscribe("a/b", 0x04 | 1, &[0x0b, 1]).await;
+    device.subscribe("a/#", 0x08, &[0x0b, 2]).await;
+    sender.publish("a/b", "1", true).await;
+    let message = device.receive().await;
+    assert_eq!(
+        (&*message.line, &*message.properties),
+        ("a/b 1 1 retained", &[0x0b, 1, 0x0b, 2][..])
+    );
+    // No Local, and a subscription that ends leaves the other one.
+    device.send(&device.message(0, 0, "a/b", &[], "own")).await;
+    assert_eq!(device.receive().await.properties, [0x0b, 2]);
+    device.send(&packet(0xa2, &[&[0, 3, 0], &text("a/#"), &text("none")])).await;
+    assert_eq!(device.next().await, Some((0xb0, vec![0, 3, 0, 0, 0x11])));
+    assert_eq!(device.publish("a/b", "own", false).await, 0);
+    sender.publish("a/c", "2", false).await;
+    sender.publish("a/b", "3", true).await;
+    assert_eq!(device.receive().await.line, "a/b 3 1");
+    assert_eq!(
+        [device.subscribe("$share/g/a", 0, &[]).await, device.subscribe("a#", 0, &[]).await],
+        [0x9e, 0x8f]
+    );
+}
+
+#[tokio::test]
+async fn qos_2_publishes_once_and_keeps_to_the_receive_maximum() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut device = Device::connect(address, Login { properties: &[0x21, 0, 1], ..FIVE }).await;
+    device.subscribe("a", 2, &[]).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    for payload in ["1", "2"] {
+        for flags in [4, 4 | 8] {
+            sender.send(&sender.message(flags, 5, "a", &[], payload)).await;
+            assert_eq!(sender.acknowledgement(0x50, 5).await, 0);
+        }
+        sender.send(b"\x62\x02\0\x05").await;
+        assert_eq!(sender.acknowledgement(0x70, 5).await, 0);
+    }
+    for expected in ["a 1 2", "a 2 2"] {
+        let message = device.receive().await;
+        assert_eq!(message.line, expected);
+        device.send(&packet(0x50, &[&message.packet_id.to_be_bytes()])).await;
+        assert_eq!(device.acknowledgement(0x62, message.packet_id).await, 0);
+        device.send(&packet(0x70, &[&message.packet_id.to_be_bytes()])).await;
+    }
+    device.send(b"\xc0\0").await;
+    assert_eq!(device.next().await, Some((0xd0, Vec::new())));
+}
+
+#[tokio::test]
+async fn a_burst_before_a_disconnect_is_published_in_order_although_the_node_sheds_commands() {
+    const COUNT: usize = 2_000;
+    let node = Node::start_within(64).await;
+    let address = serve_mqtt(&node).await;
+    let [mut device, mut sender] =
+        [Device::connect(address, THREE).await, Device::connect(address, THREE).await];
+    device.subscribe("#", 0, &[]).await;
+    let burst = (0..COUNT).flat_map(|number| {
+        sender.message(0, 0, &format!("a/{}", number % 7), &[], &number.to_string())
+    });
+    sender.send(&burst.chain(*b"\xe0\0").collect::<Vec<u8>>()).await;
+    drop(sender);
+    for number in 0..COUNT {
+        assert_eq!(device.receive().await.line, format!("a/{} {number} 0", number % 7));
+    }
+}
+
+#[tokio::test]
+async fn a_will_is_published_when_its_client_is_lost_or_silent() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("#", 0, &[]).await;
+    let with_will = |name| Login { will: Some((name, true)), ..FIVE };
+    let mut polite = Device::connect(address, with_will("polite")).await;
+    polite.send(b"\xe0\0").await;
+    assert_eq!(polite.next().await, None);
+    drop(Device::connect(address, with_will("lost")).await);
+    assert_eq!(watcher.receive().await.line, "lost gone 0");
+    let mut silent =
+        Device::connect(address, Login { keep_alive_s: 1, ..with_will("silent") }).await;
+    assert!(
+        tokio::time::timeout(Duration::from_secs(1), silent.stream.peek(&mut [0])).await.is_err()
+    );
+    assert_eq!(silent.disconnected().await, 0x8d);
+    assert_eq!(watcher.receive().await.line, "silent gone 0");
+    let not_retained = Login { will: Some(("a", false)), ..FIVE };
+    assert_eq!(Device::try_connect(address, not_retained).await.1, 0x83);
+}
+
+#[tokio::test]
+async fn identifiers_and_permissions_belong_to_principals() {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    let apply =
+        async |script| soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
+    apply(
+        "add principal \"ann\" \"pw\" []\nset \"CLIENT\" path \"secret\" permissions []\n\
+           set \"ADMINISTRATOR\" path \"secret\" permissions [UPDATE_TOPIC MODIFY_TOPIC]",
+    )
+    .await;
+    for (login, code) in [(FIVE, 0x86), (THREE, 4)] {
+        assert_eq!(Device::try_connect(address, Login { password: "no", ..login }).await.1, code);
+    }
+    let pump = Login { client_id: "pump", ..FIVE };
+    let mut first = Device::connect(address, pump).await;
+    let mut second = Device::connect(address, pump).await;
+    assert_eq!(first.disconnected().await, 0x8e);
+    let ann = Login { user: "ann", password: "pw", ..FIVE };
+    assert_eq!(Device::try_connect(address, Login { client_id: "pump", ..ann }).await.1, 0x87);
+
+    let mut ann = Device::connect(address, ann).await;
+    assert_eq!(ann.publish("a", "1", true).await, 0x87);
+    assert_eq!(second.publish("secret/a", "1", true).await, 0);
+    assert_eq!(
+        [ann.subscribe("secret/#", 0, &[]).await, ann.subscribe("#", 0, &[]).await],
+        [0x87, 0]
+    );
+    for name in ["secret/a", "open"] {
+        assert_eq!(second.publish(name, "2", true).await, 0);
+    }
+    assert_eq!(ann.receive().await.line, "open 2 0");
+}
