@@ -225,4 +225,31 @@ mod tests {
         assert_eq!(of_second.len(), HANDED_OVER_MAX);
         assert_eq!(of_second.recv().await.unwrap().meta.len, 40);
     }
+
+    #[tokio::test]
+    async fn a_socket_that_the_system_does_not_bind_sends_from_the_first() {
+        let open = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        // The second has an address already, so that it is refused the port.
+        let (both, receiver) = ([open(), open()], tokio::net::UdpSocket::bind("127.0.0.1:0"));
+        let (address, receiver) = (both[0].local_addr().unwrap(), receiver.await.unwrap());
+        let descriptors = both.iter().map(|one| one.try_clone().unwrap().into()).collect();
+        let [mut first, mut second] =
+            both.map(|one| quinn::TokioRuntime.wrap_udp_socket(one).unwrap());
+        let port =
+            SharedPort::join(address, 7, descriptors, &mut [&mut first, &mut second]).unwrap();
+        port.bind_all();
+        assert_eq!(port.bound.load(Ordering::Acquire), 1);
+        let mut poller = Arc::clone(&first).create_io_poller();
+        std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.unwrap();
+        let destination = receiver.local_addr().unwrap();
+        let transmit = Transmit {
+            destination,
+            ecn: None,
+            contents: b"reset",
+            segment_size: None,
+            src_ip: None,
+        };
+        second.try_send(&transmit).unwrap();
+        assert_eq!(receiver.recv_from(&mut [0; 8]).await.unwrap(), (5, address));
+    }
 }
