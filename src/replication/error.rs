@@ -48,7 +48,7 @@ pub enum TransferError {
     #[error("the leader is the only voter")]
     OnlyVoter,
     /// The leader has no contact with it.
-    #[error("{} does not answer the leader", successor.as_ref().map_or("any other voter", NodeName::as_str))]
+    #[error("{} is behind the leader or does not answer it", successor.as_ref().map_or("any other voter", NodeName::as_str))]
     Silent {
         /// The member that was to lead; `None`: any.
         successor: Option<NodeName>,
