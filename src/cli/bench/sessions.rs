@@ -35,6 +35,10 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
+#[command(
+    after_help = "At the end a session filter is timed over all sessions, and those with the property Number, which \
+the benchmark's own have, are closed."
+)]
 pub(in crate::cli) struct Arguments {
     /// How many sessions; 64 connect at a time.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -45,7 +49,7 @@ pub(in crate::cli) struct Arguments {
     /// Sockets that the sessions share, at most one each.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
-    /// The sessions use WebSocket: the JSON protocol, without TLS.
+    /// The sessions use WebSocket: the JSON protocol, without TLS. Not with --profile.
     #[arg(long, conflicts_with = "profile")]
     web: bool,
     /// Nodes of the scratch cluster: 1, or 3 to 7.
