@@ -78,7 +78,7 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
             return Err(value(
                 key,
                 address,
-                "not the address of another TCP port",
+                "another TCP port of the node has this address",
                 "choose a free one",
             ));
         }

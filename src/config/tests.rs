@@ -289,7 +289,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[web]\nlisten = '0.0.0.0:7403'", "web.listen = 0.0.0.0:7403: loopback only, without"),
         ("[web]\nlisten = '0.0.0.0:7403'\nplain = true", "web.plain = true: loopback only, and"),
         ("[mqtt]\nlisten = '0.0.0.0:1883'", "mqtt.listen = 0.0.0.0:1883: loopback only, without"),
-        ("[mqtt]\ntls_listen = '127.0.0.1:7403'", "not the address of another TCP port"),
+        ("[mqtt]\ntls_listen = '127.0.0.1:7403'", "another TCP port of the node has this address"),
         ("[web]\nlisten = '127.0.0.1:7402'", "a TCP port each"),
         ("[web]\norigins = ['app.example']", "web.origins = app.example: http:// or https://"),
         // Bootstrap.

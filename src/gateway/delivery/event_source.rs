@@ -19,6 +19,7 @@ use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::fanout::Joined;
 use crate::gateway::delivery::fanout::outbox::Outbox;
 use crate::gateway::delivery::fanout::session_queue::{Next, ReadOrder};
+use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::interest_transition::InterestTransition;
 use crate::gateway::delivery::item::{Encoding, Item};
 use crate::gateway::delivery::journal_cursor::JournalCursor;
@@ -118,6 +119,11 @@ impl EventSource {
     /// How its items are encoded.
     pub fn encoding(&self) -> Encoding {
         *self.write_buffer.encoding()
+    }
+
+    /// The interest by which the last events were chosen.
+    pub(in crate::gateway) fn interest(&self) -> Arc<Interest> {
+        Arc::clone(self.outbox.lock().interest())
     }
 
     /// Waits for the next bytes or initial values. To be called when the last ones have been written:

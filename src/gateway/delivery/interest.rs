@@ -69,8 +69,12 @@ impl Interest {
 
     /// The same access, with these selections and no listener.
     #[must_use]
-    pub(in crate::gateway) fn with_selections(self, selections: Arc<Selections>) -> Self {
-        Self { readable: self.readable, tree: self.tree, ..Self::new(selections, Vec::new()) }
+    pub(in crate::gateway) fn with_selections(&self, selections: Arc<Selections>) -> Self {
+        Self {
+            readable: self.readable.clone(),
+            tree: self.tree.clone(),
+            ..Self::new(selections, Vec::new())
+        }
     }
 
     /// The same without these topics.
@@ -104,6 +108,12 @@ impl Interest {
     #[must_use]
     pub fn in_tree(self, tree: Option<Arc<SessionTree>>) -> Self {
         Self { tree, ..self }
+    }
+
+    /// The session sees some topics at other paths than their own.
+    #[must_use]
+    pub(in crate::gateway) fn has_tree(&self) -> bool {
+        self.tree.is_some()
     }
 
     /// Both see topics at the same paths.

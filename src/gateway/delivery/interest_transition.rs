@@ -34,7 +34,7 @@ pub struct InterestTransition {
     walk: Option<TopicWalk>,
     /// Initial values, to be sent when all notices have been written.
     bulk: Option<BulkOrder>,
-    _held: HeldState,
+    _held: Option<HeldState>,
 }
 
 /// One kind of control event; the last of the list is written first.
@@ -85,8 +85,15 @@ impl InterestTransition {
             withheld_after: None,
             walk: None,
             bulk: None,
-            _held: HeldState::new(),
+            _held: Some(HeldState::new()),
         }
+    }
+
+    /// Only the end of a request at `position`. It keeps no state in memory.
+    #[must_use]
+    pub(in crate::gateway) fn announcement(position: Position, request: u64) -> Self {
+        let nothing = Self::new(Machine::new(), Arc::default(), Arc::default(), &[(request, 0)]);
+        Self { position, _held: None, ..nothing }
     }
 
     /// A new start: nothing that was sent before is valid.

@@ -22,6 +22,7 @@ pub struct Encoding {
     put: fn(&mut BytesMut, &Item<'_>),
     /// For items whose receiver has the value before.
     deltas: Option<&'static Self>,
+    is_stateless: bool,
 }
 
 /// One item of an event stream or of a stream of initial values.
@@ -132,7 +133,7 @@ impl Encoding {
     #[must_use]
     pub const fn new(slot: usize, put: fn(&mut BytesMut, &Item<'_>)) -> Self {
         assert!(slot < ENCODINGS_MAX, "there are only so many slots");
-        Self { slot, put, deltas: None }
+        Self { slot, put, deltas: None, is_stateless: false }
     }
 
     /// This encoding for clients that take deltas, which `deltas` writes.
@@ -141,7 +142,19 @@ impl Encoding {
         Self { deltas: Some(deltas), ..self }
     }
 
-    /// Whether there is another encoding for those.
+    /// This encoding for clients that keep no list of topics. A change of their interest is only announced, without initial
+    /// values and unsubscriptions. It is never merged with a later one, which would move its beginning past values.
+    #[must_use]
+    pub const fn stateless(self) -> Self {
+        Self { is_stateless: true, ..self }
+    }
+
+    #[must_use]
+    pub(in crate::gateway) fn is_stateless(&self) -> bool {
+        self.is_stateless
+    }
+
+    /// Whether there is another encoding for clients that take deltas.
     #[must_use]
     pub fn has_deltas(&self) -> bool {
         self.deltas.is_some()

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::domain::id::{Index, Position, SessionId};
+use crate::domain::limits::SELECTIONS_MAX;
 use crate::domain::machine::Machine;
 use crate::domain::session::delivery_settings::DeliverySettings;
 use crate::gateway::context::GatewayContext;
@@ -20,6 +21,7 @@ use crate::gateway::delivery::former_interests::Former;
 use crate::gateway::delivery::initial_values::InitialValues;
 use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::interest_transition::InterestTransition;
+use crate::gateway::delivery::item::Encoding;
 use crate::gateway::delivery::journal_cursor::JournalCursor;
 use crate::gateway::delivery::log_delivery::LogDelivery;
 use crate::gateway::delivery::topic_walk::HeldState;
@@ -31,6 +33,8 @@ use crate::protocol::handshake::ResetReason;
 /// Streams of initial values of one session that are being sent; each holds a state in memory. The next
 /// change of interest is sent when one of them has ended.
 const BULKS_UNSENT_MAX: usize = 4;
+/// Changes of interest that a [stateless](Encoding::stateless) client has not reached; with one more it is reset.
+const ANNOUNCEMENTS_AHEAD_MAX: usize = 2 * SELECTIONS_MAX;
 /// A session that joins the fan-out within so many entries is not slow: until then nothing is conflated.
 const CATCH_UP_ENTRIES: u64 = 4_096;
 
@@ -48,6 +52,7 @@ pub(in crate::gateway) struct Subscriber {
     unsent: Arc<Semaphore>,
     /// The client is sent past events up to here.
     replays_until: Option<Position>,
+    is_stateless: bool,
 }
 
 /// Initial values that are to be sent on a stream of their own.
@@ -136,7 +141,24 @@ impl Subscriber {
         let unsent = Arc::new(Semaphore::new(BULKS_UNSENT_MAX));
         let fanout = Arc::clone(delivery.fanout_of(worker));
         let (context, delivery) = (Arc::clone(context), Arc::clone(delivery));
-        Self { context, delivery, fanout, session, outbox, bulks, unsent, replays_until }
+        let is_stateless = false;
+        Self {
+            context,
+            delivery,
+            fanout,
+            session,
+            outbox,
+            bulks,
+            unsent,
+            replays_until,
+            is_stateless,
+        }
+    }
+
+    /// The same for a client whose events have this encoding.
+    #[must_use]
+    pub(in crate::gateway) fn encoded_as(self, encoding: Encoding) -> Self {
+        Self { is_stateless: encoding.is_stateless(), ..self }
     }
 
     /// The log that it follows.
@@ -204,8 +226,18 @@ impl Subscriber {
             let dropped = queue.restart(cursor, empty, slow_after(&view));
             debug_assert!(dropped.is_empty(), "a change before the beginning");
         }
-        follow(&mut queue, view, after, request, past, || self.next_bulk());
+        if self.is_stateless {
+            let announcement = InterestTransition::announcement(here, request);
+            let switched = queue.switch(view.applied(), after, announcement);
+            debug_assert!(switched, "the state is older than what was handed out");
+        } else {
+            follow(&mut queue, view, after, request, past, || self.next_bulk());
+        }
+        let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX;
         drop(queue);
+        if is_over {
+            self.start_over(ResetReason::SelectionsChanged);
+        }
         self.outbox.wake();
     }
 

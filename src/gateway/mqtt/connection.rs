@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::Instant;
@@ -11,8 +10,9 @@ use tokio::time::Instant;
 use super::codec::{ClientPacket, Properties, Reason, ServerPacket, id};
 use super::conversation::{Conversation, Exit, Format};
 use super::handshake::{self, Accepted, PACKET_BYTES_MAX};
+use super::incoming::Incoming;
 use super::outgoing::window::Window;
-use super::outgoing::{Outgoing, Pause};
+use super::outgoing::{Events, Outgoing, Pause};
 use super::reasons::{self, Refusal};
 use super::socket::{Progress, Socket};
 use crate::gateway::context::GatewayContext;
@@ -51,8 +51,8 @@ pub(super) struct Connection {
     session: Session,
     conversation: Conversation,
     responses: Vec<Response>,
-    /// Chunks of records; none before the first subscription.
-    events: Option<BoxStream<'static, Vec<Bytes>>>,
+    /// None before the first subscription.
+    events: Option<BoxStream<'static, Events>>,
     pause: Pause,
     /// The socket has no whole packet.
     lacks_input: bool,
@@ -76,7 +76,8 @@ impl Connection {
         let window = Window::new(version, receive_maximum, packet_bytes_max);
         let conversation = Conversation::new(
             Format { version, packet_bytes_max, wants_problems },
-            Outgoing::new(context, opened.session.id(), window),
+            Incoming::new(context, opened.session.id()),
+            Outgoing::new(context, window),
             connect.will.as_ref(),
             handshake::accepted_properties(&connect, &opened),
             &context.replication.view(),
@@ -369,20 +370,19 @@ fn detailed(reply: Reply) -> Result<(), Refusal> {
     }
 }
 
-/// The events of a source as a stream, whose wait is cancel-safe. Initial values are dropped: they would lack the topics that
-/// another subscription has selected before.
-fn records_of(source: Box<EventSource>) -> BoxStream<'static, Vec<Bytes>> {
+/// The events of a source as a stream, whose wait is cancel-safe.
+fn records_of(source: Box<EventSource>) -> BoxStream<'static, Events> {
     let next = |mut source: Box<EventSource>| async move {
         loop {
             if let Delivery::Events(records) = source.next().await {
-                return Some((records, source));
+                return Some((Events { records, interest: source.interest() }, source));
             }
         }
     };
     futures::stream::unfold(source, next).boxed()
 }
 
-async fn next_records(events: &mut Option<BoxStream<'static, Vec<Bytes>>>) -> Vec<Bytes> {
+async fn next_records(events: &mut Option<BoxStream<'static, Events>>) -> Events {
     match events {
         Some(events) => events.next().await.expect("the stream does not end"),
         None => std::future::pending().await,

@@ -18,6 +18,7 @@ use crate::domain::machine::Machine;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::session::service::End;
 use crate::protocol::ErrorCode;
+use crate::telemetry::event;
 
 /// Characters of an explanation that a client is sent.
 const EXPLANATION_LETTERS_MAX: usize = 1_024;
@@ -56,6 +57,8 @@ pub(super) enum Purpose {
     Addition(TopicPath),
     /// PUBACK or PUBREC, if any. `is_own`: a subscription with No Local matches the message.
     Message { qos: Qos, packet_id: u16, is_own: bool },
+    /// PUBREC for a further copy of a message, unless the first was refused.
+    Repeated(u16),
     /// This packet, in its turn.
     Answer(Acknowledgement),
     /// One reason of SUBACK.
@@ -104,22 +107,27 @@ pub(super) struct Conversation {
     refusal: Option<Refusal>,
     /// The newest command that has been answered.
     answered: Index,
+    /// The principal, until a refusal has been logged.
+    unreported: Option<Box<str>>,
 }
 
 impl Conversation {
     /// `accepted` are the properties of the CONNACK, which is sent when the will has been recorded.
     pub(super) fn new(
         format: Format,
+        incoming: Incoming,
         outgoing: Outgoing,
         will: Option<&Publish>,
         accepted: Properties,
         view: &Machine,
     ) -> Self {
+        let session = view.session(incoming.session());
         let mut new = Self {
+            unreported: session.map(|session| session.principal().into()),
             format,
             commands: Commands::new(),
             outgoing,
-            incoming: Incoming::default(),
+            incoming,
             is_changing: true,
             is_accepted: false,
             reasons: Vec::new(),
@@ -164,7 +172,8 @@ impl Conversation {
             }) => {
                 let is_known = self.incoming.release(packet_id);
                 let reason = if is_known { Reason::SUCCESS } else { Reason::PACKET_ID_NOT_FOUND };
-                self.answer(Acknowledgement { step: Step::Completed, packet_id, reason });
+                let answer = Acknowledgement { step: Step::Completed, packet_id, reason };
+                self.in_turn(Purpose::Answer(answer));
             }
             ClientPacket::Acknowledgement(answer) => {
                 if let Some(release) = self.outgoing.window.acknowledged(answer) {
@@ -189,10 +198,6 @@ impl Conversation {
         Ok(())
     }
 
-    fn answer(&mut self, answer: Acknowledgement) {
-        self.in_turn(Purpose::Answer(answer));
-    }
-
     fn in_turn(&mut self, purpose: Purpose) {
         self.commands.push(Action::Decided(Ok(())), purpose);
     }
@@ -212,11 +217,7 @@ impl Conversation {
     ) -> Result<(), Violation> {
         let Publish { qos, packet_id, .. } = message;
         if !self.incoming.admit(&mut message, self.format.version)? {
-            self.answer(Acknowledgement {
-                step: Step::Received,
-                packet_id,
-                reason: Reason::SUCCESS,
-            });
+            self.in_turn(Purpose::Repeated(packet_id));
             return Ok(());
         }
         let is_own = self.outgoing.subscriptions.has_no_local(&message.name);
@@ -312,6 +313,10 @@ impl Conversation {
                 }
                 return self.published(qos, packet_id, result, output);
             }
+            (Purpose::Repeated(packet_id), _) if self.incoming.is_unreleased(packet_id) => {
+                return self.published(Qos::ExactlyOnce, packet_id, Ok(()), output);
+            }
+            (Purpose::Repeated(_), _) => {}
             (Purpose::Answer(answer), _) => {
                 self.format.put(output, &ServerPacket::Acknowledgement(answer), "");
             }
@@ -343,6 +348,19 @@ impl Conversation {
         Ok(())
     }
 
+    /// Logs the first refusal of a connection: most devices cannot show its reason.
+    fn report(&mut self, text: &str) {
+        if let Some(principal) = self.unreported.take() {
+            tracing::warn!(
+                event = event::MQTT_REFUSED,
+                session = %self.incoming.session(),
+                principal = &*principal,
+                text,
+                "a message or a will was refused"
+            );
+        }
+    }
+
     fn connected(
         &mut self,
         properties: Properties,
@@ -351,6 +369,7 @@ impl Conversation {
     ) -> Result<(), Exit> {
         // The cluster takes a will whose topic is missing, and would never publish it.
         if let Some(Refusal { code, text }) = self.refusal.take().or_else(|| result.err()) {
+            self.report(&text);
             let packet = ServerPacket::Connected(reasons::of_connect(code), Properties::default());
             self.format.put(output, &packet, &text);
             return Err(Exit { end: End::Goodbye, reason: None });
@@ -369,6 +388,9 @@ impl Conversation {
     ) -> Result<(), Exit> {
         let of_addition = self.refusal.take();
         let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
+        if let Some(refusal) = &refusal {
+            self.report(&refusal.text);
+        }
         let step = match qos {
             Qos::AtMostOnce => return Ok(()),
             Qos::AtLeastOnce => {
@@ -377,15 +399,15 @@ impl Conversation {
             }
             Qos::ExactlyOnce => Step::Received,
         };
+        if refusal.is_some() && step == Step::Received {
+            self.incoming.release(packet_id);
+        }
         let (reason, text) = match refusal {
             None => (Reason::SUCCESS, String::new()),
             // It can only acknowledge, which would say that the message is on disk.
             Some(_) if self.format.version == Version::Three => return Err(Exit::LOST),
             Some(Refusal { code, text }) => (reasons::of_publish(code), text),
         };
-        if reason.is_failure() && step == Step::Received {
-            self.incoming.release(packet_id);
-        }
         let answer = Acknowledgement { step, packet_id, reason };
         self.format.put(output, &ServerPacket::Acknowledgement(answer), &text);
         Ok(())

@@ -1,18 +1,22 @@
 //! The messages of one client as commands: aliases, topics that are added on the way, and packet identifiers in use.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
+use crate::domain::command::authorize::authorize;
 use crate::domain::command::{AnyUpdate, Command, SetByPath, UpdateWith};
+use crate::domain::id::SessionId;
 use crate::domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::domain::machine::Machine;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::TopicType;
 use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
+use crate::gateway::context::GatewayContext;
 use crate::protocol::ErrorCode;
 use crate::protocol::command::{ClientCommand, WireWill};
 use crate::protocol::topic::{WireSpecification, WireValue};
@@ -30,8 +34,10 @@ pub(super) struct Plan {
     pub(super) action: Action,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Incoming {
+    context: Arc<GatewayContext>,
+    session: SessionId,
     aliases: BTreeMap<u32, String>,
     /// Topics whose addition is unanswered, and their types.
     adding: BTreeMap<TopicPath, TopicType>,
@@ -42,6 +48,21 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
+    pub(super) fn new(context: &Arc<GatewayContext>, session: SessionId) -> Self {
+        Self {
+            context: Arc::clone(context),
+            session,
+            aliases: BTreeMap::new(),
+            adding: BTreeMap::new(),
+            unacknowledged: 0,
+            unreleased: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn session(&self) -> SessionId {
+        self.session
+    }
+
     /// Gives a message the name of its alias, and counts it. False: it has been received before \[MQTT-4.3.3-10\].
     pub(super) fn admit(
         &mut self,
@@ -80,6 +101,10 @@ impl Incoming {
     /// A message with QoS 1 has been acknowledged.
     pub(super) fn acknowledged(&mut self) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
+    }
+
+    pub(super) fn is_unreleased(&self, packet_id: u16) -> bool {
+        self.unreleased.contains(&packet_id)
     }
 
     /// Frees the identifier of a message with QoS 2; false if it is not in use.
@@ -126,7 +151,11 @@ impl Incoming {
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
             let topic_type = known.unwrap_or_else(|| message::type_for(message));
-            let value = message::value_of(topic_type, &message.payload).ok_or_else(|| {
+            let value = message::value_of(topic_type, &message.payload);
+            if known.is_none() || value.is_none() {
+                self.check_permission(&path, view)?;
+            }
+            let value = value.ok_or_else(|| {
                 let text = format!("the payload is no value of the type {topic_type} of {path}");
                 Refusal::new(ErrorCode::IncompatibleValue, text)
             })?;
@@ -138,6 +167,18 @@ impl Incoming {
             addition: None,
             action: Action::Decided(Err(refusal)),
         })
+    }
+
+    /// A client that may not update a topic learns neither its type nor that it is missing.
+    fn check_permission(&self, path: &TopicPath, view: &Machine) -> Result<(), Refusal> {
+        let denied =
+            |text: &dyn ToString| Refusal::new(ErrorCode::PermissionDenied, text.to_string());
+        let session =
+            view.session(self.session).ok_or_else(|| denied(&ErrorCode::NoSuchSession))?;
+        let value = TypedValue { value_type: TopicType::String, bytes: None };
+        let update = Command::SetByPath(SetByPath { path: path.clone(), value });
+        let rights = self.context.rights.of(view, session);
+        authorize(&update, &rights, session.principal(), view.topics()).map_err(|it| denied(&it))
     }
 
     fn add(&mut self, path: TopicPath, topic_type: TopicType) -> (TopicPath, Action) {

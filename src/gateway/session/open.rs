@@ -430,7 +430,9 @@ fn events(
     };
     let selected_by_others = hello.resume.as_ref().and_then(|resume| resume.selected_by_others);
     Events {
-        subscriber: Arc::new(Subscriber::new(context, Log::Cluster, session, start)),
+        subscriber: Arc::new(
+            Subscriber::new(context, Log::Cluster, session, start).encoded_as(encoding),
+        ),
         past,
         continues: has_feature(hello, CONTINUES),
         have_begun: false,

@@ -438,6 +438,12 @@ impl SessionQueue {
         self.switches.iter().map(|switch| switch.transition.requests()).sum()
     }
 
+    /// Separate changes of interest that are ahead.
+    #[must_use]
+    pub(in crate::gateway) fn transitions_ahead(&self) -> usize {
+        self.switches.len()
+    }
+
     /// A change of interest is ahead.
     #[must_use]
     pub fn has_changes_ahead(&self) -> bool {

@@ -15,7 +15,7 @@ use self::window::{Message, Window};
 use super::codec::{FilterOptions, RetainHandling};
 use super::message::{Envelope, payload_of};
 use super::names;
-use crate::domain::id::{Index, SessionId};
+use crate::domain::id::Index;
 use crate::domain::selector::{Selections, Selector};
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
@@ -26,6 +26,13 @@ use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 
 /// Own messages that are remembered for No Local until their events have come. Older ones may be sent to the client.
 const OWN_MESSAGES_MAX: usize = 65_536;
+
+/// Chunks of whole records, and the interest by which they were chosen.
+#[derive(Debug)]
+pub(super) struct Events {
+    pub(super) records: Vec<Bytes>,
+    pub(super) interest: Arc<Interest>,
+}
 
 /// A subscription that begins with the retained messages.
 #[derive(Debug)]
@@ -63,36 +70,33 @@ pub(super) enum Pause {
 #[derive(Debug)]
 pub(super) struct Outgoing {
     context: Arc<GatewayContext>,
-    session: SessionId,
     pub(super) subscriptions: Subscriptions,
     pub(super) window: Window,
-    /// Chunks of whole records.
     records: VecDeque<Bytes>,
     beginnings: VecDeque<Beginning>,
     retained: Option<Box<Retained>>,
-    /// The session's interest, if it sees topics at other paths than their own.
-    in_tree: Option<Box<Interest>>,
+    /// That by which the records were chosen.
+    interest: Arc<Interest>,
     own_messages: VecDeque<Index>,
 }
 
 impl Outgoing {
-    pub(super) fn new(context: &Arc<GatewayContext>, session: SessionId, window: Window) -> Self {
+    pub(super) fn new(context: &Arc<GatewayContext>, window: Window) -> Self {
         Self {
             context: Arc::clone(context),
-            session,
             subscriptions: Subscriptions::default(),
             window,
             records: VecDeque::new(),
             beginnings: VecDeque::new(),
             retained: None,
-            in_tree: None,
+            interest: Arc::default(),
             own_messages: VecDeque::new(),
         }
     }
 
-    /// Takes the next events.
-    pub(super) fn push(&mut self, records: Vec<Bytes>) {
-        self.records.extend(records);
+    /// Takes the next events, when all before have been sent.
+    pub(super) fn push(&mut self, Events { records, interest }: Events) {
+        (self.records, self.interest) = (records.into(), interest);
     }
 
     /// Begins or replaces a subscription, whose topics `request` has selected.
@@ -187,8 +191,8 @@ impl Outgoing {
         answered: Option<Index>,
         now_ms: u64,
     ) -> bool {
-        let seen = self.in_tree.as_ref().map(|interest| {
-            TopicPath::parse(value.path).ok().and_then(|path| interest.subscribed_path(&path))
+        let seen = self.interest.has_tree().then(|| {
+            TopicPath::parse(value.path).ok().and_then(|path| self.interest.subscribed_path(&path))
         });
         let path =
             seen.as_ref().map_or(Some(value.path), |seen| seen.as_ref().map(TopicPath::as_str));
@@ -211,11 +215,6 @@ impl Outgoing {
 
     /// The events have reached a change of the session's selections, its permissions or its tree.
     fn selected(&mut self, until_entry: u64, request: u64) {
-        let view = self.context.replication.view();
-        let Some(session) = view.session(self.session) else { return };
-        let interest = self.context.interest_of(&view, session);
-        self.in_tree =
-            (!interest.sees_as(&Interest::default())).then(|| Box::new(interest.clone()));
         let Some(subscription) = self.beginnings.pop_front_if(|first| first.request == request)
         else {
             return;
@@ -225,8 +224,9 @@ impl Outgoing {
         if let Some(selector) = selector.and_then(|text| Selector::parse(&text).ok()) {
             let _was_accepted_before = selections.add("", true, selector);
         }
-        let interest = interest.with_selections(Arc::new(selections));
-        let (walk, _held) = (TopicWalk::new(view.clone(), interest.ranges()), HeldState::new());
+        let interest = self.interest.with_selections(Arc::new(selections));
+        let (walk, _held) =
+            (TopicWalk::new(self.context.replication.view(), interest.ranges()), HeldState::new());
         self.retained =
             Some(Box::new(Retained { subscription, interest, walk, until_entry, _held }));
     }

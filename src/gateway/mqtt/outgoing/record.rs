@@ -15,7 +15,7 @@ use crate::domain::id::Index;
 use crate::gateway::delivery::item::{Encoding, Item};
 use crate::gateway::mqtt::message::payload_of;
 
-pub(in crate::gateway::mqtt) const RECORDS: Encoding = Encoding::new(4, put);
+pub(in crate::gateway::mqtt) const RECORDS: Encoding = Encoding::new(4, put).stateless();
 
 const VALUE: u8 = 1;
 const SELECTED: u8 = 2;

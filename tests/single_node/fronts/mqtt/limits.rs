@@ -6,7 +6,7 @@ use quorate::gateway::GatewayLimits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::device::{Device, FIVE, Login, serve_mqtt};
+use super::device::{Device, FIVE, Login, packet, serve_mqtt, text};
 use crate::harness::{Node, soon};
 
 #[tokio::test]
@@ -76,4 +76,30 @@ async fn retained_messages_wait_for_a_limited_time() {
     device.subscribe("#", 1, &[]).await;
     assert_eq!(device.receive().await.line, "a 1 1 retained");
     assert_eq!(soon(device.disconnected()).await, 0x97);
+}
+
+#[tokio::test]
+async fn a_client_that_is_behind_has_a_limited_number_of_changes_ahead() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut device = Device::connect(address, Login { properties: &[0x21, 0, 1], ..FIVE }).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    device.subscribe("a", 1, &[]).await;
+    for payload in ["1", "2"] {
+        sender.publish("a", payload, false).await;
+    }
+    let first = device.receive().await;
+    let filters = [text("b"), vec![0x20]].concat().repeat(1_024);
+    for _ in 0..3 {
+        device.send(&packet(0x82, &[&[0, 9, 0], &filters])).await;
+        assert_eq!(device.next().await.unwrap().0, 0x90);
+    }
+    device.send(&packet(0x40, &[&first.packet_id.to_be_bytes()])).await;
+    // The second message may have left the journal before.
+    let (mut kind, mut body) = device.next().await.unwrap();
+    if kind == 0x32 {
+        device.send(&packet(0x40, &[&body[3..5]])).await;
+        (kind, body) = device.next().await.unwrap();
+    }
+    assert_eq!((kind, body[0]), (0xe0, 0x97));
 }

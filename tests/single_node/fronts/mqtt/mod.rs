@@ -201,3 +201,55 @@ async fn identifiers_and_permissions_belong_to_principals() {
     }
     assert_eq!(ann.receive().await.line, "open 2 0");
 }
+
+#[tokio::test]
+async fn a_client_that_is_behind_receives_all_that_followed_each_subscription_under_its_name_of_then()
+ {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    let map = async |target: &str| {
+        soon(admin.put_branch_mapping("seen", &[("all", target)])).await.unwrap();
+    };
+    map("old").await;
+    let mut device = Device::connect(address, Login { properties: &[0x21, 0, 1], ..FIVE }).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    device.subscribe("seen/0", 1, &[]).await;
+    sender.publish("old/0", "x", false).await;
+    let mut message = device.receive().await;
+    for number in 1..=20 {
+        device.subscribe(&format!("seen/{number}"), 1, &[]).await;
+        sender.publish(&format!("old/{number}"), "x", false).await;
+    }
+    map("new").await;
+    device.subscribe("seen/21", 1, &[]).await;
+    sender.publish("old/1", "unseen", false).await;
+    sender.publish("new/21", "x", false).await;
+    for number in 1..=21 {
+        device.send(&packet(0x40, &[&message.packet_id.to_be_bytes()])).await;
+        message = device.receive().await;
+        assert_eq!(message.line, format!("seen/{number} x 1"));
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_says_nothing_of_a_forbidden_topic_and_holds_for_a_second_copy() {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    soon(admin.add_topic("vault/there", TopicType::Int64)).await.unwrap();
+    let script = "set \"CLIENT\" path \"vault\" permissions []";
+    soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
+    let mut device = Device::connect(address, FIVE).await;
+    for (name, payload) in [("vault/there", "1"), ("vault/there", "x"), ("vault/missing", "1")] {
+        let copies = [4, 4 | 8].map(|flags| device.message(flags, 5, name, &[], payload));
+        device.send(&copies.concat()).await;
+        let (first, body) = device.next().await.unwrap();
+        let text = String::from_utf8_lossy(&body[7..]).into_owned();
+        assert_eq!((first, body[2]), (0x50, 0x87));
+        assert_eq!(text, format!("this needs the permission UPDATE_TOPIC at {name}"));
+        // The second copy is refused too if it has come after the refusal.
+        device.send(b"\x62\x02\0\x05").await;
+        while let Some((0x50, body)) = device.next().await {
+            assert_eq!(body.get(2), Some(&0x87));
+        }
+    }
+}
