@@ -98,6 +98,16 @@ fn at(remote: &Option<SocketAddr>) -> String {
 }
 
 impl Dismissal {
+    /// The removal of this node from the cluster, if one of the events that have come says so.
+    pub(in crate::replication) fn removal_in(
+        events: &mut broadcast::Receiver<MeshEvent>,
+        name: &NodeName,
+    ) -> Option<Self> {
+        // Members repeat it at each connection, so that a missed event does no harm.
+        let come = (0..events.len()).filter_map(|_| events.try_recv().ok());
+        come.filter_map(|event| Self::of(&Ok(event), name, |_| false)).last()
+    }
+
     /// The dismissal in an event of the mesh, if it is one and comes from a member, or from the
     /// live node that this one is a copy of.
     pub(in crate::replication) fn of(

@@ -27,6 +27,7 @@ use crate::replica::Retention;
 use crate::replication::bootstrap::data_dir::Directory;
 use crate::replication::consensus::snapshot_transfer::fetch_snapshot;
 use crate::replication::error::StartError;
+use crate::replication::members::directory_check::Dismissal;
 use crate::replication::repair::records::{
     FetchedEntries, answer_from_files, ask_for, fetch_log_bounds,
 };
@@ -83,13 +84,15 @@ impl Repair {
 
     /// Fills holes until there is none, without a time limit. Meanwhile other members get entries from what is
     /// intact here, since theirs may be damaged elsewhere; all other streams are closed unanswered.
+    /// `removal` is asked after each round without success: no peer helps a node that was removed from the cluster.
     pub(in crate::replication) async fn run(
         &self,
         streams: &mut mpsc::Receiver<IncomingStream>,
+        removal: impl FnMut() -> Option<Dismissal>,
     ) -> Result<(), StartError> {
         tokio::select! {
             () = self.serve_intact(streams) => Err(StartError::Stopped),
-            repaired = self.until_sound() => repaired,
+            repaired = self.until_sound(removal) => repaired,
         }
     }
 
@@ -115,7 +118,10 @@ impl Repair {
         }
     }
 
-    async fn until_sound(&self) -> Result<(), StartError> {
+    async fn until_sound(
+        &self,
+        mut removal: impl FnMut() -> Option<Dismissal>,
+    ) -> Result<(), StartError> {
         let mut logged: Option<Hole> = None;
         loop {
             // Where damage cannot be filled, a snapshot can still replace the log.
@@ -132,6 +138,9 @@ impl Repair {
             }
             if self.round(plan.as_ref(), &lost).await? {
                 continue;
+            }
+            if let Some(dismissal) = removal() {
+                return Err(StartError::Dismissed { dir: self.dir.clone(), dismissal });
             }
             let hole = lost.hole;
             if logged.replace(hole.clone()).as_ref() != Some(&hole) {

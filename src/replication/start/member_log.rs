@@ -19,6 +19,7 @@ use crate::replication::bootstrap::phase::BootstrapPhase;
 use crate::replication::bootstrap::run::{HelloExtension, extend_hello};
 use crate::replication::consensus::log_store::leave_lost_terms;
 use crate::replication::error::StartError;
+use crate::replication::members::directory_check::Dismissal;
 use crate::replication::members::directory_check::publish_log_end;
 use crate::replication::repair::log_repair::Repair;
 use crate::replication::settings::Timing;
@@ -93,7 +94,8 @@ impl Recovery<'_> {
             if let Damage::Lost(error) = damage {
                 return Err(error);
             }
-            repair.run(streams).await?;
+            let mut events = mesh.events();
+            repair.run(streams, || Dismissal::removal_in(&mut events, mesh.name())).await?;
             open_storage(directory, &retention, groups).await
         };
         let opened = match Box::pin(repairing).await {
