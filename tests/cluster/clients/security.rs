@@ -336,7 +336,7 @@ async fn nothing_that_follows_a_revocation_in_the_log_is_delivered() {
                 async { (turn(9).await, drop(flush)) },
             )
         };
-        soon(all).await;
+        soon(Box::pin(all)).await;
         soon(admin.add_topic("end", TopicType::Int64)).await.unwrap();
 
         let (values, paths) = (delivered(&mut values).await, delivered(&mut paths).await);

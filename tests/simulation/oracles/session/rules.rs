@@ -94,7 +94,11 @@ fn of_command(command: &Replayed) -> Vec<(SessionId, Fact)> {
     let found = match (&command.command, &command.outcome) {
         (_, Outcome::Rejected(_)) => vec![],
         (Some(Command::SetWill(SetWill { will })), _) => vec![Fact::SetWill(will.is_some())],
-        (Some(Command::AcquireLock(AcquireLock { name, scope, .. })), outcome) => {
+        (Some(Command::AcquireLock(AcquireLock { name, scope, wait })), outcome) => {
+            // A request that neither gets the lock nor waits for it leaves no place.
+            if !*wait && *outcome == (Outcome::Lock { sequence: None }) {
+                return Vec::new();
+            }
             let mut facts = vec![Fact::Asked(name.to_string(), *scope)];
             if let Outcome::Lock { sequence: Some(sequence) } = outcome {
                 facts.push(Fact::Holds(name.to_string(), *sequence));
@@ -193,6 +197,8 @@ impl Model {
                 return Err(format!("it is in epoch {epoch:?}"));
             }
             Fact::Acted(_) => {}
+            // The connection that it would end with has ended already.
+            Fact::Asked(_, LockScope::Connection) if self.lost.contains_key(&session) => {}
             Fact::Asked(name, scope) => {
                 *self.of_connection.entry((name.clone(), session)).or_default() |=
                     *scope == LockScope::Connection;
