@@ -1,6 +1,5 @@
 //! Sessions: identity, host, lifecycle and kept answers.
 
-pub mod admission;
 pub mod answered;
 pub mod delivery_settings;
 pub mod filter;

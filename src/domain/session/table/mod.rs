@@ -1,5 +1,6 @@
 //! All sessions: by identifier, by the host that serves them, by the time at which they expire.
 
+pub(in crate::domain) mod admission;
 mod handlers;
 mod interests;
 mod lock_usage;

@@ -1,10 +1,10 @@
 //! Whether a numbered command may be applied: the one order of checks that makes a session's
 //! commands apply exactly once and in order.
 
-use super::answered::RequestStatus;
-use super::table::SessionTable;
+use super::SessionTable;
 use crate::domain::id::{Index, Origin};
 use crate::domain::outcome::{Outcome, Rejection};
+use crate::domain::session::answered::RequestStatus;
 
 /// What to do with a numbered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
