@@ -73,11 +73,14 @@ impl Sight {
         Self { started, until: started, lost: Duration::ZERO }
     }
 
-    /// Records a quorum at `sign`. Time between the previous lease and this sign is never counted,
-    /// whether or not `quorate` was called meanwhile.
-    fn note(&mut self, sign: Instant, lease: Duration) {
-        self.lost += sign.saturating_duration_since(self.until);
-        self.until = self.until.max(sign + lease);
+    /// Records at `now` that there was a quorum at `sign`. Time that had passed without a lease is never counted, also if
+    /// a late sign or a longer lease covers it: log time would jump.
+    fn note(&mut self, now: Instant, sign: Instant, lease: Duration) {
+        let until = sign + lease;
+        if until > self.until.max(now) {
+            self.lost += now.saturating_duration_since(self.until);
+            self.until = until;
+        }
     }
 
     /// The quorate time up to `now`; never decreases.
@@ -151,7 +154,7 @@ impl QuorumWatch {
 
     fn check(&self, now: Instant, sign: Option<Instant>) {
         if let Some(sign) = sign {
-            self.view.sight().note(sign, self.pace.stretched(self.lease));
+            self.view.sight().note(now, sign, self.pace.stretched(self.lease));
         }
         let in_sight = sign.is_some_and(|sign| now < sign + self.pace.stretched(self.patience));
         self.view.quorum.send_if_modified(|quorum| {
@@ -220,14 +223,24 @@ mod tests {
         let mut sight = Sight::new(start);
         let quorate = |sight: &Sight, ms: u64| milliseconds(sight.quorate(at(ms)));
         assert_eq!(quorate(&sight, 100), 0);
-        sight.note(at(100), lease);
-        sight.note(at(200), lease);
+        sight.note(at(100), at(100), lease);
+        sight.note(at(200), at(200), lease);
         assert_eq!(quorate(&sight, 250), 150);
         // Until the lease of the newest sign ends, at 500; then from the next sign on.
-        sight.note(at(60_000), lease);
+        sight.note(at(60_000), at(60_000), lease);
         assert_eq!(quorate(&sight, 60_010), 410);
-        sight.note(at(60_000), lease);
+        sight.note(at(60_000), at(60_000), lease);
         assert_eq!(quorate(&sight, 90_000), 700);
         assert_eq!(quorate(&sight, 90_001), 700);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_longer_lease_does_not_count_time_that_has_passed() {
+        let start = Clock::system().now();
+        let at = |ms: u64| start + Duration::from_millis(ms);
+        let mut sight = Sight::new(start);
+        sight.note(at(0), at(0), Duration::from_millis(300));
+        sight.note(at(1_400), at(0), Duration::from_millis(1_500));
+        assert_eq!([1_400, 2_000].map(|ms| milliseconds(sight.quorate(at(ms)))), [300, 400]);
     }
 }
