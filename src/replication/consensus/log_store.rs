@@ -54,6 +54,8 @@ pub(in crate::replication) struct LogStore {
     unpurged: Arc<Mutex<Repeated>>,
     /// Learns how long flushes take.
     pace: Option<Pace>,
+    /// Held by a purge in the background; has the error of the last one. `None`: the library waits for each purge.
+    purging: Option<Arc<tokio::sync::Mutex<Option<io::Error>>>>,
 }
 
 impl LogStore {
@@ -63,8 +65,14 @@ impl LogStore {
         supervisor: Supervisor,
     ) -> Self {
         let unpurged = Arc::default();
-        let (log_repairer, committed, pace) = (None, None, None);
-        Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace }
+        let (log_repairer, committed, pace, purging) = (None, None, None, None);
+        Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace, purging }
+    }
+
+    /// Does not let the library wait for purges. It sends and answers no heartbeat meanwhile, and on a slow disk the flushes
+    /// of a purge take longer than an election timeout.
+    pub(in crate::replication) fn purging_in_background(self) -> Self {
+        Self { purging: Some(Arc::default()), ..self }
     }
 
     /// Tells `pace` how long flushes take.
@@ -129,6 +137,32 @@ impl LogStore {
                 }
                 (Err(error), _) => return Err(io::Error::other(error)),
             }
+        }
+    }
+
+    /// Purges up to an entry that is durable.
+    async fn purge_now(&self, index: u64) -> io::Result<()> {
+        let log = self.log.clone();
+        let purged = self.supervisor.blocking("purge", move || log.purge(index)).await;
+        let mut unpurged = self.unpurged.lock().unwrap_or_else(PoisonError::into_inner);
+        match purged {
+            // Nothing was purged and nothing depends on it: the next purge includes it.
+            Ok(Err(LogError::DiskFull(fault))) => {
+                if unpurged.is_new(&fault) {
+                    tracing::warn!(event = event::DISK_FULL, %fault, "a purge cannot be recorded");
+                }
+                Ok(())
+            }
+            // The same: it is a later purge that removes the damaged record, and a start that repairs it.
+            Ok(Err(LogError::Read(error @ ReadError::Damaged { .. }))) => {
+                tracing::error!(event = event::LOG_HOLE, %error, "the log is not purged there");
+                Ok(())
+            }
+            Ok(result) => {
+                unpurged.over();
+                result.map_err(io::Error::other)
+            }
+            Err(lost) => Err(io::Error::other(lost)),
         }
     }
 
@@ -282,34 +316,28 @@ impl RaftLogStorage<Types> for LogStore {
             let chain = found.map(|kept| kept.head.chain).ok_or_else(|| {
                 io::Error::other(format!("no snapshot ends at entry {index} of term {term}"))
             })?;
+            let _no_purge = match &self.purging {
+                Some(purging) => Some(purging.lock().await),
+                None => None,
+            };
             return durably(|done| self.log.reset_to(index, term, chain, done)).await;
         }
         if self.log.durable().is_none_or(|durable| durable < index) {
             // Committed and readable, but not yet written: wait for the writer.
             durably(|done| self.log.append(Vec::new(), done)).await?;
         }
-        let log = self.log.clone();
-        let purged = self.supervisor.blocking("purge", move || log.purge(index)).await;
-        let mut unpurged = self.unpurged.lock().unwrap_or_else(PoisonError::into_inner);
-        match purged {
-            // Nothing was purged and nothing depends on it: the next purge includes it.
-            Ok(Err(LogError::DiskFull(fault))) => {
-                if unpurged.is_new(&fault) {
-                    tracing::warn!(event = event::DISK_FULL, %fault, "a purge cannot be recorded");
-                }
-                Ok(())
-            }
-            // The same: it is a later purge that removes the damaged record, and a start that repairs it.
-            Ok(Err(LogError::Read(error @ ReadError::Damaged { .. }))) => {
-                tracing::error!(event = event::LOG_HOLE, %error, "the log is not purged there");
-                Ok(())
-            }
-            Ok(result) => {
-                unpurged.over();
-                result.map_err(io::Error::other)
-            }
-            Err(lost) => Err(io::Error::other(lost)),
+        let Some(purging) = self.purging.clone() else { return self.purge_now(index).await };
+        if let Some(error) = purging.try_lock().ok().and_then(|mut failure| failure.take()) {
+            return Err(error);
         }
+        let store = self.clone();
+        self.supervisor.spawn("purge", async move {
+            let mut failure = purging.lock().await;
+            if let Err(error) = store.purge_now(index).await {
+                *failure = Some(error);
+            }
+        });
+        Ok(())
     }
 }
 

@@ -407,6 +407,7 @@ impl Assembly {
             Arc::clone(&self.store.catalogue),
             self.groups.consensus.clone(),
         )
+        .purging_in_background()
         .with_repairer(log_repairer.clone())
         .with_committed(replica.state.clone(), *known)
         .with_pace(pace.clone());
