@@ -72,6 +72,7 @@ impl Node {
                     value: Some(Bytes::from(vec![7; VALUE_BYTES])),
                     headers: Headers::none(),
                     transient: false,
+                    dealt: None,
                 },
             }
         });

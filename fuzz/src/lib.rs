@@ -24,6 +24,10 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("consensus_message", quorate::replication::fuzzing::consensus_messages),
     #[cfg(feature = "replication")]
     ("json_line", json_lines),
+    #[cfg(feature = "replication")]
+    ("mqtt_client", quorate::gateway::mqtt_fuzzing::client_packets),
+    #[cfg(feature = "replication")]
+    ("mqtt_server", quorate::gateway::mqtt_fuzzing::server_packets),
     ("selector", quorate::domain::selector::fuzz_selector),
     ("constraint", quorate::domain::constraint::fuzz_constraint),
     ("session_filter", quorate::domain::session::filter::fuzz_session_filter),

@@ -135,12 +135,17 @@ settings! { written;
         origins: Vec<WebAddress> = Vec::new(), shown "none";
     }
 
-    /// Where a node serves MQTT.
+    /// Where and how a node serves MQTT.
     MqttSettings "mqtt." {
         /// TCP address for MQTT without encryption; the usual port is 1883.
         listen: Option<SocketAddr> = None, shown "off";
         /// TCP address for MQTT over TLS, with the certificate for browsers; the usual port is 8883.
         tls_listen: Option<SocketAddr> = None, shown "off";
+        /// The longest Keep Alive of a client of version 5; zero: any.
+        keep_alive_max: Duration = Duration::ZERO,
+            from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
+        /// Clients do not learn that they lack a permission, and version 3.1.1 acknowledges refused messages.
+        hide_refusals: bool = false;
     }
 
     /// How the cluster is bootstrapped, its quorum and its timers.
@@ -343,6 +348,14 @@ pub struct RunFlags {
     pub seeds: Option<Vec<String>>,
     /// `--expect`
     pub expect: Option<i64>,
+}
+
+impl Copy for MqttSettings {}
+
+impl Default for MqttSettings {
+    fn default() -> Self {
+        Self::read(&Written::default()).expect("the defaults are within their ranges")
+    }
 }
 
 impl MqttSettings {

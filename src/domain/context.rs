@@ -53,6 +53,11 @@ impl<'a> Effects<'a> {
         self.events.get(self.before..).unwrap_or_default()
     }
 
+    /// The same, to complete them.
+    pub(super) fn own_mut(&mut self) -> &mut [Event] {
+        self.events.get_mut(self.before..).unwrap_or_default()
+    }
+
     /// The command has no more.
     pub(super) fn finish(self) {
         if self.ordinal > 0

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::id::{NodeId, Position, SessionId};
+use super::id::{Index, NodeId, Position, SessionId};
 use super::session::interests::InterestChange;
 use super::session::profile::Profile;
 use super::session::record::Session;
@@ -38,6 +38,8 @@ pub enum Effect {
         headers: Headers,
         /// The topic keeps the value that it had.
         transient: bool,
+        /// The shared subscriptions that get it, each by the command that made it.
+        dealt: Option<Arc<Vec<Index>>>,
     },
     /// A session's selections or listeners changed; its host resolves them at this index.
     SelectionsChanged {

@@ -65,6 +65,12 @@ pub(in crate::domain) enum ItemKind {
     PolicyAuthor = 26,
     /// A session that has ended unused.
     UnusedSession = 27,
+    /// What a session has recorded of its messages.
+    Messaging = 28,
+    /// A named subscription, a part of that item.
+    Subscription = 29,
+    /// A message that a client has not released, a part of the same.
+    Unreleased = 30,
     Collector = 31,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,

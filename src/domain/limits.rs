@@ -54,6 +54,12 @@ pub const COLLECTOR_LABEL_BYTES_MAX: usize = 256;
 pub const LOCKS_MAX: usize = 64;
 /// The value of a session's will.
 pub const WILL_BYTES_MAX: usize = 64 * 1024;
+/// Shared subscriptions of the cluster. Each value may be compared with all of them when it is applied.
+pub const SHARED_SUBSCRIPTIONS_MAX: usize = 2_048;
+/// Shared subscriptions of one principal.
+pub const PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX: usize = 512;
+/// Messages to one session whose delivery exactly once is recorded as unfinished.
+pub const EXCHANGES_MAX: usize = 128;
 /// Handlers that a session has registered, of every kind.
 pub const HANDLERS_MAX: usize = 64;
 /// The same of all sessions together.

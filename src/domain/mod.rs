@@ -17,7 +17,7 @@
 //! | `views`, `removal`, `fetch` | features that need topics, sessions and rights |
 //! | `context` | index, sender, time and events of the command being applied |
 //! | `security`, `effect` | permissions; the events of the journal |
-//! | `session` | sessions with their selections, locks, wills and handlers |
+//! | `session` | sessions with their selections, locks, wills, handlers and receipts |
 //! | `selector`, `constraint` | conditions on paths and on values |
 //! | `topic` | paths, specifications, values, the topic tree |
 //! | `outcome` | the answers to commands |

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
-use crate::config::settings::LimitSettings;
+use crate::config::settings::{LimitSettings, MqttSettings};
 use crate::domain::machine::Machine;
 use crate::domain::session::record::Session;
 use crate::gateway::delivery::interest::Interest;
@@ -39,6 +39,8 @@ use crate::supervisor::Supervisor;
 pub struct GatewayLimits {
     /// The section `[limits]` of the node's settings. The other limits have no setting.
     pub configured: LimitSettings,
+    /// The section `[mqtt]`.
+    pub mqtt: MqttSettings,
     /// Handshakes under way, from the client's first message to the welcome; 1,024. No address has
     /// more than an eighth of those that are free.
     pub handshakes_max: usize,
@@ -70,6 +72,7 @@ impl Default for GatewayLimits {
     fn default() -> Self {
         Self {
             configured: LimitSettings::default(),
+            mqtt: MqttSettings::default(),
             handshakes_max: 1_024,
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(20),

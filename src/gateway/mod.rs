@@ -66,6 +66,9 @@ use crate::transport::Endpoint;
 pub use context::{GatewayLimits, Logs};
 pub use metrics::NodeFigures;
 pub use mqtt::MqttListener;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use mqtt::fuzzing as mqtt_fuzzing;
 pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
@@ -177,6 +180,18 @@ impl Gateway {
     pub fn with_mqtt(mut self, listener: MqttListener) -> Self {
         self.listeners.push(Arc::new(mqtt::start(&self.context, &self.endpoint, listener)));
         self
+    }
+
+    /// Serves one client of MQTT whose bytes `stream` carries: the simulated network has no TCP.
+    #[cfg(feature = "simulation")]
+    pub fn serve_mqtt(&self, stream: tokio::io::DuplexStream, remote: SocketAddr) {
+        let (context, Some(permit)) = (Arc::clone(&self.context), self.endpoint.permit(remote))
+        else {
+            return;
+        };
+        self.supervisor.spawn("MQTT client", async move {
+            mqtt::serve(&context, Box::new(stream), remote, &permit).await;
+        });
     }
 
     /// The address on which clients connect.

@@ -145,6 +145,13 @@ impl Node {
         self.generated_password.as_deref()
     }
 
+    /// What serves its clients.
+    #[cfg(feature = "simulation")]
+    #[must_use]
+    pub fn gateway(&self) -> &Gateway {
+        &self.gateway
+    }
+
     /// The node's replication.
     #[must_use]
     pub fn replication(&self) -> &Replication {

@@ -22,7 +22,9 @@ use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
 use crate::clock::Clock;
 use crate::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
 use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::gateway::{self, Gateway, ListenError, Logs, MqttListener, NodeFigures, WebListener};
+use crate::gateway::{
+    self, Gateway, GatewayLimits, ListenError, Logs, MqttListener, NodeFigures, WebListener,
+};
 use crate::local::LocalLog;
 use crate::probes::{self, Sources};
 use crate::protocol::peer_message::PEER_VERSIONS;
@@ -137,7 +139,7 @@ pub(super) async fn build(
         spawn_password_requests(&replication, &settings.dir, supervisor, clock);
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
-    let limits = settings.limits.into();
+    let limits = GatewayLimits { mqtt: settings.mqtt, ..settings.limits.into() };
     let start = || Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits);
     let mut gateway = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());

@@ -42,6 +42,9 @@ pub use server_message::ServerMessage;
 pub const VERSION: u16 = 1;
 /// The client protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"quorate/1";
+/// The name of MQTT in the handshake of QUIC, on the port for clients.
+#[cfg(feature = "server")]
+pub(crate) const MQTT_ALPN: &[u8] = b"mqtt";
 /// The peer protocol's name in the TLS handshake.
 pub const PEER_ALPN: &[u8] = b"quorate-peer/1";
 

@@ -73,8 +73,9 @@ impl Block {
 /// Memory that only the event keeps alive, once the state has changed.
 fn content_bytes(effect: &Effect) -> usize {
     match effect {
-        Effect::Value { value, headers, .. } => {
-            value.as_ref().map_or(0, bytes::Bytes::len) + headers.as_bytes().len()
+        Effect::Value { value, headers, dealt, .. } => {
+            let dealt = dealt.as_ref().map_or(0, |dealt| size_of_val(&dealt[..]));
+            value.as_ref().map_or(0, bytes::Bytes::len) + headers.as_bytes().len() + dealt
         }
         Effect::TopicAdded(topic) | Effect::TopicRemoved(topic) => topic.bytes(),
         Effect::SelectionsChanged { change, .. } => change.bytes(),

@@ -297,6 +297,48 @@ pub const ALL: &[Metric] = &[
         Unit::Count,
         "Former states of the topics that are kept for clients that have not read the values after a change of their selections.",
     ),
+    counter("quorate_wills_published_total", &[], "Wills that this node has had published."),
+    // MQTT
+    counter(
+        "quorate_mqtt_packets_received_total",
+        &[(
+            "type",
+            &[
+                "publish",
+                "puback",
+                "pubrec",
+                "pubrel",
+                "pubcomp",
+                "subscribe",
+                "unsubscribe",
+                "pingreq",
+                "disconnect",
+            ],
+        )],
+        "Packets of MQTT clients after CONNECT.",
+    ),
+    counter("quorate_mqtt_messages_sent_total", &[], "Messages that were sent to MQTT clients."),
+    gauge(
+        "quorate_mqtt_messages_unacknowledged",
+        Unit::Count,
+        "Those of them with QoS 1 or 2 that are in flight.",
+    ),
+    counter(
+        "quorate_mqtt_refusals_total",
+        &[(
+            "reason",
+            &[
+                "0x80", "0x81", "0x82", "0x83", "0x84", "0x85", "0x86", "0x87", "0x88", "0x89",
+                "0x8c", "0x8f", "0x90", "0x97", "0x99",
+            ],
+        )],
+        "Refused connections, messages and filters, by reason code of MQTT 5.",
+    ),
+    counter(
+        "quorate_mqtt_takeovers_total",
+        &[],
+        "Connections that were ended by another one with their client identifier.",
+    ),
     // Connections
     counter("quorate_connections_accepted_total", &[EDGE], "Handshakes that succeeded."),
     counter("quorate_handshakes_failed_total", &[EDGE], "Handshakes that failed or took too long."),

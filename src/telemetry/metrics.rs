@@ -359,6 +359,71 @@ pub fn session_refused(code: u16) {
     counter!("quorate_sessions_refused_total", "code" => code.to_string()).increment(1);
 }
 
+/// The types of the packets that clients of MQTT send after CONNECT, by their numbers from 3 on.
+const MQTT_PACKETS: [&str; 12] = [
+    "publish",
+    "puback",
+    "pubrec",
+    "pubrel",
+    "pubcomp",
+    "subscribe",
+    "",
+    "unsubscribe",
+    "",
+    "pingreq",
+    "",
+    "disconnect",
+];
+
+/// Packets of a client of MQTT. They are counted together when this is dropped.
+#[derive(Debug, Default)]
+pub struct PacketCounts([u32; MQTT_PACKETS.len()]);
+
+impl PacketCounts {
+    /// One more of the type with this number.
+    pub fn add(&mut self, packet_type: u8) {
+        if let Some(count) = self.0.get_mut(usize::from(packet_type).wrapping_sub(3)) {
+            *count += 1;
+        }
+    }
+}
+
+impl Drop for PacketCounts {
+    fn drop(&mut self) {
+        for (name, count) in MQTT_PACKETS.into_iter().zip(self.0) {
+            if count > 0 && !name.is_empty() {
+                counter!("quorate_mqtt_packets_received_total", "type" => name)
+                    .increment(count.into());
+            }
+        }
+    }
+}
+
+/// Messages were sent to a client of MQTT, and so many more than before wait for its acknowledgement.
+pub fn mqtt_delivery(sent: u64, in_flight: f64) {
+    if sent > 0 {
+        counter!("quorate_mqtt_messages_sent_total").increment(sent);
+    }
+    if in_flight != 0.0 {
+        gauge!("quorate_mqtt_messages_unacknowledged").increment(in_flight);
+    }
+}
+
+/// A CONNECT, a message or a filter was refused with this reason code of MQTT 5.
+pub fn mqtt_refused(reason: u8) {
+    counter!("quorate_mqtt_refusals_total", "reason" => format!("{reason:#04x}")).increment(1);
+}
+
+/// A client of MQTT has ended another connection with its identifier.
+pub fn mqtt_taken_over() {
+    counter!("quorate_mqtt_takeovers_total").increment(1);
+}
+
+/// This node has had a will published.
+pub fn will_published() {
+    counter!("quorate_wills_published_total").increment(1);
+}
+
 /// An authentication handler has not answered in time.
 pub fn authentication_handler_silent() {
     counter!("quorate_authentication_handlers_silent_total").increment(1);

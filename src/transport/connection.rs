@@ -8,7 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "server")]
+#[cfg(feature = "server")]
+use quinn::crypto::rustls::HandshakeData;
 use rustls::pki_types::CertificateDer;
+#[cfg(feature = "server")]
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::error::Closed;
 use super::frame_receiver::{FrameReceiver, ReceiveHalf};
@@ -20,6 +24,8 @@ use super::profile::EndpointRole;
 use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket::{self, Side};
+#[cfg(feature = "server")]
+use crate::protocol::MQTT_ALPN;
 
 /// Why a connection or stream was closed; the numbers belong to the layer above.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -374,6 +380,20 @@ impl Connection {
     #[must_use]
     pub fn client_principal(&self) -> Option<String> {
         self.certificate().and_then(|leaf| super::certificate::client_subject(&leaf))
+    }
+
+    /// The permit of a connection whose client has chosen MQTT in the handshake.
+    pub(crate) fn mqtt_permit(&self) -> Option<&ConnectionPermit> {
+        let Inner::Quic(connection) = &self.inner else { return None };
+        let chosen = connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol?;
+        self.permit.as_deref().filter(|_| chosen == MQTT_ALPN)
+    }
+
+    /// The other side's next bidirectional stream of QUIC, without frames; `None` if the connection is over.
+    pub(crate) async fn accept_bytes(&self) -> Option<impl AsyncRead + AsyncWrite + use<>> {
+        let Inner::Quic(connection) = &self.inner else { return None };
+        let (send, receive) = connection.accept_bi().await.ok()?;
+        Some(tokio::io::join(receive, send))
     }
 
     fn certificate(&self) -> Option<CertificateDer<'static>> {

@@ -51,7 +51,13 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
     // The protocols' names stand with the protocols, and a peer's certificate carries its name.
     (
         "transport",
-        &["protocol::frame", "protocol::ALPN", "protocol::PEER_ALPN", "domain::node::name"],
+        &[
+            "protocol::frame",
+            "protocol::ALPN",
+            "protocol::MQTT_ALPN",
+            "protocol::PEER_ALPN",
+            "domain::node::name",
+        ],
     ),
     ("protocol", DOMAIN_TYPES),
     ("config", DOMAIN_TYPES),
@@ -220,4 +226,11 @@ pub(crate) const PROTOCOL_PAGE: &str = "docs/internals/protocol.md";
 /// The samples of these commands; each has golden bytes too.
 pub(crate) const GOLDEN_COMMANDS: &str = "tests/fixtures/protocol/messages.json.txt";
 /// Commands that sessions may send and that are no variant of `ClientCommand`: the host proposes them.
-pub(crate) const NOT_ON_THE_WIRE: &[&str] = &["CloseSession"];
+pub(crate) const NOT_ON_THE_WIRE: &[&str] = &[
+    "CloseSession",
+    "PublishMessage",
+    "RecordReceipts",
+    "ReleaseMessage",
+    "SetReconnectTimeout",
+    "Subscribe",
+];

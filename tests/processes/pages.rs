@@ -260,15 +260,14 @@ fn follow_over_http(page: &str) -> usize {
     reader.shell += &format!("export CURL_HOME={}\n", dir.display());
     reader.shell += "export QUORATE_PROFILE=quorate-dev/client.toml\n";
     let mut page = page.to_owned();
-    for (node, shown) in [("n1", "127.0.0.1:7403"), ("n2", "127.0.0.1:7413")] {
+    for (node, shown) in [("n1", 7403), ("n2", 7413), ("n3", 7423)] {
         let settings = fs::read_to_string(cluster.dir.join(node).join("node.toml")).unwrap();
         let (_, web) = settings.split_once("[web]\nlisten = \"").unwrap();
         let (address, _) = web.split_once('"').unwrap();
-        page = page.replace(shown, address);
-        if node == "n1" {
-            let (_, port) = settings.split_once("[mqtt]\nlisten = \"127.0.0.1:").unwrap();
-            page = page.replace("-p 7404", &format!("-p {}", port.split_once('"').unwrap().0));
-        }
+        page = page.replace(&format!("127.0.0.1:{shown}"), address);
+        let (_, port) = settings.split_once("[mqtt]\nlisten = \"127.0.0.1:").unwrap();
+        let (port, _) = port.split_once('"').unwrap();
+        page = page.replace(&format!("-p {}", shown + 1), &format!("-p {port}"));
     }
     reader.follow(&page)
 }

@@ -18,6 +18,7 @@
 //! - [`world`] runs machines, network, disks and faults; [`workload`] is what clients do in it;
 //!   [`runs`] combines them and has the history judged.
 //! - [`slowness`] runs clusters whose links and disks are slow all the time.
+//! - [`mqtt`] runs devices in the same worlds, and judges what they have received.
 //! - [`model`] and [`special_model`] generate correct histories, which every oracle must accept, and into
 //!   which the tests of each oracle plant the faults that it must find.
 //! - [`dice`] derives choices from a seed.
@@ -38,6 +39,7 @@
 mod dice;
 mod history;
 mod model;
+mod mqtt;
 mod oracles;
 mod planted;
 mod replay;

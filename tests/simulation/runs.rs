@@ -99,7 +99,7 @@ impl fmt::Display for Report {
 /// the cluster is upgraded while it works. In every tenth run a branch of the topics is not replicated.
 /// In every seventh the links are long and the disks slow from beginning to end. In about every tenth the disks are small,
 /// in half of those with a local log; in every twentieth the local log has a disk of its own.
-fn shape_of(seed: u64) -> Shape {
+pub(crate) fn shape_of(seed: u64) -> Shape {
     let nodes = if seed.is_multiple_of(3) { 5 } else { 3 };
     let request_entries = if seed.is_multiple_of(5) { 1_024 } else { 4 };
     let seeds = match seed % 8 {
@@ -442,16 +442,20 @@ impl FormatTime for Moment {
     }
 }
 
-/// Runs one seed and prints all incidents; with `QUORATE_LOG=info`, or any such filter, also the
-/// log of its nodes.
-#[test]
-#[ignore = "a tool: name it, with QUORATE_SEED"]
-fn replay() {
+/// Prints the log of the nodes if `QUORATE_LOG` is a filter, such as `info`.
+pub(crate) fn log_lines() {
     if let Ok(filter) = std::env::var("QUORATE_LOG") {
         let moment = Moment(tokio::time::Instant::now());
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_timer(moment);
         lines.with_ansi(false).with_writer(std::io::stdout).init();
     }
+}
+
+/// Runs one seed and prints all incidents.
+#[test]
+#[ignore = "a tool: name it, with QUORATE_SEED"]
+fn replay() {
+    log_lines();
     let report = run(number_from("QUORATE_SEED").unwrap_or(1));
     println!("{report}");
     assert!(report.violations.is_empty(), "{:?}", report.violations);

@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
+use quorate::client::{Client, ClientConfig, Value};
+use quorate::domain::topic::specification::TopicType;
 use tokio::time::Instant;
 
-use crate::world::{Disks, Pace, Seeds, Shape, World, turn};
+use crate::history::ClientId;
+use crate::world::{ADMIN_PASSWORD, Disks, Pace, Seeds, Shape, World, authority, turn};
 
 /// Time limits of the bootstrap and of the next election.
 const BOOTSTRAP: Duration = Duration::from_secs(20);
@@ -97,4 +100,26 @@ fn short_deadlines_for_votes_and_heartbeats_are_found() {
     // The same deadlines are enough on a quick network.
     let slowness = Slowness { round_trip: 2, flush: 2, are_deadlines_short: true };
     assert_eq!(faults(slowness), [""; 0]);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
+fn purges_on_slow_disks_replace_no_leader() {
+    let shape = Shape { small_retention: true, ..shape(Pace::of(2, 400)) };
+    let changes = async |mut world: World| {
+        world.start_all();
+        until(BOOTSTRAP, || world.machines.iter().all(|machine| machine.running().is_some())).await;
+        let first = leader(&world).unwrap();
+        let config = ClientConfig::new(world.listen_addresses(), authority())
+            .password("admin", ADMIN_PASSWORD);
+        world.run_program(ClientId(1), async move {
+            let client = Client::connect(config).await.unwrap();
+            client.add_topic("t", TopicType::String).await.unwrap();
+            for number in 0.. {
+                let _may_fail = client.set("t", Value::String(format!("{number:5000}"))).await;
+            }
+        });
+        until(3 * STEADY, || leader(&world) != Some(first)).await
+    };
+    assert_eq!((1..=SEEDS).filter_map(|seed| turn(seed, shape, changes)).collect::<Vec<_>>(), []);
 }

@@ -40,7 +40,7 @@ pub(crate) struct Node {
     /// Without faults, until a test asks for them.
     pub(crate) disk: FaultyDisk,
     authority: Authority,
-    ca: Pem,
+    pub(crate) ca: Pem,
     _supervisor: Supervisor,
     _nodes: watch::Sender<Vec<quorate::protocol::handshake::NodeAddress>>,
     _dir: tempfile::TempDir,

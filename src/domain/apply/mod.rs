@@ -19,6 +19,7 @@ pub(super) mod bootstrap_cluster;
 pub(super) mod change_security;
 pub(super) mod close_session;
 pub(super) mod control_sessions;
+pub(super) mod deal;
 pub(super) mod derive_topics;
 pub(super) mod detach_session;
 pub(super) mod edit_event;
@@ -34,6 +35,7 @@ pub(super) mod open_session;
 pub(super) mod open_stream;
 pub(super) mod open_topic;
 mod publish;
+pub(super) mod publish_message;
 pub(super) mod publish_will;
 pub(super) mod put_branch_mapping;
 pub(super) mod put_collector;
@@ -41,9 +43,11 @@ pub(super) mod put_remote;
 pub(super) mod put_view;
 pub(super) mod reauthenticate;
 pub(super) mod record_audit;
+pub(super) mod record_receipts;
 pub(super) mod refused;
 pub(super) mod register_handler;
 pub(super) mod release_lock;
+pub(super) mod release_message;
 pub(super) mod remote_branch;
 pub(super) mod remove_by_policy;
 pub(super) mod remove_collector;
@@ -55,8 +59,10 @@ pub(super) mod set_anonymous;
 pub(super) mod set_by_path;
 pub(super) mod set_member_role;
 pub(super) mod set_password;
+pub(super) mod set_reconnect_timeout;
 pub(super) mod set_topic;
 pub(super) mod set_will;
+pub(super) mod subscribe;
 pub(super) mod unlisten;
 pub(super) mod unregister_handler;
 pub(super) mod update;
@@ -113,6 +119,11 @@ macro_rules! table {
             45 = put_remote::PutRemote(topics, context),
             46 = remove_remote::RemoveRemote(topics, context, effects),
             47 = apply_remote::ApplyRemote(topics, sessions, context, effects),
+            48 = publish_message::PublishMessage(topics, sessions, context, effects),
+            49 = release_message::ReleaseMessage(sessions, context),
+            50 = subscribe::Subscribe(sessions, context, effects),
+            51 = record_receipts::RecordReceipts(sessions, context),
+            52 = set_reconnect_timeout::SetReconnectTimeout(sessions, context),
         }
     };
 }

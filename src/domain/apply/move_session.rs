@@ -15,7 +15,7 @@ use crate::domain::id::{NodeId, SessionId};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::session::locks::LockScope;
-use crate::domain::session::record::Host;
+use crate::domain::session::record::{Host, Session};
 use crate::domain::session::secrets::Claim;
 use crate::domain::session::state::{SessionInput, SessionState};
 use crate::domain::session::table::SessionTable;
@@ -137,6 +137,19 @@ impl InternalRules for MoveSession {
 }
 
 impl MoveSession {
+    /// The claim of a host that has checked the credentials of the session's client in place of a secret.
+    #[must_use]
+    pub fn without_secret(session: &Session, next_secret_hash: [u8; 32], host: Host) -> Self {
+        Self {
+            session: session.id(),
+            secret_hash: session.secrets().current,
+            next_secret_hash,
+            from_epoch: Some(session.epoch()),
+            host: host.node,
+            incarnation: host.incarnation,
+        }
+    }
+
     pub(in crate::domain) fn apply(
         &self,
         sessions: &mut SessionTable,

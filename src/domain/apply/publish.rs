@@ -153,8 +153,34 @@ pub(super) fn publish_with(
         true => event_headers(headers, None),
         false => headers.clone(),
     };
-    effects.push(Effect::Value { topic: info, value, headers, transient: *transient });
+    effects.push(Effect::Value { topic: info, value, headers, transient: *transient, dealt: None });
     true
+}
+
+/// Publishes a transient value at a path without a topic: one of the value's type is there for this command only.
+pub(super) fn pass(
+    topics: &mut TopicTree,
+    context: &Context,
+    effects: &mut Effects<'_>,
+    path: &TopicPath,
+    value: &TypedValue,
+    headers: &Headers,
+) -> Result<(), Rejection> {
+    let specification = Specification::plain(value.value_type);
+    check_value(&specification, value)?;
+    let topic = topics.add(path.clone(), specification, context.index);
+    topics.remove(topic.id);
+    let (value, headers) = (value.bytes.as_deref().map(own), headers.clone());
+    effects.push(Effect::TopicAdded(topic.clone()));
+    effects.push(Effect::Value {
+        topic: topic.clone(),
+        value,
+        headers,
+        transient: true,
+        dealt: None,
+    });
+    effects.push(Effect::TopicRemoved(topic));
+    Ok(())
 }
 
 /// How an event is appended to a time series.
@@ -199,7 +225,7 @@ pub(super) fn append(
     if is_newest {
         topics.publish(id, value.clone(), digested, &headers, context.index, through_stream);
     }
-    effects.push(Effect::Value { topic: info, value, headers, transient: !is_newest });
+    effects.push(Effect::Value { topic: info, value, headers, transient: !is_newest, dealt: None });
     Ok(Outcome::Event { sequence: event.sequence, timestamp_ms: event.timestamp_ms })
 }
 

@@ -5,10 +5,10 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::publish::{check_value, check_writer, publish};
+use super::publish::{Publication, check_headers, check_value, check_writer, pass, publish_with};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
+use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
 use crate::domain::command::rules::CommandRules;
 use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::{Access, Target};
@@ -23,6 +23,7 @@ use crate::domain::security::rights::KnownRights;
 use crate::domain::session::table::SessionTable;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::tree::TopicTree;
+use crate::domain::topic::update_options::UpdateOptions;
 
 /// Publish a will that is due in log time. It contains the value, so that it is found in a topic's history as every
 /// other command that sets one.
@@ -39,15 +40,33 @@ struct PublishWillV1 {
     will: WillV1,
 }
 
+#[derive(Archive, Serialize)]
+struct PublishWillV2 {
+    publish: PublishWillV1,
+    options: OptionsV1,
+}
+
 impl StoredCommand for PublishWill {
+    const VERSION: u16 = 2;
+
     fn write(&self) -> Packed {
-        pack(1, &PublishWillV1 { session: self.session.0, will: WillV1::of(&self.will) })
+        let publish = PublishWillV1 { session: self.session.0, will: WillV1::of(&self.will) };
+        match self.will.has_options() {
+            false => pack(1, &publish),
+            true => pack(2, &PublishWillV2 { publish, options: OptionsV1::of(&self.will.options) }),
+        }
     }
 
-    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let archive: &ArchivedPublishWillV1 = access(bytes)?;
+    fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let (archive, options): (&ArchivedPublishWillV1, _) = match version {
+            1 => (access(bytes)?, UpdateOptions::default()),
+            _ => {
+                let ArchivedPublishWillV2 { publish, options } = access(bytes)?;
+                (publish, options.read()?)
+            }
+        };
         let session = SessionId(archive.session.to_native());
-        Ok(Self { session, will: archive.will.read(bytes)? })
+        Ok(Self { session, will: Will { options, ..archive.will.read(bytes)? } })
     }
 
     fn sample() -> Self {
@@ -62,6 +81,10 @@ impl StoredCommand for PublishWill {
 impl CommandRules for PublishWill {
     const SENDER: Sender = Sender::Cluster;
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
+
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        self.will.has_options().then_some(FeatureLevel::CORRECTIONS)
+    }
 
     fn target(&self) -> Target<'_> {
         Target::Path(&self.will.path, Access::PublishWill(&self.will.value))
@@ -95,18 +118,28 @@ impl PublishWill {
         let may_set = sessions.get(*session).is_none_or(|session| {
             may_set_will(will, session.profile(), topics, configuration, rights)
         });
-        let topic = topics.at(&will.path);
-        let topic = topic.filter(|topic| may_set && topics.is_written(topic.info()));
-        let legal = topic.filter(|topic| {
-            check_writer(sessions.locks(), &will.path, *session, None)
-                .and_then(|()| check_value(&topic.info().specification, &will.value))
-                .is_ok()
-        });
-        if let Some(id) = legal.map(|topic| topic.info().id) {
-            // It is the session's own update.
-            let origin = Origin { session: *session, ..context.origin };
-            let context = &Context { origin, ..*context };
-            publish(topics, sessions, context, effects, id, &will.value, false);
+        let Will { path, value, options, .. } = will;
+        if !may_set || check_writer(sessions.locks(), path, *session, None).is_err() {
+            return Ok(Outcome::Done);
+        }
+        // It is the session's own update.
+        let origin = Origin { session: *session, ..context.origin };
+        let context = &Context { origin, ..*context };
+        match topics.at(path).map(|topic| topic.info()) {
+            Some(topic) if topics.is_written(topic) => {
+                let (id, specification) = (topic.id, &topic.specification);
+                if check_value(specification, value)
+                    .and_then(|()| check_headers(specification, &options.headers))
+                    .is_ok()
+                {
+                    let update = Publication { id, value, through_stream: false, options };
+                    publish_with(topics, sessions, context, effects, update);
+                }
+            }
+            None if options.transient && !topics.remotes().holds(path) => {
+                let _is_no_value = pass(topics, context, effects, path, value, &options.headers);
+            }
+            _ => {}
         }
         Ok(Outcome::Done)
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
+use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
 use crate::domain::command::rules::CommandRules;
 use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::{Access, Target};
@@ -18,6 +18,7 @@ use crate::domain::session::table::SessionTable;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::tree::TopicTree;
+use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::{TypedValue, own};
 
 /// Set or delete the will of the caller's session.
@@ -33,6 +34,12 @@ struct SetWillV1 {
 }
 
 #[derive(Archive, Serialize)]
+struct SetWillV2 {
+    will: WillV1,
+    options: OptionsV1,
+}
+
+#[derive(Archive, Serialize)]
 pub(super) struct WillV1 {
     path: String,
     value: ValueV1,
@@ -40,7 +47,7 @@ pub(super) struct WillV1 {
 }
 
 impl WillV1 {
-    pub(super) fn of(Will { path, value, delay_ms }: &Will) -> Self {
+    pub(super) fn of(Will { path, value, delay_ms, .. }: &Will) -> Self {
         Self { path: path.to_string(), value: ValueV1::of(value), delay_ms: *delay_ms }
     }
 }
@@ -51,27 +58,45 @@ impl ArchivedWillV1 {
             path: TopicPath::parse(&self.path)?,
             value: self.value.read(bytes)?,
             delay_ms: self.delay_ms.to_native(),
+            options: UpdateOptions::default(),
         })
     }
 }
 
 impl Will {
     pub(super) fn sample() -> Self {
-        Self { path: samples::path(), value: samples::value(), delay_ms: 5_000 }
+        Self {
+            path: samples::path(),
+            value: samples::value(),
+            delay_ms: 5_000,
+            options: UpdateOptions::default(),
+        }
     }
 
     pub(super) fn draw(choices: &mut Choices<'_>) -> Self {
         let delay_ms = u64::from(choices.below(3)) * 200;
-        Self { path: choices.path(), value: choices.value(), delay_ms }
+        Self { path: choices.path(), value: choices.value(), delay_ms, options: choices.options() }
     }
 }
 
 impl StoredCommand for SetWill {
+    const VERSION: u16 = 2;
+
     fn write(&self) -> Packed {
-        pack(1, &SetWillV1 { will: self.will.as_ref().map(WillV1::of) })
+        match &self.will {
+            Some(will) if will.has_options() => pack(
+                2,
+                &SetWillV2 { will: WillV1::of(will), options: OptionsV1::of(&will.options) },
+            ),
+            will => pack(1, &SetWillV1 { will: will.as_ref().map(WillV1::of) }),
+        }
     }
 
-    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+    fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        if version == 2 {
+            let ArchivedSetWillV2 { will, options } = access(bytes)?;
+            return Ok(Self { will: Some(Will { options: options.read()?, ..will.read(bytes)? }) });
+        }
         let archive: &ArchivedSetWillV1 = access(bytes)?;
         Ok(Self { will: archive.will.as_ref().map(|will| will.read(bytes)).transpose()? })
     }
@@ -88,6 +113,10 @@ impl StoredCommand for SetWill {
 impl CommandRules for SetWill {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
+
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        self.will.as_ref().is_some_and(Will::has_options).then_some(FeatureLevel::CORRECTIONS)
+    }
 
     fn target(&self) -> Target<'_> {
         self.will

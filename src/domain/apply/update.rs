@@ -134,7 +134,13 @@ mod tests {
         let value = Some(Bytes::from_static(b"one"));
         assert_eq!(
             effects,
-            [Effect::Value { topic: info, value, headers: Headers::none(), transient: false }]
+            [Effect::Value {
+                topic: info,
+                value,
+                headers: Headers::none(),
+                transient: false,
+                dealt: None
+            }]
         );
         assert_eq!(fixture.text(topic).as_deref(), Some("one"));
         assert_eq!(fixture.machine.topic(topic).unwrap().version().entry(), fixture.entry);

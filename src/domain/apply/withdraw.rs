@@ -85,6 +85,10 @@ pub(in crate::domain) fn withdraw_wills_of_ended(
     }
     for event in events {
         match &event.effect {
+            // It was there for one message.
+            Effect::TopicRemoved(topic)
+                if topic.added == event.position.index
+                    && configuration.feature_level() >= FeatureLevel::CORRECTIONS => {}
             Effect::TopicRemoved(topic) => sessions.withdraw_wills_for(&topic.path),
             Effect::Session(ended) if matches!(ended.change, SessionChange::Closed(_)) => {
                 let will = sessions.wills().get(ended.session).map(|it| Arc::clone(&it.will));

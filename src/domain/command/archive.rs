@@ -18,7 +18,9 @@ use rkyv::{Archive, Portable, Serialize};
 use super::CommandError;
 use super::samples::Choices;
 use crate::domain::id::SessionId;
+use crate::domain::topic::headers::Headers;
 use crate::domain::topic::specification::{Specification, TopicType};
+use crate::domain::topic::update_options::{OptionsError, UpdateOptions};
 use crate::domain::topic::value::TypedValue;
 
 /// A structured command. Its file under `apply/` implements this beside what the command does.
@@ -87,6 +89,31 @@ pub(in crate::domain) struct SpecificationV1 {
 pub(in crate::domain) struct ValueV1 {
     value_type: u8,
     bytes: Option<Vec<u8>>,
+}
+
+#[derive(Archive, Serialize)]
+pub(in crate::domain) struct OptionsV1 {
+    always: bool,
+    transient: bool,
+    headers: Vec<u8>,
+}
+
+impl OptionsV1 {
+    pub(in crate::domain) fn of(
+        UpdateOptions { always, transient, headers }: &UpdateOptions,
+    ) -> Self {
+        Self { always: *always, transient: *transient, headers: headers.as_bytes().to_vec() }
+    }
+}
+
+impl ArchivedOptionsV1 {
+    pub(in crate::domain) fn read(&self) -> Result<UpdateOptions, CommandError> {
+        let headers = match self.headers.is_empty() {
+            true => Headers::none(),
+            false => Headers::from_bytes(&self.headers).map_err(OptionsError::from)?,
+        };
+        Ok(UpdateOptions { always: self.always, transient: self.transient, headers })
+    }
 }
 
 impl PairV1 {

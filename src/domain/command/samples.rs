@@ -4,8 +4,10 @@ use bytes::Bytes;
 
 use crate::domain::constraint::Constraint;
 use crate::domain::id::{NodeId, SessionId};
+use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::{Specification, TopicType};
+use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
 
 pub(in crate::domain) const SESSION: SessionId = SessionId(0x0102_0304_0506_0708);
@@ -22,6 +24,11 @@ pub(in crate::domain) fn specification() -> Specification {
 
 pub(in crate::domain) fn constraint() -> Constraint {
     Constraint::no_topic()
+}
+
+pub(in crate::domain) fn options() -> UpdateOptions {
+    let headers = Headers::new([("unit", "m")]).unwrap_or_default();
+    UpdateOptions { always: true, transient: true, headers }
 }
 
 pub(in crate::domain) fn value() -> TypedValue {
@@ -94,6 +101,13 @@ impl<'a> Choices<'a> {
         let value_type = if self.one_in(4) { self.topic_type() } else { TopicType::String };
         let bytes = (!self.one_in(5)).then(|| Bytes::from(vec![b'0' + self.below(3)]));
         TypedValue { value_type, bytes }
+    }
+
+    pub(in crate::domain) fn options(&mut self) -> UpdateOptions {
+        match self.below(3) {
+            0 => UpdateOptions::default(),
+            choice => UpdateOptions { transient: choice == 1, ..options() },
+        }
     }
 
     pub(in crate::domain) fn specification(&mut self) -> Specification {

@@ -13,6 +13,7 @@ pub mod invariants;
 mod new_cluster;
 pub mod snapshot;
 
+use crate::domain::apply::deal::deal;
 use crate::domain::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
 use crate::domain::apply::withdraw::withdraw_wills_of_ended;
 use crate::domain::collectors::{CollectorReading, Countable, count_all};
@@ -402,6 +403,7 @@ impl Machine {
         let Self { topics, sessions, configuration, rights, .. } = self;
         configuration.trees().follow(effects.own(), sessions);
         withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
+        deal(effects.own_mut(), sessions, configuration.security(), rights);
         effects.finish();
         if former_level < FeatureLevel::SECURITY
             && self.configuration.feature_level() >= FeatureLevel::SECURITY

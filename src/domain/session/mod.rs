@@ -6,6 +6,7 @@ pub mod filter;
 pub mod handlers;
 pub mod interests;
 pub mod locks;
+pub mod messaging;
 pub mod profile;
 pub mod record;
 pub(in crate::domain) mod secrets;

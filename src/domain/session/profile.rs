@@ -136,6 +136,10 @@ impl Profile {
         self.sealed()
     }
 
+    pub(super) fn with_reconnect_timeout(&self, reconnect_timeout_ms: u64) -> Self {
+        Self { reconnect_timeout_ms, ..self.clone() }.sealed()
+    }
+
     /// It was opened when `CLIENT` was the role of those that write topics.
     #[must_use]
     pub fn has_former_rights(&self) -> bool {

@@ -38,6 +38,8 @@ pub struct Session {
     pub(super) will_bytes: usize,
     /// Estimated memory of the handlers that it has registered, in bytes.
     pub(super) handler_bytes: usize,
+    /// Estimated memory of its named subscriptions and receipts, in bytes.
+    pub(super) messaging_bytes: usize,
 }
 
 /// Resources that one or several sessions use. The same on every node, since admission depends on
@@ -97,6 +99,7 @@ impl Session {
             lock_bytes: 0,
             will_bytes: 0,
             handler_bytes: 0,
+            messaging_bytes: 0,
         }
     }
 
@@ -235,7 +238,8 @@ impl Session {
             + self.interests.bytes()
             + self.lock_bytes
             + self.will_bytes
-            + self.handler_bytes;
+            + self.handler_bytes
+            + self.messaging_bytes;
         let answers = self.answers_usage();
         Usage { sessions: 1, detached, bytes: bytes + answers.bytes, ..answers }
     }
@@ -323,6 +327,11 @@ impl Session {
     /// Notes how often the permissions of roles and the branch mappings had changed when it was opened.
     pub(in crate::domain) fn set_rights_since(&mut self, sight_version: u32) {
         self.rights_since = sight_version;
+    }
+
+    /// Only for an active session: the table orders detached ones by it.
+    pub(in crate::domain) fn set_reconnect_timeout(&mut self, timeout_ms: u64) {
+        self.profile = Arc::new(self.profile.with_reconnect_timeout(timeout_ms));
     }
 
     /// Notes when it was opened.

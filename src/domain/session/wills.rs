@@ -19,6 +19,7 @@ use crate::domain::hash::{ItemKind, ItemSum, digest, item};
 use crate::domain::id::SessionId;
 use crate::domain::session::state::SessionState;
 use crate::domain::topic::path::TopicPath;
+use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
 
 /// Estimated memory of a will without its path and value, in bytes.
@@ -31,6 +32,8 @@ pub struct Will {
     pub value: TypedValue,
     /// How long after the loss, in milliseconds of log time.
     pub delay_ms: u64,
+    /// With `transient` it needs no topic.
+    pub options: UpdateOptions,
 }
 
 /// A will and when it is due.
@@ -54,7 +57,15 @@ pub struct WillTable {
 impl Will {
     /// Estimated memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        WILL_BYTES + self.path.as_str().len() + self.value.len()
+        WILL_BYTES
+            + self.path.as_str().len()
+            + self.value.len()
+            + self.options.headers.as_bytes().len()
+    }
+
+    /// Whether members of earlier versions cannot read it.
+    pub(in crate::domain) fn has_options(&self) -> bool {
+        self.options != UpdateOptions::default()
     }
 }
 
@@ -75,7 +86,7 @@ impl PendingWill {
     }
 
     fn item(&self, session: SessionId) -> u64 {
-        let Will { path, value, delay_ms } = &*self.will;
+        let Will { path, value, delay_ms, options } = &*self.will;
         let words = [
             session.0,
             self.due_ms.map_or(0, |due| due.saturating_add(1)),
@@ -84,7 +95,11 @@ impl PendingWill {
             u64::from(value.flags()),
             digest(value.bytes.as_deref().unwrap_or_default()),
         ];
-        item(ItemKind::Will, words)
+        let plain = item(ItemKind::Will, words);
+        match options.bits() {
+            0 => plain,
+            bits => item(ItemKind::Will, [plain, bits.into(), digest(options.headers.as_bytes())]),
+        }
     }
 }
 

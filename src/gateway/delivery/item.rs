@@ -51,6 +51,8 @@ pub enum Item<'a> {
         headers: &'a Headers,
         /// The topic keeps the value that it had.
         transient: bool,
+        /// The shared subscriptions that get it.
+        dealt: &'a [Index],
         /// The value before, and the command that set it, if the receiver may have it.
         base: Option<(Index, &'a [u8])>,
     },
@@ -195,7 +197,7 @@ impl<'a> Item<'a> {
         let Event { position, last, effect } = event;
         let (position, last) = (*position, *last);
         match effect {
-            Effect::Value { topic, value, headers, transient } => Some(Self::Value {
+            Effect::Value { topic, value, headers, transient, dealt } => Some(Self::Value {
                 position,
                 last,
                 topic: topic.id,
@@ -204,6 +206,7 @@ impl<'a> Item<'a> {
                 value: value.as_deref(),
                 headers,
                 transient: *transient,
+                dealt: dealt.as_ref().map_or(&[], |dealt| dealt),
                 base: None,
             }),
             Effect::TopicAdded(topic) => Some(Self::Subscribed { position, last, topic }),

@@ -3,11 +3,9 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use super::reasons::Refusal;
+use crate::domain::command::Command;
 use crate::gateway::session::service::{RequestedCommand, SessionEvent};
-use crate::protocol::command::ClientCommand;
 
 /// Unanswered packets and commands from which on no more packets are read.
 const UNANSWERED_MAX: usize = 256;
@@ -17,23 +15,22 @@ const UNANSWERED_BYTES_MAX: usize = 1024 * 1024;
 /// What is done for a packet.
 #[derive(Debug, Clone)]
 pub(super) enum Action {
-    /// An update record is sent.
-    Update(Bytes),
-    Command(Box<ClientCommand>),
+    /// The command is sent.
+    Send(Box<Command>),
     /// Nothing is sent: the result is known.
     Decided(Result<(), Refusal>),
 }
 
 impl Action {
-    pub(super) fn of(command: ClientCommand) -> Self {
-        Self::Command(Box::new(command))
+    pub(super) fn of(command: Command) -> Self {
+        Self::Send(Box::new(command))
     }
 
     fn bytes(&self) -> usize {
-        match self {
-            Self::Update(record) => record.len(),
-            Self::Command(_) | Self::Decided(_) => 0,
-        }
+        let Self::Send(command) = self else { return 0 };
+        let Command::PublishMessage(message) = &**command else { return 0 };
+        message.update.value.bytes.as_ref().map_or(0, |bytes| bytes.len())
+            + message.options.headers.as_bytes().len()
     }
 }
 
@@ -57,13 +54,17 @@ pub(super) struct Commands<P> {
 }
 
 impl<P> Commands<P> {
-    /// For a new session.
-    pub(super) fn new() -> Self {
-        Self { entries: VecDeque::new(), bytes: 0, last: 0, sent: 0 }
+    /// For a session whose newest request has this number.
+    pub(super) fn after(last: u64) -> Self {
+        Self { entries: VecDeque::new(), bytes: 0, last, sent: last }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.sent < self.last
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -83,11 +84,8 @@ impl<P> Commands<P> {
         let sent = std::mem::replace(&mut self.sent, self.last);
         let unsent = self.entries.iter().rev().filter(|entry| entry.request != 0);
         let unsent = unsent.take_while(|entry| entry.request > sent).filter_map(|entry| {
-            let command = match entry.action.clone() {
-                Action::Update(record) => RequestedCommand::Update(record),
-                Action::Command(command) => RequestedCommand::Other(command),
-                Action::Decided(_) => return None,
-            };
+            let Action::Send(command) = entry.action.clone() else { return None };
+            let command = RequestedCommand::Made(command);
             Some(SessionEvent::Request { request: entry.request, command })
         });
         let mut unsent: Vec<_> = unsent.collect();
@@ -128,6 +126,18 @@ impl<P> Commands<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::command::{PublishMessage, SetByPath};
+    use crate::domain::topic::path::TopicPath;
+    use crate::domain::topic::specification::TopicType;
+    use crate::domain::topic::value::TypedValue;
+
+    fn message(bytes: usize) -> Action {
+        let value =
+            TypedValue { value_type: TopicType::Binary, bytes: Some(vec![0; bytes].into()) };
+        let update = SetByPath { path: TopicPath::parse("a").unwrap(), value };
+        let options = Default::default();
+        Action::of(Command::PublishMessage(PublishMessage { update, options, number: None }))
+    }
 
     fn unsent(commands: &mut Commands<char>) -> Vec<u64> {
         let number = |event| match event {
@@ -139,13 +149,13 @@ mod tests {
 
     #[test]
     fn shed_commands_are_sent_again_and_answers_keep_the_order_of_packets() {
-        let mut commands = Commands::new();
-        commands.push(Action::Update(Bytes::new()), 'a');
+        let mut commands = Commands::after(0);
+        commands.push(message(0), 'a');
         commands.push(Action::Decided(Ok(())), 'b');
-        commands.push(Action::Update(Bytes::new()), 'c');
+        commands.push(message(0), 'c');
         assert_eq!((unsent(&mut commands), unsent(&mut commands)), (vec![1, 2], vec![]));
         commands.shed(2);
-        commands.push(Action::Update(Bytes::new()), 'd');
+        commands.push(message(0), 'd');
         assert_eq!(unsent(&mut commands), [2, 3]);
         assert_eq!((commands.decided(), commands.answered(1)), (None, Some('a')));
         assert_eq!((commands.decided(), commands.answered(2)), (Some(('b', Ok(()))), Some('c')));
@@ -154,9 +164,9 @@ mod tests {
     #[test]
     fn unanswered_commands_are_bounded_in_number_and_bytes() {
         for (bytes, most) in [(0, UNANSWERED_MAX), (UNANSWERED_BYTES_MAX / 2, 2)] {
-            let (mut commands, mut count) = (Commands::new(), 0);
+            let (mut commands, mut count) = (Commands::after(0), 0);
             while !commands.is_full() {
-                commands.push(Action::Update(vec![0; bytes].into()), 'a');
+                commands.push(message(bytes), 'a');
                 count += 1;
             }
             assert_eq!((count, commands.answered(1), commands.is_full()), (most, Some('a'), false));

@@ -7,12 +7,10 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::Instant;
 
-use super::codec::{ClientPacket, Properties, Reason, ServerPacket, id};
-use super::conversation::{Conversation, Exit, Format};
-use super::handshake::{self, Accepted, PACKET_BYTES_MAX};
-use super::incoming::Incoming;
-use super::outgoing::window::Window;
-use super::outgoing::{Events, Outgoing, Pause};
+use super::codec::{ClientPacket, Reason, ServerPacket};
+use super::conversation::{Cause, Conversation, Exit};
+use super::handshake::{Accepted, PACKET_BYTES_MAX};
+use super::outgoing::{Events, Pause};
 use super::reasons::{self, Refusal};
 use super::socket::{Progress, Socket};
 use crate::gateway::context::GatewayContext;
@@ -21,7 +19,7 @@ use crate::gateway::session::inbox::{Inbox, wait_until};
 use crate::gateway::session::service::{End, Response, Session, SessionEvent};
 use crate::protocol::ErrorCode;
 use crate::protocol::server_message::{Acknowledged, Reply};
-use crate::telemetry::metrics;
+use crate::telemetry::metrics::{self, PacketCounts};
 
 /// Bytes of answers that a client has not read, from which on no more of its packets are.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024;
@@ -43,6 +41,8 @@ struct Timers {
     stalled: Option<(Instant, ErrorCode)>,
     /// When the client last took messages, or had none to take.
     delivered_at: Instant,
+    /// When the receipts of the client were last recorded.
+    recorded_at: Instant,
 }
 
 pub(super) struct Connection {
@@ -58,6 +58,8 @@ pub(super) struct Connection {
     lacks_input: bool,
     /// Bytes of the output that are no answers.
     message_bytes: usize,
+    /// Messages in flight, as the metrics count them.
+    in_flight: usize,
     timers: Timers,
     /// Set when no more packets are read.
     exit: Option<Exit>,
@@ -69,20 +71,9 @@ impl Connection {
         socket: Socket,
         accepted: Accepted,
     ) -> (Self, Inbox) {
-        let Accepted { version, connect, opened } = accepted;
-        let packet_bytes_max = handshake::packet_bytes_of(&connect);
-        let wants_problems = connect.properties.number(id::REQUEST_PROBLEM_INFORMATION) != Some(0);
-        let receive_maximum = connect.properties.number(id::RECEIVE_MAXIMUM);
-        let window = Window::new(version, receive_maximum, packet_bytes_max);
-        let conversation = Conversation::new(
-            Format { version, packet_bytes_max, wants_problems },
-            Incoming::new(context, opened.session.id()),
-            Outgoing::new(context, window),
-            connect.will.as_ref(),
-            handshake::accepted_properties(&connect, &opened),
-            &context.replication.view(),
-        );
-        let silence_max = Duration::from_millis(u64::from(connect.keep_alive_s) * 1_500);
+        let conversation = Conversation::new(context, &accepted);
+        let Accepted { opened, keep_alive_s, .. } = accepted;
+        let silence_max = Duration::from_millis(u64::from(keep_alive_s) * 1_500);
         let now = context.clock.now();
         let connection = Self {
             context: Arc::clone(context),
@@ -94,12 +85,14 @@ impl Connection {
             pause: Pause::NeedsEvents,
             lacks_input: false,
             message_bytes: 0,
+            in_flight: 0,
             timers: Timers {
                 silence_max: Some(silence_max).filter(|time| !time.is_zero()),
                 active_at: now,
                 paused_until: None,
                 stalled: None,
                 delivered_at: now,
+                recorded_at: now,
             },
             exit: None,
         };
@@ -109,12 +102,12 @@ impl Connection {
     /// Serves the client until its connection ends; true if it broke the rules.
     pub(super) async fn run(&mut self, mut inbox: Box<Inbox>) -> bool {
         self.session.begin(&mut self.responses);
-        let exit = loop {
+        let (exit, end) = loop {
             if let Err(end) = self.work() {
                 break self.ended(end);
             }
             if let Some(exit) = self.exit.take_if(|_| self.conversation.commands.is_empty()) {
-                break exit;
+                break (exit, None);
             }
             let now = self.context.clock.now();
             let (reads, is_draining) = (self.reads(now), inbox.is_draining());
@@ -138,19 +131,19 @@ impl Connection {
                 }
                 () = tokio::task::yield_now(), if has_work => {}
                 () = wait_until(wake) => if let Some(exit) = self.check_timers() {
-                    break exit;
+                    break (exit, None);
                 },
             }
         };
         // What the log is sent names the epoch.
         drop(inbox);
-        Box::pin(self.finish(exit)).await
+        Box::pin(self.finish(exit, end)).await
     }
 
     /// The exit of a session that has ended. A client that has said goodbye before keeps its will unpublished.
-    fn ended(&mut self, end: End) -> Exit {
-        let goodbye = self.exit.take().filter(|exit| matches!(exit.end, End::Goodbye));
-        goodbye.unwrap_or(Exit { end, reason: None })
+    fn ended(&mut self, end: End) -> (Exit, Option<End>) {
+        let is_closing = |exit: &Exit| matches!(self.conversation.end_of(exit), End::Goodbye);
+        self.exit.take().filter(is_closing).map_or((Exit::LOST, Some(end)), |exit| (exit, None))
     }
 
     fn handle(&mut self, event: SessionEvent) -> Result<(), End> {
@@ -159,7 +152,10 @@ impl Connection {
 
     /// The first cause counts.
     fn leave(&mut self, exit: Exit) {
-        self.exit.get_or_insert(exit);
+        if self.exit.is_none() {
+            self.conversation.take_leave(exit.cause);
+            self.exit = Some(exit);
+        }
     }
 
     /// The node holds the client back, which is no silence of the client.
@@ -197,32 +193,59 @@ impl Connection {
         if let Err(exit) = self.take_packets(now) {
             self.leave(exit);
         }
-        if self.timers.paused_until.is_none_or(|until| until <= now) {
-            self.timers.paused_until = None;
-            for request in self.conversation.commands.take_unsent() {
-                self.handle(request)?;
-            }
-            self.session.submit(&mut self.responses);
-        }
-        self.respond()?;
+        self.submit(now)?;
         if !self.conversation.outgoing.holds_state() {
             self.timers.delivered_at = now;
         }
         if self.delivers() {
             self.deliver(now);
         }
+        if self.record_due().is_some_and(|due| due <= now) {
+            self.conversation.record_receipts(false);
+            self.timers.recorded_at = now;
+        }
+        self.count();
+        // Answers may have led to further commands.
+        while self.conversation.commands.has_unsent() && self.timers.paused_until.is_none() {
+            self.submit(now)?;
+        }
         Ok(())
     }
 
+    fn submit(&mut self, now: Instant) -> Result<(), End> {
+        self.timers.paused_until.take_if(|until| *until <= now);
+        if self.timers.paused_until.is_none() && self.conversation.commands.has_unsent() {
+            for request in self.conversation.commands.take_unsent() {
+                self.handle(request)?;
+            }
+            self.session.submit(&mut self.responses);
+        }
+        self.respond()
+    }
+
+    /// When the receipts of the client are recorded next.
+    fn record_due(&self) -> Option<Instant> {
+        let is_free = self.exit.is_none() && !self.conversation.is_changing();
+        let pause = self.conversation.outgoing.record_pause().filter(|_| is_free)?;
+        Some(self.timers.recorded_at + pause)
+    }
+
+    fn count(&mut self) {
+        let (sent, in_flight) = self.conversation.outgoing.take_counts();
+        let before = std::mem::replace(&mut self.in_flight, in_flight);
+        metrics::mqtt_delivery(sent, in_flight as f64 - before as f64);
+    }
+
     fn deliver(&mut self, now: Instant) {
-        let (output, answered) = (&mut self.socket.output, self.conversation.answered_until());
+        let output = &mut self.socket.output;
         let before = output.len();
-        self.pause = self.conversation.outgoing.write(output, answered);
+        self.pause = self.conversation.outgoing.write(output, now);
         self.message_bytes = output.len() - before;
         if self.message_bytes > 0 || self.pause == Pause::Yields {
             self.timers.delivered_at = now;
         }
         if self.pause == Pause::HasGap {
+            self.conversation.abandon_session();
             let text = "the client is too far behind: the log no longer has its messages";
             self.leave(Exit::by_node(Reason::QUOTA_EXCEEDED, text));
         }
@@ -233,11 +256,13 @@ impl Connection {
             return Ok(());
         }
         let (view, now_ms) = (self.context.replication.view(), self.context.clock.wall_ms());
+        let mut counted = PacketCounts::default();
         for _ in 0..PACKETS_PER_TURN {
             let Some((first, body)) = self.socket.packet(PACKET_BYTES_MAX)? else {
                 self.lacks_input = true;
                 return if self.socket.has_ended() { Err(Exit::LOST) } else { Ok(()) };
             };
+            counted.add(first >> 4);
             let packet = ClientPacket::decode(self.conversation.format.version, first, body)?;
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;
             if !self.reads(now) {
@@ -307,7 +332,9 @@ impl Connection {
     }
 
     fn wake(&self, now: Instant) -> Option<Instant> {
-        let pauses = [self.timers.paused_until, self.session.held_until(now)];
+        let system = self.conversation.outgoing.system_due().filter(|_| self.delivers());
+        let pauses =
+            [self.timers.paused_until, self.session.held_until(now), self.record_due(), system];
         self.deadlines(now).into_iter().chain(pauses).flatten().min()
     }
 
@@ -330,20 +357,20 @@ impl Connection {
     }
 
     /// Informs the log and the client of the end; true if the client broke the rules.
-    async fn finish(&mut self, Exit { end, reason }: Exit) -> bool {
+    async fn finish(&mut self, exit: Exit, end: Option<End>) -> bool {
         self.events = None;
-        let (is_violation, is_goodbye) =
-            (matches!(end, End::Violation(..)), matches!(end, End::Goodbye));
-        let closing = self.session.end(end);
-        if closing.is_none() {
+        metrics::mqtt_delivery(0, -(self.in_flight as f64));
+        let closing = self.session.end(end.unwrap_or_else(|| self.conversation.end_of(&exit)));
+        let Exit { cause, reason } = exit;
+        if closing.is_none() && cause != Cause::Goodbye {
             metrics::connection_lost("stream_ended");
         }
-        let closing = closing.filter(|_| !is_goodbye);
+        let closing = closing.filter(|_| cause != Cause::Goodbye);
         let reason = reason.or_else(|| closing.map(|it| (reasons::of_end(it.code), it.text)));
         if let Some((reason, text)) = reason {
             let packet = match self.conversation.is_accepted {
                 true => ServerPacket::Disconnect(reason),
-                false => ServerPacket::Connected(Reason::UNAVAILABLE, Properties::default()),
+                false => ServerPacket::Refused(Reason::UNAVAILABLE),
             };
             self.conversation.format.put(&mut self.socket.output, &packet, &text);
         }
@@ -352,7 +379,7 @@ impl Connection {
             () = self.socket.finish() => {}
             () = self.context.close_timeout() => {}
         }
-        is_violation
+        cause == Cause::Violation
     }
 }
 

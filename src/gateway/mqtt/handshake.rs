@@ -10,32 +10,48 @@ use super::codec::{
     ClientPacket, Connect, Properties, PropertyValue, Reason, ServerPacket, Version, Violation, id,
     version_of,
 };
+use super::format::Format;
 use super::incoming::{ALIASES_MAX, RECEIVE_MAXIMUM};
 use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::socket::Socket;
+use crate::clock::milliseconds;
+use crate::domain::id::Position;
 use crate::domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use crate::domain::session::delivery_settings::CONFLATION;
-use crate::domain::session::profile::CLIENT_ID;
 use crate::gateway::context::{GatewayContext, HEARTBEAT_MAX};
-use crate::gateway::session::open::{self, ClientAddress, Front, Opened};
+use crate::gateway::session::credentials::secret::draw_session_id;
+use crate::gateway::session::open::by_client_id::{self, Identified, Identity};
+use crate::gateway::session::open::{ClientAddress, Front, Opened};
 use crate::gateway::session::refusal::OpenRefused;
 use crate::protocol::frame::PAYLOAD_BYTES_MAX;
 use crate::protocol::handshake::{Credentials, Hello};
 use crate::protocol::{ErrorCode, VERSION};
+use crate::telemetry::metrics;
 
 /// The largest packet of a client that has a session.
-pub(super) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
+pub(in crate::gateway) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
 /// The largest CONNECT: a will, and as much again.
 const CONNECT_BYTES_MAX: usize = 2 * WILL_BYTES_MAX;
 /// Between two attempts to take over a client identifier, which changes its session once a second at most.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(250);
 
+/// Between two reports of its position to a session that outlasts its connection and gets no messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A client whose session is open, and which has not been answered.
 pub(super) struct Accepted {
-    pub(super) version: Version,
+    pub(super) format: Format,
     pub(super) connect: Box<Connect>,
     pub(super) opened: Opened,
+    /// Where this connection begins in the log, if its session was present.
+    pub(super) resumed_at: Option<Position>,
+    /// The identifier that the node has chosen for the client.
+    assigned_id: Option<String>,
+    /// How long the session is to outlast the connection.
+    pub(super) timeout_ms: u64,
+    /// 0: the client promises no packets.
+    pub(super) keep_alive_s: u16,
 }
 
 /// Reads CONNECT and opens a session. The output of the socket has the CONNACK of a refusal, if there is one.
@@ -60,9 +76,9 @@ pub(super) async fn open(
         }
         tokio::time::timeout_at(deadline, socket.next(true)).await.map_err(|_| late())?;
     };
-    let mut refuse = |version, reason, refusal: OpenRefused, bytes_max| {
-        let packet = ServerPacket::Connected(reason, Properties::default());
-        packet.put(&mut socket.output, version, &refusal.text, bytes_max);
+    let mut refuse = |version, reason: Reason, refusal: OpenRefused, bytes_max| {
+        metrics::mqtt_refused(reason.0);
+        ServerPacket::Refused(reason).put(&mut socket.output, version, &refusal.text, bytes_max);
         refusal
     };
     let Some(version) = version_of(first, &body).map_err(broken)? else {
@@ -76,24 +92,72 @@ pub(super) async fn open(
         }
         _ => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
     };
-    let opened = match hello_of(version, &connect) {
-        Ok(hello) => (open_session(context, client, &hello, deadline).await)
-            .map_err(|refusal| (reasons::of_connect(refusal.code), refusal)),
-        Err((reason, text)) => Err((reason, OpenRefused::new(ErrorCode::Version, text))),
+    let format = Format::of(version, &connect, context.limits.mqtt.hide_refusals);
+    let accepted = accept(context, client, format, connect, deadline).await;
+    accepted.map_err(|(reason, refusal)| refuse(version, reason, refusal, format.packet_bytes_max))
+}
+
+async fn accept(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    format: Format,
+    connect: Box<Connect>,
+    deadline: Instant,
+) -> Result<Accepted, (Reason, OpenRefused)> {
+    let refused = |refusal: OpenRefused| (reasons::of_connect(refusal.code), refusal);
+    let asked_ms = match format.version {
+        Version::Three => {
+            if connect.is_clean {
+                0
+            } else {
+                u64::MAX
+            }
+        }
+        Version::Five => {
+            u64::from(connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0)) * 1_000
+        }
     };
-    match opened {
-        Ok(opened) => Ok(Accepted { version, connect, opened }),
-        Err((reason, refusal)) => Err(refuse(version, reason, refusal, packet_bytes_of(&connect))),
+    let timeout_ms =
+        asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
+    let hello = hello_of(format.version, &connect, timeout_ms);
+    let hello =
+        hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
+    let assigned_id =
+        connect.client_id.is_empty().then(draw_client_id).transpose().map_err(refused)?;
+    let client_id = Some(assigned_id.as_deref().unwrap_or(&connect.client_id));
+    // A client of version 3.1.1 does not learn its identifier.
+    let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
+    let identity = Identity { protocol: "MQTT", client_id, resumes: !connect.is_clean };
+    let opened = open_session(context, client, &hello, identity, deadline).await;
+    let Identified { opened, resumed_at, took_over } = opened.map_err(refused)?;
+    if took_over {
+        metrics::mqtt_taken_over();
     }
+    // A new session has none if too many wait for their clients.
+    let timeout_ms = resumed_at.map_or(opened.welcome.limits.reconnect_timeout_ms, |_| timeout_ms);
+    let keep_alive_s = match u16::try_from(context.limits.mqtt.keep_alive_max.as_secs()) {
+        Ok(most @ 1..)
+            if format.version == Version::Five && !(1..=most).contains(&connect.keep_alive_s) =>
+        {
+            most
+        }
+        _ => connect.keep_alive_s,
+    };
+    Ok(Accepted { format, connect, opened, resumed_at, assigned_id, timeout_ms, keep_alive_s })
 }
 
-/// The largest packet that a client takes.
-pub(super) fn packet_bytes_of(connect: &Connect) -> usize {
-    connect.properties.number(id::MAXIMUM_PACKET_SIZE).map_or(usize::MAX, |bytes| bytes as usize)
+/// It has 23 letters and digits at most, as every server allows \[MQTT-3.1.3-5\].
+fn draw_client_id() -> Result<String, OpenRefused> {
+    let drawn = draw_session_id().map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?;
+    Ok(format!("auto{drawn}"))
 }
 
-/// The hello of a session that ends with its connection, and to which no value is conflated.
-fn hello_of(version: Version, connect: &Connect) -> Result<Hello, (Reason, &'static str)> {
+/// The hello of a session to which no value is conflated.
+fn hello_of(
+    version: Version,
+    connect: &Connect,
+    timeout_ms: u64,
+) -> Result<Hello, (Reason, &'static str)> {
     if connect.properties.get(id::AUTHENTICATION_METHOD).is_some() {
         return Err((Reason::BAD_AUTHENTICATION_METHOD, "use a user name and a password"));
     }
@@ -111,19 +175,16 @@ fn hello_of(version: Version, connect: &Connect) -> Result<Hello, (Reason, &'sta
         (None, Some(token)) if !token.is_empty() => Credentials::Token(token),
         (None, _) => Credentials::Anonymous,
     };
-    let mut properties = BTreeMap::from([(CONFLATION.to_owned(), "off".to_owned())]);
-    // Anonymous clients could end the sessions of others by it.
-    if credentials != Credentials::Anonymous && !connect.client_id.is_empty() {
-        properties.insert(CLIENT_ID.to_owned(), connect.client_id.clone());
-    }
+    let properties = BTreeMap::from([(CONFLATION.to_owned(), "off".to_owned())]);
+    let heartbeat = if timeout_ms > 0 { PROGRESS_INTERVAL } else { HEARTBEAT_MAX };
     Ok(Hello {
         version: VERSION,
         client: if version == Version::Five { "MQTT 5" } else { "MQTT 3.1.1" }.to_owned(),
         credentials,
         resume: None,
-        reconnect_timeout_ms: Some(0),
+        reconnect_timeout_ms: Some(timeout_ms),
         properties,
-        beat_ms: HEARTBEAT_MAX.as_millis() as u32,
+        beat_ms: heartbeat.as_millis() as u32,
         from: None,
         features: None,
     })
@@ -133,14 +194,15 @@ async fn open_session(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,
+    identity: Identity<'_>,
     deadline: Instant,
-) -> Result<Opened, OpenRefused> {
+) -> Result<Identified, OpenRefused> {
     let front = Front { encoding: RECORDS, message_bytes_max: PACKET_BYTES_MAX };
     loop {
         let permit = context.permits.handshakes.take(client.network).ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
-        match open::open(context, client.clone(), hello, front, deadline).await {
+        match by_client_id::open(context, client, hello, identity, front, deadline).await {
             Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. })
                 if context.clock.now() + 2 * TAKEOVER_PAUSE < deadline => {}
             opened => return opened,
@@ -150,21 +212,29 @@ async fn open_session(
     }
 }
 
-/// The properties of the CONNACK that accepts a client.
-pub(super) fn accepted_properties(connect: &Connect, opened: &Opened) -> Properties {
-    let numbers = [
-        (id::RECEIVE_MAXIMUM, RECEIVE_MAXIMUM.into()),
-        (id::TOPIC_ALIAS_MAXIMUM, ALIASES_MAX.into()),
-        (id::MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX as u32),
-        (id::SHARED_SUBSCRIPTIONS, 0),
-    ];
-    let asks_to_stay = connect.properties.number(id::SESSION_EXPIRY).is_some_and(|time| time > 0);
-    let numbers = numbers.into_iter().chain(asks_to_stay.then_some((id::SESSION_EXPIRY, 0)));
-    let mut properties: Vec<_> =
-        numbers.map(|(property, number)| (property, PropertyValue::Number(number))).collect();
-    if connect.client_id.is_empty() {
-        let assigned = PropertyValue::Text(opened.session.id().to_string());
-        properties.push((id::ASSIGNED_CLIENT_ID, assigned));
+impl Accepted {
+    /// The Session Expiry Interval of its CONNECT.
+    pub(super) fn asked_expiry_s(&self) -> u32 {
+        self.connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0)
     }
-    Properties(properties)
+
+    /// The CONNACK that accepts the client.
+    pub(super) fn answer(&self) -> ServerPacket {
+        let expiry_s = (self.timeout_ms / 1_000) as u32;
+        let keep_alive_s = u32::from(self.keep_alive_s);
+        let numbers = [
+            Some((id::RECEIVE_MAXIMUM, RECEIVE_MAXIMUM.into())),
+            Some((id::TOPIC_ALIAS_MAXIMUM, ALIASES_MAX.into())),
+            Some((id::MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX as u32)),
+            (expiry_s != self.asked_expiry_s()).then_some((id::SESSION_EXPIRY, expiry_s)),
+            (self.keep_alive_s != self.connect.keep_alive_s)
+                .then_some((id::SERVER_KEEP_ALIVE, keep_alive_s)),
+        ];
+        let numbers = numbers.into_iter().flatten();
+        let numbers = numbers.map(|(property, number)| (property, PropertyValue::Number(number)));
+        let assigned = self.assigned_id.clone().map(PropertyValue::Text);
+        let assigned = assigned.map(|text| (id::ASSIGNED_CLIENT_ID, text));
+        let properties = Properties(numbers.chain(assigned).collect());
+        ServerPacket::Connected { is_present: self.resumed_at.is_some(), properties }
+    }
 }

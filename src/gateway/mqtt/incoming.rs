@@ -8,18 +8,20 @@ use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
 use crate::domain::command::authorize::authorize;
-use crate::domain::command::{AnyUpdate, Command, SetByPath, UpdateWith};
+use crate::domain::command::{
+    AddTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill,
+};
 use crate::domain::id::SessionId;
 use crate::domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::domain::machine::Machine;
+use crate::domain::session::messaging::Messaging;
+use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
+use crate::domain::topic::specification::{Specification, TopicType};
 use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
 use crate::gateway::context::GatewayContext;
 use crate::protocol::ErrorCode;
-use crate::protocol::command::{ClientCommand, WireWill};
-use crate::protocol::topic::{WireSpecification, WireValue};
 
 /// Messages with QoS 1 or 2 that a client of version 5 may have unacknowledged.
 pub(super) const RECEIVE_MAXIMUM: u16 = 64;
@@ -45,10 +47,19 @@ pub(super) struct Incoming {
     unacknowledged: usize,
     /// Messages with QoS 2 that the client has not released.
     unreleased: BTreeSet<u16>,
+    /// The same of earlier connections. They do not count towards the Receive Maximum.
+    unreleased_before: BTreeSet<u16>,
+    /// The session records them.
+    is_lasting: bool,
 }
 
 impl Incoming {
-    pub(super) fn new(context: &Arc<GatewayContext>, session: SessionId) -> Self {
+    /// `lasting`: what the session has recorded, if it may outlast a connection.
+    pub(super) fn new(
+        context: &Arc<GatewayContext>,
+        session: SessionId,
+        lasting: Option<&Messaging>,
+    ) -> Self {
         Self {
             context: Arc::clone(context),
             session,
@@ -56,6 +67,8 @@ impl Incoming {
             adding: BTreeMap::new(),
             unacknowledged: 0,
             unreleased: BTreeSet::new(),
+            unreleased_before: lasting.into_iter().flat_map(Messaging::unreleased).collect(),
+            is_lasting: lasting.is_some(),
         }
     }
 
@@ -87,6 +100,9 @@ impl Incoming {
         match message.qos {
             Qos::AtMostOnce => return Ok(true),
             Qos::AtLeastOnce => self.unacknowledged += 1,
+            Qos::ExactlyOnce if self.unreleased_before.contains(&message.packet_id) => {
+                return Ok(false);
+            }
             Qos::ExactlyOnce if self.unreleased.insert(message.packet_id) => {}
             Qos::ExactlyOnce => return Ok(false),
         }
@@ -104,12 +120,20 @@ impl Incoming {
     }
 
     pub(super) fn is_unreleased(&self, packet_id: u16) -> bool {
-        self.unreleased.contains(&packet_id)
+        self.unreleased.contains(&packet_id) || self.unreleased_before.contains(&packet_id)
     }
 
     /// Frees the identifier of a message with QoS 2; false if it is not in use.
     pub(super) fn release(&mut self, packet_id: u16) -> bool {
-        self.unreleased.remove(&packet_id)
+        self.unreleased.remove(&packet_id) || self.unreleased_before.remove(&packet_id)
+    }
+
+    /// What has to be in the log before a release is completed: the next message with this identifier is another one.
+    pub(super) fn record_release(&self, number: u16) -> Action {
+        match self.is_lasting {
+            true => Action::of(Command::ReleaseMessage(ReleaseMessage { number })),
+            false => Action::Decided(Ok(())),
+        }
     }
 
     /// The addition of a topic has been answered: the state has its result.
@@ -117,50 +141,56 @@ impl Incoming {
         self.adding.remove(path);
     }
 
-    /// The commands of a message.
-    pub(super) fn publish(&mut self, message: &Publish, view: &Machine, now_ms: u64) -> Plan {
+    /// The commands of a message. `is_own`: a subscription of the client with No Local matches it.
+    pub(super) fn publish(
+        &mut self,
+        message: &Publish,
+        view: &Machine,
+        now_ms: u64,
+        is_own: bool,
+    ) -> Plan {
+        let sender = is_own.then_some(self.session);
+        let number =
+            (self.is_lasting && message.qos == Qos::ExactlyOnce).then_some(message.packet_id);
         self.plan(message, view, |path, value| {
-            let headers = message::headers_of(message, value.value_type, now_ms)
-                .map_err(|error| Refusal::new(ErrorCode::ValueTooLarge, error))?;
-            let options = UpdateOptions { always: true, transient: !message.retain, headers };
-            let update = AnyUpdate::ByPath(SetByPath { path: path.clone(), value });
-            Ok(Action::Update(Command::UpdateWith(UpdateWith { update, options }).encode()))
+            let options = options_of(message, &value, Some(now_ms), sender)?;
+            let update = SetByPath { path, value };
+            Ok(Command::PublishMessage(PublishMessage { update, options, number }))
         })
     }
 
-    /// The commands of a will. It has no delay, since the session ends with its connection.
+    /// The commands of a will.
     pub(super) fn will(&mut self, will: &Publish, view: &Machine) -> Plan {
-        self.plan(will, view, |path, TypedValue { value_type, bytes }| {
-            if !will.retain {
-                let text = "a will has to be retained: it becomes the value of its topic";
-                return Err(Refusal::new(ErrorCode::InvalidSpecification, text));
-            }
-            let value = WireValue { value_type: value_type.code(), bytes };
-            let will = Some(WireWill { path: path.to_string(), value, delay_ms: 0 });
-            Ok(Action::of(ClientCommand::SetWill { will }))
+        let delay_ms = u64::from(will.properties.number(id::WILL_DELAY).unwrap_or(0)) * 1_000;
+        self.plan(will, view, |path, value| {
+            let options = options_of(will, &value, None, None)?;
+            Ok(Command::SetWill(SetWill { will: Some(Will { path, value, delay_ms, options }) }))
         })
     }
 
+    /// Only a retained message adds a topic: others may have names that are never used again.
     fn plan(
         &mut self,
         message: &Publish,
         view: &Machine,
-        action: impl FnOnce(&TopicPath, TypedValue) -> Result<Action, Refusal>,
+        command: impl FnOnce(TopicPath, TypedValue) -> Result<Command, Refusal>,
     ) -> Plan {
         let planned = path_for(message).and_then(|path| {
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
             let topic_type = known.unwrap_or_else(|| message::type_for(message));
             let value = message::value_of(topic_type, &message.payload);
-            if known.is_none() || value.is_none() {
+            let adds = known.is_none() && message.retain;
+            if adds || value.is_none() {
                 self.check_permission(&path, view)?;
             }
             let value = value.ok_or_else(|| {
                 let text = format!("the payload is no value of the type {topic_type} of {path}");
                 Refusal::new(ErrorCode::IncompatibleValue, text)
             })?;
-            let action = action(&path, value)?;
-            let addition = known.is_none().then(|| self.add(path, topic_type));
+            let added = adds.then(|| path.clone());
+            let action = Action::of(command(path, value)?);
+            let addition = added.map(|path| self.add(path, topic_type));
             Ok(Plan { addition, action })
         });
         planned.unwrap_or_else(|refusal| Plan {
@@ -183,11 +213,20 @@ impl Incoming {
 
     fn add(&mut self, path: TopicPath, topic_type: TopicType) -> (TopicPath, Action) {
         self.adding.insert(path.clone(), topic_type);
-        let specification =
-            WireSpecification { topic_type: topic_type.code(), properties: BTreeMap::new() };
-        let add = ClientCommand::AddTopic { path: path.to_string(), specification };
-        (path, Action::of(add))
+        let add = AddTopic { path: path.clone(), specification: Specification::plain(topic_type) };
+        (path, Action::of(Command::AddTopic(add)))
     }
+}
+
+fn options_of(
+    message: &Publish,
+    value: &TypedValue,
+    now_ms: Option<u64>,
+    sender: Option<SessionId>,
+) -> Result<UpdateOptions, Refusal> {
+    let headers = message::headers_of(message, value.value_type, now_ms, sender)
+        .map_err(|error| Refusal::new(ErrorCode::ValueTooLarge, error))?;
+    Ok(UpdateOptions { always: true, transient: !message.retain, headers })
 }
 
 /// The path of a message that may be published.

@@ -5,10 +5,12 @@
 //! | QoS 0 or 1 | `mqtt-qos`; without it a value has the QoS of each subscription |
 //! | Content Type | `content-type` |
 //! | Payload Format Indicator | `mqtt-payload-format` |
-//! | Message Expiry Interval | `mqtt-expires`: the end, in milliseconds since 1970 |
+//! | Message Expiry Interval | `mqtt-expires`: the end, in milliseconds since 1970. Of a will, `mqtt-expiry`: the seconds |
 //! | Response Topic | `mqtt-response-topic` |
 //! | Correlation Data | `mqtt-correlation-data`, in base64 |
 //! | User Property | itself; all of them as JSON in `mqtt-user-properties` if a name is empty, repeated or one of these |
+//!
+//! `mqtt-sender` names the session of the publisher, if that has a matching subscription with No Local.
 
 use std::borrow::Cow;
 
@@ -17,6 +19,7 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use bytes::Bytes;
 
 use super::codec::{Properties, Property, PropertyValue, Publish, Qos, id};
+use crate::domain::id::SessionId;
 use crate::domain::topic::headers::{Headers, HeadersError};
 use crate::domain::topic::specification::TopicType;
 use crate::domain::topic::value::{self, TypedValue};
@@ -26,6 +29,8 @@ const QOS: &str = "mqtt-qos";
 const CONTENT_TYPE: &str = "content-type";
 const PAYLOAD_FORMAT: &str = "mqtt-payload-format";
 const EXPIRES: &str = "mqtt-expires";
+const EXPIRY: &str = "mqtt-expiry";
+const SENDER: &str = "mqtt-sender";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
 const USER_PROPERTIES: &str = "mqtt-user-properties";
@@ -79,11 +84,12 @@ pub(super) fn payload_of<'a>(
     }
 }
 
-/// The headers of a message to a topic of this type, at this time of the wall clock.
+/// The headers of a message to a topic of this type, at this time of the wall clock; that of a will is not known.
 pub(super) fn headers_of(
     message: &Publish,
     topic_type: TopicType,
-    now_ms: u64,
+    now_ms: Option<u64>,
+    sender: Option<SessionId>,
 ) -> Result<Headers, HeadersError> {
     let (mut headers, mut pairs): (Vec<(&str, Cow<'_, str>)>, Vec<_>) = (Vec::new(), Vec::new());
     match message.qos {
@@ -91,6 +97,7 @@ pub(super) fn headers_of(
         Qos::AtLeastOnce => headers.push((QOS, "1".into())),
         Qos::ExactlyOnce => {}
     }
+    headers.extend(sender.map(|session| (SENDER, session.to_string().into())));
     if topic_type == TopicType::Json && message.payload.is_empty() {
         headers.push((EMPTY, "1".into()));
     }
@@ -101,9 +108,12 @@ pub(super) fn headers_of(
             (id::PAYLOAD_FORMAT, PropertyValue::Number(format)) => {
                 (PAYLOAD_FORMAT, format.to_string().into())
             }
-            (id::MESSAGE_EXPIRY, PropertyValue::Number(seconds)) => {
-                (EXPIRES, (now_ms + u64::from(*seconds) * 1_000).to_string().into())
-            }
+            (id::MESSAGE_EXPIRY, PropertyValue::Number(seconds)) => match now_ms {
+                Some(now_ms) => {
+                    (EXPIRES, (now_ms + u64::from(*seconds) * 1_000).to_string().into())
+                }
+                None => (EXPIRY, seconds.to_string().into()),
+            },
             (_, PropertyValue::Data(data)) => (CORRELATION_DATA, BASE64.encode(data).into()),
             (_, PropertyValue::Pair(name, text)) => {
                 pairs.push((name.as_str(), text.as_str()));
@@ -129,21 +139,23 @@ pub(super) fn headers_of(
 pub(super) struct Envelope {
     /// That of the publisher.
     pub(super) qos: Qos,
+    /// When it expires, in milliseconds since 1970.
+    pub(super) expires_ms: Option<u64>,
+    pub(super) sender: Option<SessionId>,
+    /// Without what is left until it expires.
     pub(super) properties: Properties,
 }
 
 impl Envelope {
-    /// `None`: the message has expired. Headers that other clients wrote may hold anything: what MQTT forbids is left out.
-    pub(super) fn of<'a>(
-        headers: impl Iterator<Item = (&'a str, &'a str)>,
-        now_ms: u64,
-    ) -> Option<Self> {
+    /// Headers that other clients wrote may hold anything: what MQTT forbids is left out.
+    pub(super) fn of(headers: &Headers) -> Self {
         let (mut qos, mut properties) = (Qos::ExactlyOnce, Vec::<Property>::new());
+        let (mut expires_ms, mut sender) = (None, None);
         let pair = |(name, text): (String, String)| {
             let is_legal = !name.contains('\0') && !text.contains('\0');
             is_legal.then_some((id::USER_PROPERTY, PropertyValue::Pair(name, text)))
         };
-        for (name, text) in headers.filter(|(_, text)| !text.contains('\0')) {
+        for (name, text) in headers.iter().filter(|(_, text)| !text.contains('\0')) {
             let as_text = |property| Some((property, PropertyValue::Text(text.to_owned())));
             let property = match name {
                 QOS => {
@@ -158,10 +170,15 @@ impl Envelope {
                 CORRELATION_DATA => (BASE64.decode(text).ok())
                     .map(|data| (id::CORRELATION_DATA, PropertyValue::Data(data.into()))),
                 EXPIRES => {
-                    let Ok(end_ms) = text.parse::<u64>() else { continue };
-                    let left_s = end_ms.checked_sub(now_ms)?.div_ceil(1_000);
-                    let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
-                    Some((id::MESSAGE_EXPIRY, PropertyValue::Number(left_s)))
+                    expires_ms = text.parse().ok();
+                    None
+                }
+                EXPIRY if headers.get(EXPIRES).is_none() => {
+                    text.parse().ok().map(|time| (id::MESSAGE_EXPIRY, PropertyValue::Number(time)))
+                }
+                SENDER => {
+                    sender = text.parse().ok();
+                    None
                 }
                 USER_PROPERTIES => {
                     let pairs: Vec<_> = serde_json::from_str(text).unwrap_or_default();
@@ -173,7 +190,7 @@ impl Envelope {
             };
             properties.extend(property);
         }
-        Some(Self { qos, properties: Properties(properties) })
+        Self { qos, expires_ms, sender, properties: Properties(properties) }
     }
 }
 
@@ -202,13 +219,15 @@ mod tests {
         for second in ["a", "z", "", QOS, CONTENT_TYPE] {
             let pairs = vec![user("z", "1"), user(second, "2")];
             let message = message([fixed.clone(), pairs].concat(), "");
-            let headers = headers_of(&message, TopicType::Binary, 5_000).unwrap();
+            let headers = headers_of(&message, TopicType::Binary, None, None).unwrap();
             assert_eq!(headers.get("z").is_some(), second == "a");
-            let expected = Envelope { qos: Qos::AtLeastOnce, properties: message.properties };
-            assert_eq!(Envelope::of(headers.iter(), 5_001), Some(expected));
-            let later = Envelope::of(headers.iter(), 55_000).unwrap();
-            assert_eq!(later.properties.number(id::MESSAGE_EXPIRY), Some(10));
-            assert_eq!(Envelope::of(headers.iter(), 65_001), None);
+            assert_eq!(Envelope::of(&headers).properties, message.properties);
+            let sender = Some(SessionId(7));
+            let headers = headers_of(&message, TopicType::Binary, Some(5_000), sender).unwrap();
+            let mut properties = message.properties;
+            properties.0.remove(1);
+            let (qos, expires_ms) = (Qos::AtLeastOnce, Some(65_000));
+            assert_eq!(Envelope::of(&headers), Envelope { qos, expires_ms, sender, properties });
         }
     }
 
@@ -222,7 +241,7 @@ mod tests {
             for payload in [legal, ""] {
                 let message = message(Vec::new(), payload);
                 let value = value_of(topic_type, &message.payload).unwrap().bytes;
-                let headers = headers_of(&message, topic_type, 0).unwrap();
+                let headers = headers_of(&message, topic_type, None, None).unwrap();
                 assert_eq!(payload_of(topic_type, value.as_deref(), &headers), payload.as_bytes());
             }
             assert_eq!(value_of(topic_type, &illegal.into()), None);

@@ -1,10 +1,10 @@
-//! The front for MQTT 3.1.1 and 5, over TCP and TLS. A session ends with its connection.
+//! The front for MQTT 3.1.1 and 5, over TCP, TLS, WebSocket and QUIC.
 //!
 //! | from the client | file | to the client | file |
 //! |---|---|---|---|
 //! | CONNECT | `handshake.rs` | events as records | `outgoing/record.rs` |
-//! | packets and their answers | `conversation.rs` | records as messages, retained ones | `outgoing/mod.rs` |
-//! | messages as commands | `incoming.rs`, `commands.rs` | packet identifiers | `outgoing/window.rs` |
+//! | packets and their answers | `conversation/` | records as messages | `outgoing/mod.rs` |
+//! | messages as commands | `incoming.rs`, `commands.rs` | packet identifiers, receipts | `outgoing/window.rs`, `outgoing/ledger.rs` |
 //!
 //! | task | how many | ends with |
 //! |---|---|---|
@@ -15,6 +15,9 @@ mod codec;
 mod commands;
 mod connection;
 mod conversation;
+mod format;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handshake;
 mod incoming;
 mod message;
@@ -26,19 +29,20 @@ mod socket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use self::connection::Connection;
-use self::socket::{Socket, Stream};
+pub(super) use self::handshake::PACKET_BYTES_MAX;
+use self::socket::Socket;
+pub(super) use self::socket::Stream;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::session::inbox::Inbox;
 use crate::gateway::session::open::ClientAddress;
 use crate::gateway::tcp::{self, ListenError, TcpClient, TcpPort};
 use crate::supervisor::Task;
 use crate::telemetry::{event, metrics};
-use crate::transport::Endpoint;
 use crate::transport::tls::Identity;
+use crate::transport::{self, CloseCode, ConnectionPermit, Endpoint};
 
 /// A port for MQTT, before anything is accepted on it.
 pub struct MqttListener(TcpPort);
@@ -77,47 +81,79 @@ pub(super) fn start(
         "the listener for MQTT is open"
     );
     let shared = Arc::clone(context);
-    let serve = move |stream, client| serve(Arc::clone(&shared), tls.clone(), stream, client);
+    let serve = move |stream, client| serve_tcp(Arc::clone(&shared), tls.clone(), stream, client);
     let accepting =
         tcp::accept(Arc::clone(context), endpoint.clone(), listener, "MQTT client", serve);
     context.supervisor.spawn("MQTT listener", accepting)
 }
 
-/// One client, until its connection ends. Each part is in a separate box: a long session does not keep the memory of its
-/// handshake.
-async fn serve(
+/// One client of a port, until its connection ends.
+async fn serve_tcp(
     context: Arc<GatewayContext>,
     tls: Option<TlsAcceptor>,
     stream: std::net::TcpStream,
     client: TcpClient,
 ) {
     let Some(stream) = tcp::register(stream) else { return };
-    let Some((mut connection, inbox)) = Box::pin(connect(&context, tls, stream, &client)).await
+    let stream: Box<dyn Stream> = match tls {
+        None => Box::new(stream),
+        Some(acceptor) => match Box::pin(tcp::encrypt(&context, &acceptor, stream)).await {
+            Some(stream) => Box::new(stream),
+            None => return,
+        },
+    };
+    metrics::connection_accepted(tcp::EDGE);
+    serve(&context, stream, client.remote, &client.permit).await;
+    drop(client.placement);
+}
+
+/// One client of the port for native clients. Its first stream carries all packets.
+pub(super) async fn serve_quic(
+    context: &Arc<GatewayContext>,
+    connection: &transport::Connection,
+    permit: &ConnectionPermit,
+) {
+    let mut stop = context.supervisor.stop_signal();
+    let accepting =
+        tokio::time::timeout(context.limits.handshake_timeout, connection.accept_bytes());
+    tokio::select! {
+        accepted = accepting => if let Ok(Some(stream)) = accepted {
+            serve(context, Box::new(stream), connection.remote(), permit).await;
+        },
+        () = stop.stopped() => {}
+    }
+    connection.close(CloseCode(0), "ended");
+}
+
+/// One client, whatever carries its bytes, until its connection ends. Each part is in a separate box: a long session does
+/// not keep the memory of its handshake.
+pub(super) async fn serve(
+    context: &Arc<GatewayContext>,
+    stream: Box<dyn Stream>,
+    remote: SocketAddr,
+    permit: &ConnectionPermit,
+) {
+    let Some((mut connection, inbox)) = Box::pin(connect(context, stream, remote, permit)).await
     else {
         return;
     };
-    client.permit.authenticated();
+    permit.authenticated();
     metrics::sessions_hosted(context.registry.len());
     if Box::pin(connection.run(inbox)).await {
-        client.permit.penalize();
+        permit.penalize();
     }
     metrics::sessions_hosted(context.registry.len());
 }
 
-/// The handshakes of TLS and MQTT; `None` if the client is refused.
+/// The handshake; `None` if the client is refused.
 async fn connect(
     context: &Arc<GatewayContext>,
-    tls: Option<TlsAcceptor>,
-    stream: TcpStream,
-    TcpClient { remote, permit, .. }: &TcpClient,
+    stream: Box<dyn Stream>,
+    remote: SocketAddr,
+    permit: &ConnectionPermit,
 ) -> Option<(Box<Connection>, Box<Inbox>)> {
-    let stream: Box<dyn Stream> = match tls {
-        Some(acceptor) => Box::new(tcp::encrypt(context, &acceptor, stream).await?),
-        None => Box::new(stream),
-    };
-    metrics::connection_accepted(tcp::EDGE);
     let (mut socket, mut stop) = (Socket::new(stream), context.supervisor.stop_signal());
-    let client = ClientAddress { remote: *remote, network: permit.network(), certificate: None };
+    let client = ClientAddress { remote, network: permit.network(), certificate: None };
     let opened = tokio::select! {
         opened = handshake::open(context, &mut socket, &client) => opened,
         () = stop.stopped() => return None,

@@ -8,7 +8,21 @@ use std::borrow::Cow;
 use crate::domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
-pub(super) const SHARED: &str = "$share/";
+const SHARED: &str = "$share/";
+/// The longest name of a share.
+const SHARE_NAME_BYTES_MAX: usize = 256;
+
+pub(super) fn is_shared(filter: &str) -> bool {
+    filter.starts_with(SHARED)
+}
+
+/// A filter without the name of its share, if it has one; `None` if that is not legal \[MQTT-4.8.2-1, -2\].
+pub(super) fn without_share(filter: &str) -> Option<&str> {
+    let Some(shared) = filter.strip_prefix(SHARED) else { return Some(filter) };
+    let (name, filter) = shared.split_once('/')?;
+    ((1..=SHARE_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['+', '#']))
+        .then_some(filter)
+}
 
 fn has_only_percent_signs(level: &str) -> bool {
     level.bytes().all(|byte| byte == b'%')
@@ -108,6 +122,9 @@ mod tests {
         for illegal in ["", "a#", "#/a", "a/#/#", "a+/b", "+a"] {
             assert_eq!(selector_of(illegal), None, "{illegal}");
         }
+        let long = format!("$share/{}/a", "g".repeat(SHARE_NAME_BYTES_MAX + 1));
+        let shared = ["$share/g/a/+", "$share/g", "$share//a", "$share/+/a", &long];
+        assert_eq!(shared.map(without_share), [Some("a/+"), None, None, None, None]);
         for (filter, name, expected) in [
             ("a/#", "a", true),
             ("a/+", "a", false),

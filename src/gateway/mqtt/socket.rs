@@ -1,4 +1,4 @@
-//! A TCP connection that one task reads and writes at the same time, packet by packet. An idle one has no buffers.
+//! A connection that one task reads and writes at the same time, packet by packet. An idle one has no buffers.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,10 +12,13 @@ use super::codec::{Violation, take_packet};
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
 
-/// A connection with or without TLS.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+/// What carries the bytes of a connection.
+pub(in crate::gateway) trait Stream:
+    AsyncRead + AsyncWrite + Send + Unpin
+{
+}
 
-impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 pub(super) struct Socket {
     stream: Box<dyn Stream>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::gateway::context::GatewayContext;
+use crate::gateway::mqtt;
 use crate::gateway::native::connection;
 use crate::gateway::native::handshake;
 use crate::protocol::ErrorCode;
@@ -45,6 +46,9 @@ async fn serve(context: Arc<GatewayContext>, accepting: Accepting, _placement: P
     };
     // A handshake that fails is counted by the transport.
     let Ok(connection) = completed else { return };
+    if let Some(permit) = connection.mqtt_permit() {
+        return Box::pin(mqtt::serve_quic(&context, &connection, permit)).await;
+    }
     let nodes = context.node_addresses();
     serve_connection(context, connection, nodes).await;
 }

@@ -181,6 +181,7 @@ mod tests {
                     value,
                     headers,
                     transient,
+                    dealt: &[],
                     base,
                 })
             }

@@ -150,6 +150,7 @@ pub(super) fn start(
 fn router(context: &Arc<WebContext>) -> Router {
     let guarded = Router::new()
         .route("/v1/ws", get(socket::upgrade))
+        .route("/mqtt", get(socket::mqtt::upgrade))
         .route("/v1/nodes", get(nodes))
         .merge(events::routes())
         .merge(rest::routes())

@@ -306,7 +306,12 @@ mod tests {
             Command::SetByPath(SetByPath { path: path.clone(), value: value() }),
             Command::PublishWill(PublishWill {
                 session: SessionId(1),
-                will: Will { path: path.clone(), value: value(), delay_ms: 0 },
+                will: Will {
+                    path: path.clone(),
+                    value: value(),
+                    delay_ms: 0,
+                    options: Default::default(),
+                },
             }),
         ];
         let proposal =
@@ -337,7 +342,7 @@ mod tests {
                 derivation,
             });
             let (value, headers) = (None, Headers::none());
-            event(offset, Effect::Value { topic, value, headers, transient: false })
+            event(offset, Effect::Value { topic, value, headers, transient: false, dealt: None })
         };
         let value = |offset| published(offset, 0);
         assert!(ineffective(3, &[value(0), value(1), value(2)]).is_empty());

@@ -511,6 +511,8 @@ fn value_of(command: Bytes, path: &TopicPath) -> Option<(Option<Bytes>, Headers)
     let command = Command::decode(command).ok()?;
     let options = match &command {
         Command::UpdateWith(update) => Some(&update.options),
+        Command::PublishMessage(message) => Some(&message.options),
+        Command::PublishWill(published) => Some(&published.will.options),
         _ => None,
     };
     let (value, options) = match command.target() {

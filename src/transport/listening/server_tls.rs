@@ -8,6 +8,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 
+use crate::protocol::MQTT_ALPN;
 use crate::transport::authority::Verifier;
 use crate::transport::error::TlsError;
 use crate::transport::profile::{
@@ -58,6 +59,7 @@ impl ServerTls {
         };
         let mut tls = builder.with_cert_resolver(Arc::new(identity.clone()));
         tls.alpn_protocols = vec![role.alpn().to_vec()];
+        tls.alpn_protocols.extend((role == EndpointRole::Client).then(|| MQTT_ALPN.to_vec()));
         tls.session_storage = Arc::new(NoServerSessionStorage {});
         tls.send_tls13_tickets = 0;
         let crypto = QuicServerConfig::try_from(tls).map_err(|_| TlsError::NoCipherSuite)?;

@@ -67,7 +67,12 @@ impl ClientLife {
         client.sender.send(OTHER, &add("state", &[]));
         client.sender.send(session, &add("own", &[("REMOVAL", "when this session closes")]));
         let value = TypedValue { value_type: TopicType::String, bytes: Some("gone".into()) };
-        let will = Some(Will { path: path("state"), value, delay_ms: delay * 1_000 });
+        let will = Some(Will {
+            path: path("state"),
+            value,
+            delay_ms: delay * 1_000,
+            options: Default::default(),
+        });
         let set = client.sender.send(session, &Command::SetWill(SetWill { will }));
         assert_eq!(set, Outcome::Done);
         client.sender.time_ms = START_MS;

@@ -15,6 +15,7 @@ use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::name::NodeName;
 use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::replicated::ReplicatedTopics;
+use quorate::gateway::Gateway;
 use quorate::node::{Environment, Network, Node as QuorateNode, SimulatedNode};
 use quorate::peer::{Authority, Identity};
 use quorate::protocol::peer_message::PEER_VERSIONS;
@@ -25,6 +26,7 @@ use quorate::transport::certificate::{Pem, make_ca, make_node};
 use quorate_storage::disk::{Disk, SimulatedDisk};
 use quorate_storage::index::{IndexLocation, MemoryStore};
 use quorate_storage::inspect::{Severity, inspect, verify};
+use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
 use super::Pace;
@@ -142,6 +144,7 @@ type Stopping = Pin<Box<dyn Future<Output = ()>>>;
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) replication: Replication,
+    gateway: Gateway,
 }
 
 /// Settings that all machines of a cluster share.
@@ -290,6 +293,13 @@ impl Machine {
         status.leads.then_some(status.term)
     }
 
+    /// Lets the node serve a client of MQTT; the stream is closed if it does not run.
+    pub(crate) fn serve_mqtt(&self, stream: DuplexStream, remote: SocketAddr) {
+        if let Some((running, host)) = self.running().zip(self.host()) {
+            host.enter(|| running.gateway.serve_mqtt(stream, remote));
+        }
+    }
+
     pub(crate) fn host(&self) -> Option<&Host> {
         self.power.as_ref().map(|power| &power.host)
     }
@@ -366,9 +376,10 @@ impl Machine {
                 };
                 let exit = match started {
                     Ok(node) => {
-                        let replication = node.replication().clone();
+                        let (replication, gateway) =
+                            (node.replication().clone(), node.gateway().clone());
                         *serving.lock().unwrap_or_else(PoisonError::into_inner) =
-                            Some(Running { replication });
+                            Some(Running { replication, gateway });
                         node.run_until_stopped(stopping).await
                     }
                     Err(error) => {

@@ -22,7 +22,8 @@
 //!              holder = session u64 · scope u8 · request u64
 //! 13 removal   topic u64 · added at u64 · version u64 · conditions u8 (from version 9 on + 128 with an author)
 //!              · (since u64 + 1, or 0)* · [text principal · texts roles] · sessions u64*
-//! 14 will      session u64 · due u64 + 1, or 0 · delay u64 · flags u8 · text path · value
+//! 14 will      session u64 · due u64 + 1, or 0 · delay u64 · flags u8 · text path · [headers, from feature level 6 on] · value
+//!              flags and headers as in an update record
 //! 15 security  version u64 · rights version u32, from version 8 on
 //! 16 rule      of the store before its oldest revision u8 · text statement
 //! 17 revision  id u64 · version u64 · index u64 · wall time u64 · replaces u8 · text principal · text script
@@ -45,6 +46,8 @@
 //! 34 passing   number u64 · depth u8 · text path · next view u64 · command u64 · flags u8 (1 value, 2 transient, 4 headers)
 //!              · [text headers] · [value], from version 9 on
 //! 35 unused    opened entry u64 · session u64, from feature level 6 on
+//! 36 messaging session u64 · receipts (see `session/messaging/receipts.rs`) · unreleased u16*, from feature level 6 on
+//! 37 named     session u64 · since u64 · renewed u64 · flags u8 (1 queued, 2 shared) · options u64 · text name · text selector
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -78,3 +81,5 @@ pub(super) const MAPPING: u8 = 32;
 pub(super) const REMOTE: u8 = 33;
 pub(super) const PASSING: u8 = 34;
 pub(super) const UNUSED: u8 = 35;
+pub(super) const MESSAGING: u8 = 36;
+pub(super) const SUBSCRIPTION: u8 = 37;

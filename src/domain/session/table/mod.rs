@@ -4,6 +4,7 @@ pub(in crate::domain) mod admission;
 mod handlers;
 mod interests;
 mod lock_usage;
+mod messaging;
 mod unused;
 mod usage;
 mod wills;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use self::messaging::MessagingTable;
 use self::unused::UnusedSessions;
 pub(in crate::domain) use self::usage::Bounds;
 use super::handlers::HandlerTable;
@@ -44,6 +46,7 @@ pub struct SessionTable {
     wills: WillTable,
     handlers: HandlerTable,
     unused: UnusedSessions,
+    messaging: MessagingTable,
 }
 
 impl SessionTable {
@@ -148,6 +151,7 @@ impl SessionTable {
             .wrapping_add(self.wills.recomputed_hash())
             .wrapping_add(self.handlers.recomputed_hash())
             .wrapping_add(self.unused.recomputed_hash())
+            .wrapping_add(self.messaging.recomputed_hash())
     }
 
     /// The part's share of the state hash as it was before version 2 of snapshots.
@@ -225,6 +229,7 @@ impl SessionTable {
         if self.handlers.sessions().any(|session| self.get(session).is_none()) {
             return Err("a session that has ended has a handler");
         }
+        self.check_messaging()?;
         self.wills.check()?;
         self.handlers.check()?;
         self.locks.check()
@@ -234,7 +239,7 @@ impl SessionTable {
     pub(in crate::domain) fn hash(&self) -> u64 {
         let parts =
             [self.locks.hash(), self.wills.hash(), self.handlers.hash(), self.unused.hash()];
-        parts.into_iter().fold(self.sum.value(), u64::wrapping_add)
+        parts.into_iter().chain([self.messaging.hash()]).fold(self.sum.value(), u64::wrapping_add)
     }
 
     /// The principal of a session; empty if it is anonymous or has ended.
@@ -319,6 +324,7 @@ impl SessionTable {
             Transition::Ended => {
                 self.remove(id);
                 self.handlers.remove_all_of(id);
+                self.messaging.remove(id);
                 self.wills.reschedule(id, None);
             }
             Transition::Unchanged => {}

@@ -261,6 +261,6 @@ impl Derivation<'_, '_> {
             let passed = || PassedValue::new(index, value.clone(), headers.clone(), transient);
             self.views.pass_on(&topic, turn, passed);
         }
-        self.effects.push(Effect::Value { topic, value, headers, transient });
+        self.effects.push(Effect::Value { topic, value, headers, transient, dealt: None });
     }
 }

@@ -168,7 +168,7 @@ impl Derivation<'_, '_> {
                 Effect::Value { topic, transient, .. } if is_kept(topic, *transient) => {
                     note(&mut self.open, self.views, topic, Occasion::VALUE);
                 }
-                Effect::Value { topic, value, headers, transient } => {
+                Effect::Value { topic, value, headers, transient, .. } => {
                     let (headers, transient) = (headers.clone(), *transient);
                     let value = || PassedValue::new(index, value.clone(), headers, transient);
                     self.views.pass_on(topic, None, value);

@@ -250,6 +250,7 @@ mod tests {
                 value: None,
                 headers: Headers::none(),
                 transient: false,
+                dealt: None,
             },
         }
     }

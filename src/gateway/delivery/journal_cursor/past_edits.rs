@@ -174,7 +174,8 @@ mod tests {
         let original = original.map(|original| ("$original", original.to_string()));
         let headers: Vec<_> = [sequence].into_iter().chain(original).collect();
         let (value, headers) = (None, Headers::new(headers).unwrap());
-        let effect = Effect::Value { topic: Arc::new(topic), value, headers, transient: false };
+        let effect =
+            Effect::Value { topic: Arc::new(topic), value, headers, transient: false, dealt: None };
         Event { position: Position { index: Index::new(entry, 0), ordinal: 0 }, last: true, effect }
     }
 

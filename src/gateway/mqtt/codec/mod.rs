@@ -3,6 +3,8 @@
 //! Numbers in brackets name statements of the OASIS standard of version 5.
 
 mod client_packet;
+#[cfg(test)]
+mod oracles;
 mod properties;
 mod reader;
 mod server_packet;
@@ -66,7 +68,6 @@ impl Reason {
     pub(super) const QUOTA_EXCEEDED: Self = Self(0x97);
     pub(super) const ADMINISTRATIVE_ACTION: Self = Self(0x98);
     pub(super) const INVALID_PAYLOAD: Self = Self(0x99);
-    pub(super) const NO_SHARED_SUBSCRIPTIONS: Self = Self(0x9e);
 
     pub(super) fn is_failure(self) -> bool {
         self.0 >= Self::UNSPECIFIED.0

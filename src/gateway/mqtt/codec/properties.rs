@@ -18,6 +18,7 @@ pub(in crate::gateway::mqtt) mod id {
     pub(in crate::gateway::mqtt) const SUBSCRIPTION_ID: u8 = 0x0b;
     pub(in crate::gateway::mqtt) const SESSION_EXPIRY: u8 = 0x11;
     pub(in crate::gateway::mqtt) const ASSIGNED_CLIENT_ID: u8 = 0x12;
+    pub(in crate::gateway::mqtt) const SERVER_KEEP_ALIVE: u8 = 0x13;
     pub(in crate::gateway::mqtt) const AUTHENTICATION_METHOD: u8 = 0x15;
     pub(in crate::gateway::mqtt) const AUTHENTICATION_DATA: u8 = 0x16;
     pub(in crate::gateway::mqtt) const REQUEST_PROBLEM_INFORMATION: u8 = 0x17;
@@ -30,7 +31,6 @@ pub(in crate::gateway::mqtt) mod id {
     pub(in crate::gateway::mqtt) const TOPIC_ALIAS: u8 = 0x23;
     pub(in crate::gateway::mqtt) const USER_PROPERTY: u8 = 0x26;
     pub(in crate::gateway::mqtt) const MAXIMUM_PACKET_SIZE: u8 = 0x27;
-    pub(in crate::gateway::mqtt) const SHARED_SUBSCRIPTIONS: u8 = 0x2a;
 }
 
 /// Where a client sends properties, as bits.
@@ -69,6 +69,7 @@ const TABLE: [(u8, Form, u8); 21] = [
     (id::SUBSCRIPTION_ID, Form::Variable, place::SUBSCRIBE),
     (id::SESSION_EXPIRY, Form::FourBytes, place::CONNECT | place::DISCONNECT),
     (id::ASSIGNED_CLIENT_ID, Form::Text, place::NONE),
+    (id::SERVER_KEEP_ALIVE, Form::TwoBytes, place::NONE),
     (id::AUTHENTICATION_METHOD, Form::Text, place::CONNECT),
     (id::AUTHENTICATION_DATA, Form::Data, place::CONNECT),
     (id::REQUEST_PROBLEM_INFORMATION, Form::Flag, place::CONNECT),
@@ -81,7 +82,6 @@ const TABLE: [(u8, Form, u8); 21] = [
     (id::TOPIC_ALIAS, Form::TwoBytes, place::PUBLISH),
     (id::USER_PROPERTY, Form::Pair, place::ALL),
     (id::MAXIMUM_PACKET_SIZE, Form::FourBytes, place::CONNECT),
-    (id::SHARED_SUBSCRIPTIONS, Form::Flag, place::NONE),
 ];
 
 /// Numbers that may not be 0. An alias of 0 has a separate reason code.
@@ -155,13 +155,8 @@ impl Properties {
         }
     }
 
-    /// Bytes that [`put`](Self::put) writes.
-    pub(super) fn bytes(&self) -> usize {
-        let bytes = self.content_bytes();
-        variable_bytes(bytes) + bytes
-    }
-
-    fn content_bytes(&self) -> usize {
+    /// Bytes that [`put_content`](Self::put_content) writes.
+    pub(super) fn content_bytes(&self) -> usize {
         let bytes = |(property, value): &Property| match (value, row_of(*property)) {
             (PropertyValue::Number(_), Some((Form::Flag, _))) => 1,
             (PropertyValue::Number(_), Some((Form::TwoBytes, _))) => 2,
@@ -179,6 +174,11 @@ impl Properties {
     /// Writes their length and them.
     pub(super) fn put(&self, buffer: &mut BytesMut) {
         put_variable(buffer, self.content_bytes());
+        self.put_content(buffer);
+    }
+
+    /// Writes them without their length.
+    pub(in crate::gateway::mqtt) fn put_content(&self, buffer: &mut BytesMut) {
         for (property, value) in &self.0 {
             buffer.put_u8(*property);
             match value {

@@ -9,8 +9,13 @@ use super::{Acknowledgement, Qos, Reason, Step, Version};
 /// Every packet but PUBLISH.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::gateway::mqtt) enum ServerPacket {
-    /// CONNACK. No session is ever present.
-    Connected(Reason, Properties),
+    /// CONNACK that accepts a client.
+    Connected {
+        is_present: bool,
+        properties: Properties,
+    },
+    /// CONNACK that does not.
+    Refused(Reason),
     Acknowledgement(Acknowledgement),
     /// SUBACK; a granted QoS is the number of its reason.
     Subscribed {
@@ -53,7 +58,7 @@ impl ServerPacket {
 
     fn first_byte(&self) -> u8 {
         match self {
-            Self::Connected(..) => 0x20,
+            Self::Connected { .. } | Self::Refused(_) => 0x20,
             Self::Acknowledgement(Acknowledgement { step: Step::Released, .. }) => 0x62,
             Self::Acknowledgement(Acknowledgement { step, .. }) => (*step as u8) << 4,
             Self::Subscribed { .. } => 0x90,
@@ -65,7 +70,8 @@ impl ServerPacket {
 
     fn body_of_three(&self, body: &mut BytesMut) -> Option<u8> {
         match self {
-            Self::Connected(reason, _) => body.put_slice(&[0, return_code(*reason)]),
+            Self::Connected { is_present, .. } => body.put_slice(&[(*is_present).into(), 0]),
+            Self::Refused(reason) => body.put_slice(&[0, return_code(*reason)]),
             Self::Acknowledgement(Acknowledgement { packet_id, .. })
             | Self::Unsubscribed { packet_id, .. } => body.put_u16(*packet_id),
             Self::Subscribed { packet_id, reasons } => {
@@ -80,14 +86,18 @@ impl ServerPacket {
 
     fn body_of_five(&self, body: &mut BytesMut, explanation: &str) -> u8 {
         let mut properties = match self {
-            Self::Connected(_, properties) => properties.clone(),
+            Self::Connected { properties, .. } => properties.clone(),
             _ => Properties::default(),
         };
         if !explanation.is_empty() {
             properties.0.push((id::REASON_STRING, PropertyValue::Text(explanation.to_owned())));
         }
         match self {
-            Self::Connected(reason, _) => {
+            Self::Connected { is_present, .. } => {
+                body.put_slice(&[(*is_present).into(), 0]);
+                properties.put(body);
+            }
+            Self::Refused(reason) => {
                 body.put_slice(&[0, reason.0]);
                 properties.put(body);
             }
@@ -116,7 +126,6 @@ impl ServerPacket {
 /// The code of a CONNACK of version 3.1.1.
 fn return_code(reason: Reason) -> u8 {
     match reason {
-        Reason::SUCCESS => 0,
         Reason::UNSUPPORTED_VERSION => 1,
         Reason::INVALID_CLIENT_ID => 2,
         Reason::BAD_CREDENTIALS => 4,
@@ -137,8 +146,10 @@ pub(in crate::gateway::mqtt) struct OutgoingPublish<'a> {
     pub(in crate::gateway::mqtt) retain: bool,
     /// Not written with QoS 0.
     pub(in crate::gateway::mqtt) packet_id: u16,
-    /// `None` in version 3.1.1.
-    pub(in crate::gateway::mqtt) properties: Option<Properties>,
+    /// The flag DUP.
+    pub(in crate::gateway::mqtt) is_repeated: bool,
+    /// Those that all clients get, encoded, and those of this one; `None` in version 3.1.1.
+    pub(in crate::gateway::mqtt) properties: Option<(&'a [u8], Properties)>,
     pub(in crate::gateway::mqtt) payload: &'a [u8],
 }
 
@@ -146,20 +157,27 @@ impl OutgoingPublish<'_> {
     /// Appends it; false, and nothing is appended, if it has more than `bytes_max`.
     pub(in crate::gateway::mqtt) fn put(&self, buffer: &mut BytesMut, bytes_max: usize) -> bool {
         let has_id = self.qos != Qos::AtMostOnce;
-        let properties = self.properties.as_ref().map_or(0, Properties::bytes);
+        let content = self.properties.as_ref().map(|(all, own)| all.len() + own.content_bytes());
+        let properties = content.map_or(0, |bytes| variable_bytes(bytes) + bytes);
         let body = 2 + self.name.len() + 2 * usize::from(has_id) + properties + self.payload.len();
         if packet_bytes(body) > bytes_max {
             return false;
         }
         buffer.reserve(packet_bytes(body));
-        buffer.put_u8(0x30 | ((self.qos as u8) << 1) | u8::from(self.retain));
+        buffer.put_u8(
+            0x30 | (u8::from(self.is_repeated) << 3)
+                | ((self.qos as u8) << 1)
+                | u8::from(self.retain),
+        );
         put_variable(buffer, body);
         put_data(buffer, self.name.as_bytes());
         if has_id {
             buffer.put_u16(self.packet_id);
         }
-        if let Some(properties) = &self.properties {
-            properties.put(buffer);
+        if let Some(((all, own), bytes)) = self.properties.as_ref().zip(content) {
+            put_variable(buffer, bytes);
+            buffer.put_slice(all);
+            own.put_content(buffer);
         }
         buffer.put_slice(self.payload);
         true
@@ -174,7 +192,7 @@ mod tests {
     fn an_explanation_is_left_out_if_the_packet_would_be_too_large() {
         let written = |version, bytes_max| {
             let mut buffer = BytesMut::new();
-            let packet = ServerPacket::Connected(Reason::NOT_AUTHORIZED, Properties::default());
+            let packet = ServerPacket::Refused(Reason::NOT_AUTHORIZED);
             packet.put(&mut buffer, version, "no", bytes_max);
             buffer.to_vec()
         };

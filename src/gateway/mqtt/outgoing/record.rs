@@ -1,88 +1,132 @@
 //! The items of a session's events in the form that its connection reads them.
 //!
-//! They are encoded once for all sessions of a worker. Flags, packet identifier and subscription identifiers of a
-//! PUBLISH differ by session, so each connection makes its packets of these records.
+//! They are encoded once for all sessions of a worker, with the properties that all clients get. Flags, packet identifier,
+//! alias and subscription identifiers of a PUBLISH differ by session, so each connection makes its packets of these records.
 //!
 //! ```text
-//! 1 (value)     index u64 · transient u8 · path · headers · payload, each of the three behind its length u32
-//! 2 (selected)  entry u64 · request u64
-//! 3 (reset)
+//! 1 (value)     position · QoS u8 · transient u8 · expires u64 · sender u64 · dealt · path · properties · payload
+//!               each of the last four behind its length u32
+//! 2 (selected)  position · request u64
+//! 3 (progress)  position
+//! 4 (reset)
+//! position = index u64 · ordinal u32
 //! ```
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use crate::domain::id::Index;
+use crate::domain::id::{Index, Position, SessionId};
 use crate::gateway::delivery::item::{Encoding, Item};
-use crate::gateway::mqtt::message::payload_of;
+use crate::gateway::mqtt::codec::Qos;
+use crate::gateway::mqtt::message::{Envelope, payload_of};
 
 pub(in crate::gateway::mqtt) const RECORDS: Encoding = Encoding::new(4, put).stateless();
 
 const VALUE: u8 = 1;
 const SELECTED: u8 = 2;
-const RESET: u8 = 3;
+const PROGRESS: u8 = 3;
+const RESET: u8 = 4;
+/// In place of the time at which a message expires.
+pub(super) const NEVER: u64 = u64::MAX;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) enum Record<'a> {
-    Value(ValueRecord<'a>),
-    /// The selections have changed after this entry, by this request or by other sessions.
-    Selected {
-        entry: u64,
-        request: u64,
-    },
+pub(super) enum Record<'a> {
+    Value(Position, ValueRecord<'a>),
+    /// The selections have changed here, by this request or by other sessions.
+    Selected(Position, u64),
+    /// No further event is at or before this position.
+    Progress(Position),
     /// Events are missing.
     Reset,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) struct ValueRecord<'a> {
-    /// The command that has published it.
-    pub(in crate::gateway::mqtt) index: Index,
-    pub(in crate::gateway::mqtt) transient: bool,
-    pub(in crate::gateway::mqtt) path: &'a str,
-    /// As CBOR.
-    pub(in crate::gateway::mqtt) headers: &'a [u8],
-    pub(in crate::gateway::mqtt) payload: &'a [u8],
+pub(super) struct ValueRecord<'a> {
+    pub(super) message: Message<'a>,
+    pub(super) transient: bool,
+    /// That of the cluster if the message names none.
+    pub(super) sender: SessionId,
+    dealt: &'a [[u8; 8]],
+    pub(super) path: &'a str,
+}
+
+/// What all clients get of a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Message<'a> {
+    /// That of the publisher.
+    pub(super) qos: Qos,
+    /// In milliseconds since 1970.
+    pub(super) expires_ms: u64,
+    /// Encoded, without their length.
+    pub(super) properties: &'a [u8],
+    pub(super) payload: &'a [u8],
 }
 
 fn put(buffer: &mut BytesMut, item: &Item<'_>) {
     match *item {
-        Item::Value { position, path, topic_type, value, headers, transient, .. } => {
-            buffer.put_u8(VALUE);
-            buffer.put_u64(position.index.0);
-            buffer.put_u8(transient.into());
-            let payload = payload_of(topic_type, value, headers);
-            for field in [path.as_bytes(), headers.as_bytes(), &payload] {
+        Item::Value { position, path, topic_type, value, headers, transient, dealt, .. } => {
+            let Envelope { qos, expires_ms, sender, properties } = Envelope::of(headers);
+            put_head(buffer, VALUE, position);
+            buffer.put_slice(&[qos as u8, transient.into()]);
+            buffer.put_u64(expires_ms.unwrap_or(NEVER));
+            buffer.put_u64(sender.unwrap_or(SessionId::CLUSTER).0);
+            buffer.put_u32(size_of_val(dealt) as u32);
+            dealt.iter().for_each(|since| buffer.put_u64(since.0));
+            let mut encoded = BytesMut::new();
+            properties.put_content(&mut encoded);
+            for field in [path.as_bytes(), &encoded, &payload_of(topic_type, value, headers)] {
                 buffer.put_u32(field.len() as u32);
                 buffer.put_slice(field);
             }
         }
         Item::Initial { position, request, .. } => {
-            buffer.put_u8(SELECTED);
-            buffer.put_u64(position.index.entry());
+            put_head(buffer, SELECTED, position);
             buffer.put_u64(request);
         }
+        Item::Progress { position } => put_head(buffer, PROGRESS, position),
         Item::Reset { .. } => buffer.put_u8(RESET),
         _ => {}
     }
 }
 
+fn put_head(buffer: &mut BytesMut, kind: u8, Position { index, ordinal }: Position) {
+    buffer.put_u8(kind);
+    buffer.put_u64(index.0);
+    buffer.put_u32(ordinal);
+}
+
 impl<'a> Record<'a> {
     /// Takes the next record from whole ones; `None` at their end.
-    pub(in crate::gateway::mqtt) fn take(records: &mut &'a [u8]) -> Option<Self> {
-        Some(match records.try_get_u8().ok()? {
-            VALUE => Self::Value(ValueRecord {
-                index: Index(records.try_get_u64().ok()?),
-                transient: records.try_get_u8().ok()? == 1,
-                path: std::str::from_utf8(field(records)?).ok()?,
-                headers: field(records)?,
-                payload: field(records)?,
-            }),
-            SELECTED => {
-                let (entry, request) = (records.try_get_u64().ok()?, records.try_get_u64().ok()?);
-                Self::Selected { entry, request }
-            }
-            _ => Self::Reset,
+    pub(super) fn take(records: &mut &'a [u8]) -> Option<Self> {
+        let kind = records.try_get_u8().ok()?;
+        if kind == RESET {
+            return Some(Self::Reset);
+        }
+        let index = Index(records.try_get_u64().ok()?);
+        let position = Position { index, ordinal: records.try_get_u32().ok()? };
+        Some(match kind {
+            VALUE => Self::Value(position, ValueRecord::take(records)?),
+            SELECTED => Self::Selected(position, records.try_get_u64().ok()?),
+            _ => Self::Progress(position),
         })
+    }
+}
+
+impl<'a> ValueRecord<'a> {
+    fn take(records: &mut &'a [u8]) -> Option<Self> {
+        let qos = Qos::of(records.try_get_u8().ok()?)?;
+        let transient = records.try_get_u8().ok()? == 1;
+        let expires_ms = records.try_get_u64().ok()?;
+        let sender = SessionId(records.try_get_u64().ok()?);
+        let (dealt, path) =
+            (field(records)?.as_chunks().0, std::str::from_utf8(field(records)?).ok()?);
+        let (properties, payload) = (field(records)?, field(records)?);
+        let message = Message { qos, expires_ms, properties, payload };
+        Some(Self { message, transient, sender, dealt, path })
+    }
+
+    /// Whether the shared subscription that this command has made gets it.
+    pub(super) fn is_dealt_to(&self, since: Index) -> bool {
+        self.dealt.contains(&since.0.to_be_bytes())
     }
 }
 

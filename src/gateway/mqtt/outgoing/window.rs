@@ -2,159 +2,378 @@
 
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
-
-use super::subscriptions::Wanted;
-use crate::gateway::mqtt::codec::{
-    Acknowledgement, OutgoingPublish, PropertyValue, Qos, Reason, Step, Version, id,
-};
-use crate::gateway::mqtt::message::Envelope;
+use super::ledger::{Ledger, POSITIONAL_IDS, positional_id};
+use crate::domain::id::{Index, Position};
+use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
+use crate::gateway::mqtt::codec::{Acknowledgement, Qos, Reason, Step};
 
 /// Messages with QoS 1 or 2 that a client has not acknowledged, whatever it allows.
-pub(in crate::gateway::mqtt) const IN_FLIGHT_MAX: usize = 1_024;
+const IN_FLIGHT_MAX: usize = 1_024;
 
-/// A message before it has the form for one client.
-#[derive(Debug)]
-pub(in crate::gateway::mqtt) struct Message<'a> {
-    pub(in crate::gateway::mqtt) name: &'a str,
-    pub(in crate::gateway::mqtt) retain: bool,
-    pub(in crate::gateway::mqtt) envelope: Envelope,
-    pub(in crate::gateway::mqtt) payload: &'a [u8],
+/// Where a message comes from.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Source {
+    Event(Position),
+    /// The value that the command `version` has set, for the subscription that `renewed` has asked for.
+    Retained {
+        version: Index,
+        renewed: Index,
+    },
+}
+
+impl Source {
+    fn position(self) -> Position {
+        match self {
+            Self::Event(position) => position,
+            Self::Retained { version, .. } => Position { index: version, ordinal: u32::MAX },
+        }
+    }
+}
+
+/// How a message is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Ticket {
+    pub(super) qos: Qos,
+    pub(super) packet_id: u16,
+    /// The client may have received it before.
+    pub(super) is_repeated: bool,
+}
+
+impl Ticket {
+    pub(super) const AT_MOST_ONCE: Self =
+        Self { qos: Qos::AtMostOnce, packet_id: 0, is_repeated: false };
+}
+
+/// Why a message is not sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Withheld {
+    /// Until the client has acknowledged others.
+    Waits,
+    Dropped,
+}
+
+/// What the receipts may not pass before a message is acknowledged.
+#[derive(Debug, Clone, Copy)]
+enum Bound {
+    None,
+    /// The position before its event.
+    Position(Position),
+    /// The renewal of its subscription.
+    Retained(Index),
 }
 
 #[derive(Debug)]
 pub(in crate::gateway::mqtt) struct Window {
-    version: Version,
     in_flight_max: usize,
-    packet_bytes_max: usize,
     /// The step that is expected of the client for each packet identifier.
-    in_flight: BTreeMap<u16, Step>,
+    in_flight: BTreeMap<u16, (Step, Bound)>,
     last_id: u16,
+    /// `None` if the session ends with its connection.
+    pub(super) ledger: Option<Box<Ledger>>,
+    /// Messages with QoS 2 that were sent on an earlier connection, and not on this one so far.
+    unmet: usize,
 }
 
 impl Window {
-    /// For a client with this Receive Maximum and Maximum Packet Size.
-    pub(in crate::gateway::mqtt) fn new(
-        version: Version,
-        receive_maximum: Option<u32>,
-        packet_bytes_max: usize,
-    ) -> Self {
+    /// For a client with this Receive Maximum.
+    pub(super) fn new(receive_maximum: Option<u32>, ledger: Option<Ledger>) -> Self {
         let allowed = receive_maximum.map_or(usize::MAX, |most| most as usize);
-        let in_flight_max = allowed.min(IN_FLIGHT_MAX);
-        Self { version, in_flight_max, packet_bytes_max, in_flight: BTreeMap::new(), last_id: 0 }
-    }
-
-    pub(in crate::gateway::mqtt) fn is_full(&self) -> bool {
-        self.in_flight.len() >= self.in_flight_max
-    }
-
-    /// Appends the PUBLISH of a message, unless that is too large for the client \[MQTT-3.1.2-25\].
-    pub(in crate::gateway::mqtt) fn send(
-        &mut self,
-        output: &mut BytesMut,
-        message: Message<'_>,
-        wanted: Wanted,
-    ) {
-        let Message { name, retain, envelope: Envelope { qos, mut properties }, payload } = message;
-        let qos = qos.min(wanted.qos);
-        let properties = (self.version == Version::Five).then(|| {
-            let ids = wanted.subscription_ids.into_iter().map(PropertyValue::Number);
-            properties.0.extend(ids.map(|number| (id::SUBSCRIPTION_ID, number)));
-            properties
-        });
-        let expected = match qos {
-            Qos::AtMostOnce => None,
-            Qos::AtLeastOnce => Some(Step::Acknowledged),
-            Qos::ExactlyOnce => Some(Step::Received),
-        };
-        let packet_id = expected.map_or(0, |_| self.free_id());
-        let packet = OutgoingPublish { name, qos, retain, packet_id, properties, payload };
-        if packet.put(output, self.packet_bytes_max) {
-            self.in_flight.extend(expected.map(|step| (packet_id, step)));
+        let at =
+            |stage| ledger.iter().flat_map(|it| &it.exchanges).filter(move |it| it.stage == stage);
+        let in_flight = at(Stage::Received).map(|it| (it.number, (Step::Completed, Bound::None)));
+        Self {
+            in_flight_max: allowed.min(IN_FLIGHT_MAX),
+            in_flight: in_flight.collect(),
+            last_id: 0,
+            unmet: at(Stage::Sent).count(),
+            ledger: ledger.map(Box::new),
         }
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.in_flight.len() >= self.in_flight_max
+    }
+
+    /// Whether one more message with QoS 2 can be recorded. Those of an earlier connection may come after it, so it does not
+    /// wait for them.
+    pub(super) fn has_room_for_exchange(&mut self) -> bool {
+        let Some(ledger) = self.ledger.as_mut().filter(|ledger| !ledger.has_room()) else {
+            return true;
+        };
+        ledger.forget_until(acknowledged_until(&self.in_flight, ledger));
+        ledger.has_room() || self.in_flight.is_empty()
+    }
+
+    /// Decides on the next message, while the window is not full.
+    pub(super) fn ticket(
+        &mut self,
+        qos: Qos,
+        source: Source,
+        has_expired: bool,
+    ) -> Result<Ticket, Withheld> {
+        let (position, is_event) = (source.position(), matches!(source, Source::Event(_)));
+        let ledger = self.ledger.as_deref();
+        let earlier = ledger.filter(|ledger| position <= ledger.resumed_at);
+        let is_unmet =
+            |it: &Exchange| it.stage == Stage::Sent && !self.in_flight.contains_key(&it.number);
+        let mut exchanges = earlier.into_iter().flat_map(|ledger| &ledger.exchanges);
+        if let Some(former) =
+            exchanges.find(|it| it.position == position && (is_event || is_unmet(it)))
+        {
+            // Also if it has expired meanwhile \[MQTT-4.3.3-7\].
+            let again =
+                Ticket { qos: Qos::ExactlyOnce, packet_id: former.number, is_repeated: true };
+            return if is_unmet(former) { Ok(again) } else { Err(Withheld::Dropped) };
+        }
+        let (packet_id, is_repeated) = match (qos, ledger) {
+            _ if has_expired => return Err(Withheld::Dropped),
+            // It may have been sent before.
+            (Qos::AtMostOnce, _) if is_event && earlier.is_some() => return Err(Withheld::Dropped),
+            (Qos::AtMostOnce, _) => return Ok(Ticket::AT_MOST_ONCE),
+            (Qos::AtLeastOnce, Some(ledger)) if is_event => {
+                let packet_id = positional_id(position);
+                if self.in_flight.contains_key(&packet_id) {
+                    return Err(Withheld::Waits);
+                }
+                (packet_id, position <= ledger.repeats_until)
+            }
+            _ => {
+                if qos == Qos::ExactlyOnce && !self.has_room_for_exchange() {
+                    return Err(Withheld::Waits);
+                }
+                (self.free_id(), false)
+            }
+        };
+        Ok(Ticket { qos, packet_id, is_repeated })
+    }
+
     fn free_id(&mut self) -> u16 {
+        let first = if self.ledger.is_some() { POSITIONAL_IDS + 1 } else { 1 };
         loop {
-            self.last_id = self.last_id.checked_add(1).unwrap_or(1);
-            if !self.in_flight.contains_key(&self.last_id) {
-                return self.last_id;
+            let next = self.last_id.checked_add(1).unwrap_or(first).max(first);
+            self.last_id = next;
+            let is_recorded =
+                self.ledger.as_mut().is_some_and(|it| it.open_exchange(next).is_some());
+            if !is_recorded && !self.in_flight.contains_key(&next) {
+                return next;
             }
         }
     }
 
-    /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows.
+    /// The packet of a ticket has been appended.
+    pub(super) fn sent(&mut self, Ticket { qos, packet_id, is_repeated }: Ticket, source: Source) {
+        let step = match qos {
+            Qos::AtMostOnce => return,
+            Qos::AtLeastOnce => Step::Acknowledged,
+            Qos::ExactlyOnce => Step::Received,
+        };
+        let bound = match (&self.ledger, source) {
+            (None, _) => Bound::None,
+            (Some(ledger), Source::Event(_)) => Bound::Position(ledger.handled),
+            (Some(_), Source::Retained { renewed, .. }) => Bound::Retained(renewed),
+        };
+        self.in_flight.insert(packet_id, (step, bound));
+        match &mut self.ledger {
+            Some(_) if step == Step::Received && is_repeated => self.unmet -= 1,
+            Some(ledger) if step == Step::Received => {
+                let (position, number) = (source.position(), packet_id);
+                ledger.exchanges.push(Exchange { position, number, stage: Stage::Sent });
+            }
+            _ => {}
+        }
+    }
+
+    /// All events up to a position have been sent or dropped. Messages with QoS 2 of an earlier connection that were not among
+    /// them are released: the client may still hold their identifiers, and would take later messages for copies.
+    pub(super) fn handled(&mut self, position: Position) {
+        let Some(ledger) = &mut self.ledger else { return };
+        ledger.handled = ledger.handled.max(position);
+        if self.unmet == 0 {
+            return;
+        }
+        let is_passed =
+            |it: &&Exchange| it.position <= ledger.handled || it.position.ordinal == u32::MAX;
+        let sent = ledger.exchanges.iter().filter(|it| it.stage == Stage::Sent).filter(is_passed);
+        let unmet = sent.map(|it| it.number).filter(|number| !self.in_flight.contains_key(number));
+        for number in unmet.collect::<Vec<_>>() {
+            self.advance(number, Stage::Received);
+        }
+    }
+
+    /// Moves a message with QoS 2 of a session that outlasts its connection to a later stage.
+    fn advance(&mut self, number: u16, stage: Stage) {
+        let Some(ledger) = &mut self.ledger else { return };
+        let Some(exchange) = ledger.open_exchange(number).filter(|it| it.stage != stage) else {
+            return;
+        };
+        exchange.stage = stage;
+        self.unmet -= usize::from(self.in_flight.remove(&number).is_none());
+        ledger.settled();
+        if stage == Stage::Received {
+            self.in_flight.insert(number, (Step::Completed, Bound::None));
+            ledger.release(number);
+        }
+    }
+
+    /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
     pub(in crate::gateway::mqtt) fn acknowledged(
         &mut self,
         answer: Acknowledgement,
     ) -> Option<Acknowledgement> {
         let Acknowledgement { step, packet_id, reason } = answer;
-        let expected = self.in_flight.get(&packet_id).copied();
-        if step != Step::Received || reason.is_failure() {
+        let is_receipt = step == Step::Received && !reason.is_failure();
+        let recorded = self.ledger.as_mut().and_then(|it| Some(it.open_exchange(packet_id)?.stage));
+        if let Some(stage) = recorded {
+            match (stage, step) {
+                _ if is_receipt => self.advance(packet_id, Stage::Received),
+                (Stage::Sent, Step::Received) | (Stage::Received, Step::Completed) => {
+                    self.advance(packet_id, Stage::Completed);
+                }
+                _ => {}
+            }
+            return None;
+        }
+        let expected = self.in_flight.get(&packet_id).map(|(step, _)| *step);
+        if !is_receipt {
             if expected == Some(step) {
                 self.in_flight.remove(&packet_id);
+                self.ledger.iter_mut().for_each(|ledger| ledger.settled());
             }
             return None;
         }
         let reason = match expected {
             Some(Step::Received | Step::Completed) => {
-                self.in_flight.insert(packet_id, Step::Completed);
+                self.in_flight.insert(packet_id, (Step::Completed, Bound::None));
                 Reason::SUCCESS
             }
             _ => Reason::PACKET_ID_NOT_FOUND,
         };
         Some(Acknowledgement { step: Step::Released, packet_id, reason })
     }
+
+    /// The receipts that are recorded now. `retained`: subscriptions up to here have no retained messages to send.
+    pub(super) fn take_receipts(&mut self, retained: Index) -> Option<Receipts> {
+        let ledger = self.ledger.as_mut()?;
+        let retained = self.in_flight.values().fold(retained, |least, (_, bound)| match bound {
+            Bound::Retained(renewed) => least.min(Index(renewed.0.saturating_sub(1))),
+            _ => least,
+        });
+        Some(ledger.take_receipts(acknowledged_until(&self.in_flight, ledger), retained))
+    }
+}
+
+/// The position up to which no event has to be sent again.
+fn acknowledged_until(in_flight: &BTreeMap<u16, (Step, Bound)>, ledger: &Ledger) -> Position {
+    in_flight.values().fold(ledger.handled, |least, (_, bound)| match bound {
+        Bound::Position(before) => least.min(*before),
+        _ => least,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::mqtt::codec::Properties;
 
-    /// The packet identifier of the next message; `None` if it is not sent.
-    fn send(window: &mut Window, qos: Qos, payload: &[u8]) -> Option<u16> {
-        let envelope = Envelope { qos, properties: Properties::default() };
-        let wanted = Wanted { qos, retain_as_published: false, subscription_ids: Vec::new() };
-        let mut output = BytesMut::new();
-        window.send(&mut output, Message { name: "a", retain: false, envelope, payload }, wanted);
-        Some(u16::from_be_bytes(output.get(5..7)?.try_into().unwrap()))
+    fn at(entry: u64) -> Position {
+        Position { index: Index::new(entry, 0), ordinal: 0 }
     }
 
-    fn answer(step: Step, packet_id: u16, reason: Reason) -> Acknowledgement {
-        Acknowledgement { step, packet_id, reason }
+    fn send(window: &mut Window, qos: Qos, entry: u64) -> Result<Ticket, Withheld> {
+        let source = Source::Event(at(entry));
+        let ticket = window.ticket(qos, source, false);
+        ticket.iter().for_each(|ticket| window.sent(*ticket, source));
+        if ticket != Err(Withheld::Waits) {
+            window.handled(at(entry));
+        }
+        ticket
+    }
+
+    fn answer(window: &mut Window, step: Step, ticket: Ticket) -> Option<Step> {
+        let answer = Acknowledgement { step, packet_id: ticket.packet_id, reason: Reason::SUCCESS };
+        window.acknowledged(answer).map(|release| release.step)
+    }
+
+    /// The window of a connection that has begun at the entry 100.
+    fn resumed(receipts: &Receipts) -> Window {
+        Window::new(None, Some(Ledger::new(receipts, 2, receipts.position, at(100))))
     }
 
     #[test]
     fn a_packet_identifier_in_flight_names_one_message() {
-        let mut window = Window::new(Version::Three, None, 10);
-        assert_eq!(send(&mut window, Qos::AtLeastOnce, b""), Some(1));
-        for _ in 0..70_000 {
-            let packet_id = send(&mut window, Qos::AtLeastOnce, b"").unwrap();
-            assert!(packet_id > 1);
-            window.acknowledged(answer(Step::Acknowledged, packet_id, Reason::SUCCESS));
+        for mut window in [Window::new(None, None), resumed(&Receipts::default())] {
+            let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+            for entry in 2..70_000 {
+                let Ok(ticket) = send(&mut window, Qos::AtLeastOnce, entry) else {
+                    assert_eq!(entry, 1 + u64::from(POSITIONAL_IDS));
+                    continue;
+                };
+                assert_ne!(ticket.packet_id, first.packet_id);
+                answer(&mut window, Step::Acknowledged, ticket);
+            }
+            for entry in 1..IN_FLIGHT_MAX as u64 {
+                assert!(
+                    !window.is_full()
+                        && send(&mut window, Qos::AtLeastOnce, 70_000 + entry).is_ok()
+                );
+            }
+            assert!(window.is_full());
         }
-        assert_eq!(send(&mut window, Qos::AtLeastOnce, b"too long"), None);
-        for _ in 1..IN_FLIGHT_MAX {
-            assert!(!window.is_full() && send(&mut window, Qos::AtLeastOnce, b"").is_some());
-        }
-        assert!(window.is_full());
     }
 
     #[test]
     fn qos_2_keeps_its_place_until_it_is_complete_or_refused() {
-        let mut window = Window::new(Version::Five, Some(1), 100);
-        let packet_id = send(&mut window, Qos::ExactlyOnce, b"").unwrap();
-        let success = |step| answer(step, packet_id, Reason::SUCCESS);
-        assert_eq!(window.acknowledged(success(Step::Acknowledged)), None);
-        assert_eq!(window.acknowledged(success(Step::Received)), Some(success(Step::Released)));
+        let mut window = Window::new(Some(1), None);
+        let ticket = send(&mut window, Qos::ExactlyOnce, 1).unwrap();
+        assert_eq!(answer(&mut window, Step::Acknowledged, ticket), None);
+        assert_eq!(answer(&mut window, Step::Received, ticket), Some(Step::Released));
         assert!(window.is_full());
-        assert_eq!(
-            (window.acknowledged(success(Step::Completed)), window.is_full()),
-            (None, false)
-        );
-        let packet_id = send(&mut window, Qos::ExactlyOnce, b"").unwrap();
-        let refusal = answer(Step::Received, packet_id, Reason::UNSPECIFIED);
+        assert_eq!((answer(&mut window, Step::Completed, ticket), window.is_full()), (None, false));
+        let packet_id = send(&mut window, Qos::ExactlyOnce, 2).unwrap().packet_id;
+        let refusal =
+            Acknowledgement { step: Step::Received, packet_id, reason: Reason::UNSPECIFIED };
         assert_eq!((window.acknowledged(refusal), window.is_full()), (None, false));
+    }
+
+    #[test]
+    fn another_connection_sends_again_what_was_not_acknowledged_and_releases_what_is_gone() {
+        let mut first = resumed(&Receipts::default());
+        let [done, open, complete, gone, sent] = [(1, 1), (1, 2), (2, 3), (2, 4), (2, 5)]
+            .map(|(qos, entry)| send(&mut first, Qos::of(qos).unwrap(), entry).unwrap());
+        answer(&mut first, Step::Acknowledged, done);
+        // PUBREL waits for the record.
+        assert_eq!(answer(&mut first, Step::Received, complete), None);
+        answer(&mut first, Step::Completed, complete);
+        let receipts = first.take_receipts(Index(0)).unwrap();
+        assert_eq!(receipts.position, at(1));
+
+        let mut second = resumed(&receipts);
+        assert_eq!(send(&mut second, Qos::AtLeastOnce, 2), Ok(open));
+        assert_eq!(send(&mut second, Qos::ExactlyOnce, 3), Err(Withheld::Dropped));
+        assert_eq!(
+            send(&mut second, Qos::ExactlyOnce, 5),
+            Ok(Ticket { is_repeated: true, ..sent })
+        );
+        assert_eq!(send(&mut second, Qos::AtMostOnce, 6), Err(Withheld::Dropped));
+        let exchanges = second.take_receipts(Index(0)).unwrap().exchanges;
+        let released = exchanges.iter().filter(|it| it.stage == Stage::Received);
+        assert_eq!(released.map(|it| it.number).collect::<Vec<_>>(), [gone.packet_id]);
+    }
+
+    #[test]
+    fn recorded_exchanges_are_bounded_also_behind_an_unacknowledged_message() {
+        let mut window = resumed(&Receipts::default());
+        let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+        let mut entry = 2;
+        while let Ok(ticket) = send(&mut window, Qos::ExactlyOnce, entry) {
+            answer(&mut window, Step::Received, ticket);
+            answer(&mut window, Step::Completed, ticket);
+            entry += 1;
+        }
+        answer(&mut window, Step::Acknowledged, first);
+        assert_eq!((entry - 2, send(&mut window, Qos::ExactlyOnce, entry).is_ok()), (64, true));
     }
 }

@@ -1,6 +1,8 @@
 //! Opens a session, or moves one to this connection: credentials or secret in, a [`Session`] and its
 //! [`Inbox`] out.
 
+pub(in crate::gateway) mod by_client_id;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -74,6 +76,8 @@ struct Claimed {
     verdict: Verdict,
     /// As it was before the verdict.
     lineage: Lineage,
+    /// The changes by others that its start includes.
+    selected_by_others: u32,
 }
 
 /// Opens or moves the session that `hello` asks for.
@@ -87,17 +91,13 @@ pub(in crate::gateway) async fn open(
     front: Front,
     deadline: Instant,
 ) -> Result<Opened, OpenRefused> {
-    let state = *context.replication.state().borrow();
-    if let Some(code) = refusal::state(state) {
-        return Err(OpenRefused::new(code, format!("the node is {state}")));
-    }
-    if context.registry.is_full() {
-        let text = "the node serves as many sessions as it may";
-        return Err(OpenRefused::new(ErrorCode::TooManySessions, text));
-    }
+    check_node(context)?;
     let claimed = match &hello.resume {
         Some(resume) => take_over(context, resume, deadline).await,
-        None => open_new(context, &client, hello, deadline).await,
+        None => {
+            let admitted = admit(context, &client, hello).await?;
+            open_new(context, &client, hello, admitted, deadline).await
+        }
     };
     let claimed = claimed?;
     let local = match hello.features.unwrap_or_default() & LOCAL_LOGS {
@@ -113,19 +113,52 @@ pub(in crate::gateway) async fn open(
     attach(context, &client, hello, front, local, claimed)
 }
 
-async fn open_new(
+/// Whether this node takes one more session.
+fn check_node(context: &GatewayContext) -> Result<(), OpenRefused> {
+    let state = *context.replication.state().borrow();
+    if let Some(code) = refusal::state(state) {
+        return Err(OpenRefused::new(code, format!("the node is {state}")));
+    }
+    if context.registry.is_full() {
+        let text = "the node serves as many sessions as it may";
+        return Err(OpenRefused::new(ErrorCode::TooManySessions, text));
+    }
+    Ok(())
+}
+
+/// A client whose credentials have been checked.
+struct Admitted {
+    principal: String,
+    roles: Vec<String>,
+    /// The properties that its credentials or its front give it.
+    given: BTreeMap<String, String>,
+    /// The newest entry that had been applied before the check, which may take seconds.
+    seen: u64,
+}
+
+async fn admit(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,
-    deadline: Instant,
-) -> Result<Claimed, OpenRefused> {
-    // Before the password is checked, which may take seconds.
+) -> Result<Admitted, OpenRefused> {
     let seen = context.replication.view().applied();
     let Authenticated { principal, roles, properties: given } =
         authenticate(context, client, &hello.credentials).await?;
     let cluster = context.replication.view().configuration().feature_level();
+    let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };
+    Ok(Admitted { principal, roles, given, seen })
+}
+
+async fn open_new(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    hello: &Hello,
+    Admitted { principal, roles, given, seen }: Admitted,
+    deadline: Instant,
+) -> Result<Claimed, OpenRefused> {
+    let cluster = context.replication.view().configuration().feature_level();
     let mut properties = properties(context, hello, &principal)?;
-    properties.extend(if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given });
+    properties.extend(given);
     let entropy = |error| OpenRefused::new(ErrorCode::Internal, error);
     let secret = Secret::draw().map_err(entropy)?;
     let session = secret::draw_session_id().map_err(entropy)?;
@@ -178,7 +211,7 @@ async fn open_new(
     // The client does not learn of the session, and so could not resume it.
     let (start, verdict) =
         started.inspect_err(|_| detach::close(context, session, CloseReason::ByClient))?;
-    Ok(Claimed { session, epoch, secret, start, verdict, lineage })
+    Ok(Claimed { session, epoch, secret, start, verdict, lineage, selected_by_others: 0 })
 }
 
 /// Waits until the wills of all sessions that have ended so far are published. One of them may be of the client that is
@@ -233,8 +266,8 @@ async fn take_over(
     let started = start_resumed(context, resume, deadline).await;
     let (start, verdict) =
         started.inspect_err(|_| detach::detach(context, resume.session, epoch))?;
-    let session = resume.session;
-    Ok(Claimed { session, epoch, secret: next, start, verdict, lineage })
+    let (session, selected_by_others) = (resume.session, resume.selected_by_others.unwrap_or(0));
+    Ok(Claimed { session, epoch, secret: next, start, verdict, lineage, selected_by_others })
 }
 
 /// The epoch of a session that this secret opens. A claim that cannot succeed is refused here: it
@@ -254,12 +287,17 @@ async fn epoch_to_claim(
         return Ok(epoch);
     }
     // The session, or its secret, may be newer than the state here.
+    catch_up(context, deadline).await?;
+    find().map_err(|reason| OpenRefused::new(refusal::code(reason), reason))
+}
+
+/// Waits until this node has applied all that is committed.
+async fn catch_up(context: &GatewayContext, deadline: Instant) -> Result<(), OpenRefused> {
     let patience = deadline.saturating_duration_since(context.clock.now());
-    context.replication.read_index(patience).await.map_err(|error| {
+    context.replication.read_index(patience).await.map(drop).map_err(|error| {
         let (code, retry_ms) = refusal::read_error(error);
         OpenRefused::passing(code, error, retry_ms)
-    })?;
-    find().map_err(|reason| OpenRefused::new(refusal::code(reason), reason))
+    })
 }
 
 /// Refuses a session that another node or run has served, if sessions are not replicated.
@@ -288,28 +326,36 @@ async fn propose(
     command: &Command,
     deadline: Instant,
 ) -> Result<u32, OpenRefused> {
-    let patience = deadline.saturating_duration_since(context.clock.now());
-    match context.replication.propose(command, patience).await {
-        Ok((Outcome::Session { epoch }, _)) => Ok(epoch),
-        Ok((Outcome::Rejected(reason @ (Rejection::StaleEpoch | Rejection::SessionExists)), _)) => {
+    match outcome_of(context, command, deadline).await? {
+        Outcome::Session { epoch } => Ok(epoch),
+        Outcome::Rejected(reason @ (Rejection::StaleEpoch | Rejection::SessionExists)) => {
             // The command was overtaken by the session's own changes, or by its end; a new one may succeed.
             Err(OpenRefused::passing(ErrorCode::NotReady, reason, 0))
         }
-        Ok((Outcome::Rejected(Rejection::ConfigurationConflict), _)) => {
+        Outcome::Rejected(Rejection::ConfigurationConflict) => {
             // What was true of the principal when its credentials were checked may no longer be.
             let text = "the principal was changed meanwhile";
             Err(OpenRefused::passing(ErrorCode::NotReady, text, 0))
         }
-        Ok((Outcome::Rejected(reason), _)) => Err(OpenRefused::new(refusal::code(reason), reason)),
-        Ok((other, _)) => {
+        Outcome::Rejected(reason) => Err(OpenRefused::new(refusal::code(reason), reason)),
+        other => {
             let text = format!("the command had an unexpected outcome: {other:?}");
             Err(OpenRefused::new(ErrorCode::Internal, text))
         }
-        Err(error) => {
-            let (code, retry_ms) = refusal::propose_error(error);
-            Err(OpenRefused::passing(code, error, retry_ms))
-        }
     }
+}
+
+async fn outcome_of(
+    context: &GatewayContext,
+    command: &Command,
+    deadline: Instant,
+) -> Result<Outcome, OpenRefused> {
+    let patience = deadline.saturating_duration_since(context.clock.now());
+    let proposed = context.replication.propose(command, patience).await;
+    proposed.map(|(outcome, _)| outcome).map_err(|error| {
+        let (code, retry_ms) = refusal::propose_error(error);
+        OpenRefused::passing(code, error, retry_ms)
+    })
 }
 
 /// Fixed properties that a client may choose if a rule trusts it.
@@ -364,7 +410,8 @@ fn attach(
     local: Option<AttachedLocally>,
     claimed: Claimed,
 ) -> Result<Opened, OpenRefused> {
-    let Claimed { session, epoch, secret, start, mut verdict, lineage } = claimed;
+    let Claimed { session, epoch, secret, start, mut verdict, lineage, selected_by_others } =
+        claimed;
     let taken_over = || OpenRefused::new(ErrorCode::TakenOver, "the session has moved on");
     let registration = context.registry.register(session, epoch).ok_or_else(taken_over)?;
     if has_feature(hello, CALLS) {
@@ -379,7 +426,8 @@ fn attach(
         return Err(OpenRefused::new(ErrorCode::NotReady, text));
     }
     let (proposer, answers) = context.replication.attach(session, epoch, view.authority(record));
-    let events = events(context, session, start, hello, front.encoding);
+    let events =
+        Events { selected_by_others, ..events(context, session, start, hello, front.encoding) };
     if let Verdict::Reset { position, .. } = &mut verdict {
         *position = events.subscriber.outbox().lock().cursor();
     }
@@ -428,7 +476,6 @@ fn events(
         StartMode::Past(position) => Some(*position),
         _ => None,
     };
-    let selected_by_others = hello.resume.as_ref().and_then(|resume| resume.selected_by_others);
     Events {
         subscriber: Arc::new(
             Subscriber::new(context, Log::Cluster, session, start).encoded_as(encoding),
@@ -436,7 +483,7 @@ fn events(
         past,
         continues: has_feature(hello, CONTINUES),
         have_begun: false,
-        selected_by_others: selected_by_others.unwrap_or(0),
+        selected_by_others: 0,
         heartbeat: match hello.beat_ms {
             0 => HEARTBEAT,
             wanted => Duration::from_millis(wanted.into()).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX),

@@ -9,7 +9,7 @@ use crate::domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
     OpenStream, OpenTopic, PutBranchMapping, PutRemote, PutView, Refused, RegisterHandler,
     ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView, Select, SessionControl,
-    SetByPath, SetTopic, SetWill, Unlisten, UnregisterHandler, Update, UpdateWith,
+    SetByPath, SetTopic, SetWill, Subscribe, Unlisten, UnregisterHandler, Update, UpdateWith,
 };
 use crate::domain::limits;
 use crate::domain::node::address::NodeAddress;
@@ -24,6 +24,7 @@ use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::{Specification, TopicType};
 use crate::domain::topic::tree::remotes::RemoteDefinition;
+use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value;
 use crate::domain::topic::value::TypedValue;
 use crate::domain::views::ViewSpecification;
@@ -108,10 +109,14 @@ pub(in crate::gateway) fn command(
     asked: Result<ClientCommand, DecodeError>,
 ) -> Result<ParsedCommand, InvalidRequest> {
     let asked = asked.map_err(|error| InvalidRequest::new(ErrorCode::Undecodable, error))?;
-    Ok(ParsedCommand { command: domain_command(asked)?, record: None })
+    domain_command(asked).map(ParsedCommand::of)
 }
 
 impl ParsedCommand {
+    pub(in crate::gateway) fn of(command: Command) -> Self {
+        Self { command, record: None }
+    }
+
     /// Makes the remaining checks, and encodes the command.
     ///
     /// # Errors
@@ -140,13 +145,14 @@ impl ParsedCommand {
 
 fn note(command: &Command) -> Option<Note> {
     Some(match command {
-        Command::Select(Select { selector, select: true, .. }) => {
+        Command::Select(Select { selector, select: true, .. })
+        | Command::Subscribe(Subscribe { wanted: Some((selector, _)), .. }) => {
             Note::ChangesInterest(Some(Selected {
                 sessions: Vec::new(),
                 selector: selector.clone(),
             }))
         }
-        Command::Select(_) | Command::Listen(_) | Command::Unlisten(_) => {
+        Command::Select(_) | Command::Subscribe(_) | Command::Listen(_) | Command::Unlisten(_) => {
             Note::ChangesInterest(None)
         }
         Command::ControlSessions(ControlSessions {
@@ -172,6 +178,7 @@ fn note(command: &Command) -> Option<Note> {
 fn is_expensive(command: &Command) -> bool {
     match command {
         Command::Select(Select { selector, .. })
+        | Command::Subscribe(Subscribe { wanted: Some((selector, _)), .. })
         | Command::Listen(Listen { selector, .. })
         | Command::ControlSessions(ControlSessions {
             control: SessionControl::Select { selector, .. },
@@ -274,7 +281,12 @@ fn domain_command(asked: ClientCommand) -> Result<Command, InvalidRequest> {
         }
         ClientCommand::SetWill { will: None } => Command::SetWill(SetWill { will: None }),
         ClientCommand::SetWill { will: Some(WireWill { path: text, value: wire, delay_ms }) } => {
-            let will = Will { path: path(&text)?, value: typed_value(wire)?, delay_ms };
+            let will = Will {
+                path: path(&text)?,
+                value: typed_value(wire)?,
+                delay_ms,
+                options: UpdateOptions::default(),
+            };
             Command::SetWill(SetWill { will: Some(will) })
         }
         ClientCommand::RegisterHandler { purpose, path: text, properties } => {

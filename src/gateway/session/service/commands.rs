@@ -153,6 +153,7 @@ impl Session {
             RequestedCommand::Encoded(body) => {
                 (None, translate::command(ClientCommand::decode(&body))?)
             }
+            RequestedCommand::Made(command) => (None, ParsedCommand::of(*command)),
             RequestedCommand::Undecodable(error) => (None, translate::command(Err(error))?),
         };
         if updated.is_some_and(|topic| Log::of(topic.0) == log && self.permitted.contains(&topic)) {
@@ -179,8 +180,13 @@ impl Session {
                 return Ok(Permission::Final);
             }
         }
-        let is_update =
-            matches!(command, Command::Update(_) | Command::SetByPath(_) | Command::UpdateWith(_));
+        let is_update = matches!(
+            command,
+            Command::Update(_)
+                | Command::SetByPath(_)
+                | Command::UpdateWith(_)
+                | Command::PublishMessage(_)
+        );
         if is_update && self.rights.decided_everywhere(PathPermission::UpdateTopic) == Some(true) {
             return Ok(Permission::Final);
         }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::domain::command::Command;
 use crate::domain::machine::Answered;
 use crate::gateway::session::registry::Ending;
 use crate::gateway::session::request::reads::ReadDone;
@@ -59,6 +60,8 @@ pub enum RequestedCommand {
     Other(Box<ClientCommand>),
     /// The same, as [`ClientCommand`] is encoded. It is decoded once its number has been admitted.
     Encoded(Bytes),
+    /// One that the front has made of other messages, and whose values it has checked.
+    Made(Box<Command>),
     /// A command that the front could not decode. It is refused under its number.
     Undecodable(DecodeError),
 }

@@ -1,4 +1,4 @@
-//! Sessions over WebSocket: in the native protocol (`native.rs`), or in the JSON protocol, one object per line and one
+//! Sessions over WebSocket: in the native protocol (`native.rs`), in MQTT (`mqtt.rs`), or in the JSON protocol, one object per line and one
 //! or more lines per message.
 //!
 //! A connection with lines runs its session like the native front. But it has one stream only: answers, events and
@@ -10,6 +10,7 @@ mod event_writer;
 mod frames;
 mod handshake;
 mod line_socket;
+pub(super) mod mqtt;
 mod native;
 mod unseen;
 
@@ -62,18 +63,9 @@ pub(super) async fn upgrade(
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Response {
-    let upgrade = match upgrade {
-        Ok(upgrade) => upgrade,
-        Err(WebSocketUpgradeRejection::InvalidWebSocketVersionHeader(_)) => return other_version(),
-        Err(rejection) => {
-            // Its own status may be 405, for a method that the address takes: HEAD, or GET over HTTP/2.
-            let text = format!("this address takes WebSockets only: {}", rejection.body_text());
-            return Problem::new(ErrorCode::InvalidFetch, text).into_response();
-        }
-    };
-    // The request has passed the checks of a WebSocket, and this is one of them.
-    let Some(Extension(upgraded)) = upgraded else {
-        return Problem::of(ErrorCode::Internal).into_response();
+    let (upgrade, upgraded) = match checked(upgrade, upgraded) {
+        Ok(both) => both,
+        Err(refusal) => return *refusal,
     };
     let supervisor = web.gateway.supervisor.clone();
     let upgrade = upgrade.protocols([JSON_SUBPROTOCOL, SUBPROTOCOL]);
@@ -104,6 +96,24 @@ pub(super) async fn upgrade(
         }
     });
     switch_protocols(&headers, JSON_SUBPROTOCOL)
+}
+
+/// The parts of a request that asks for a WebSocket, or the answer to another one.
+fn checked(
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    upgraded: Option<Extension<OnUpgrade>>,
+) -> Result<(WebSocketUpgrade, OnUpgrade), Box<Response>> {
+    Err(Box::new(match (upgrade, upgraded) {
+        (Ok(upgrade), Some(Extension(upgraded))) => return Ok((upgrade, upgraded)),
+        // The request has passed the checks of a WebSocket, and this is one of them.
+        (Ok(_), None) => Problem::of(ErrorCode::Internal).into_response(),
+        (Err(WebSocketUpgradeRejection::InvalidWebSocketVersionHeader(_)), _) => other_version(),
+        (Err(rejection), _) => {
+            // Its own status may be 405, for a method that the address takes: HEAD, or GET over HTTP/2.
+            let text = format!("this address takes WebSockets only: {}", rejection.body_text());
+            Problem::new(ErrorCode::InvalidFetch, text).into_response()
+        }
+    }))
 }
 
 /// Answers a client of another version of WebSockets, which may know this one too (RFC 6455, 4.4).

@@ -6,6 +6,8 @@ use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
 use crate::domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
 use crate::domain::effect::CloseReason;
 use crate::domain::limits::PAGE_ITEMS_MAX;
+use crate::domain::outcome::Outcome;
+use crate::telemetry::metrics;
 
 impl ClusterDuties {
     /// Publishes wills that are due, a page at each check.
@@ -18,7 +20,10 @@ impl ClusterDuties {
         };
         let publish = |will| async move {
             // What was not applied is proposed again at the next check.
-            let _outcome = self.core.replica.propose(&Command::PublishWill(will), PATIENCE).await;
+            let proposed = self.core.replica.propose(&Command::PublishWill(will), PATIENCE).await;
+            if matches!(proposed, Ok((Outcome::Done, _))) {
+                metrics::will_published();
+            }
         };
         futures::stream::iter(wills).for_each_concurrent(PROPOSED_AT_ONCE, publish).await;
     }

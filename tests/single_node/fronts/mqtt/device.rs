@@ -37,6 +37,7 @@ pub(super) struct Login<'a> {
     pub(super) client_id: &'a str,
     pub(super) user: &'a str,
     pub(super) password: &'a str,
+    pub(super) is_clean: bool,
     pub(super) keep_alive_s: u16,
     pub(super) properties: &'a [u8],
     /// Its name, and whether it is retained; its payload is `gone`.
@@ -48,6 +49,7 @@ pub(super) const FIVE: Login<'static> = Login {
     client_id: "",
     user: "admin",
     password: "secret",
+    is_clean: true,
     keep_alive_s: 0,
     properties: &[],
     will: None,
@@ -57,7 +59,7 @@ pub(super) const THREE: Login<'static> = Login { version: 4, ..FIVE };
 /// A PUBLISH that has been received.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Message {
-    /// Name, payload, QoS, and `retained` if it is.
+    /// Name, payload, QoS, `retained` if it is, and `again` with the flag DUP.
     pub(super) line: String,
     pub(super) packet_id: u16,
     pub(super) properties: Vec<u8>,
@@ -66,6 +68,8 @@ pub(super) struct Message {
 pub(super) struct Device {
     pub(super) stream: TcpStream,
     version: u8,
+    /// The flag Session Present.
+    pub(super) is_present: bool,
 }
 
 impl Device {
@@ -78,18 +82,21 @@ impl Device {
     /// Also gives the code of the CONNACK.
     pub(super) async fn try_connect(address: SocketAddr, login: Login<'_>) -> (Self, u8) {
         let stream = TcpStream::connect(address).await.unwrap();
-        let mut device = Self { stream, version: login.version };
+        let mut device = Self { stream, version: login.version, is_present: false };
         let (flags, will) = login.will.map_or((0, Vec::new()), |(name, retain)| {
             let will = [device.properties(&[]), text(name), text("gone")].concat();
             (if retain { 0x24 } else { 0x04 }, will)
         });
-        let head = [text("MQTT"), vec![login.version, 0xc2 | flags]].concat();
+        let head =
+            [text("MQTT"), vec![login.version, 0xc0 | u8::from(login.is_clean) << 1 | flags]]
+                .concat();
         let rest = [text(login.client_id), will, text(login.user), text(login.password)].concat();
         let (keep_alive, properties) =
             (login.keep_alive_s.to_be_bytes(), device.properties(login.properties));
         device.send(&packet(0x10, &[&head, &keep_alive, &properties, &rest])).await;
         let (first, body) = device.next().await.unwrap();
-        assert_eq!((first, body[0]), (0x20, 0), "a CONNACK without a session");
+        assert_eq!(first, 0x20);
+        device.is_present = body[0] == 1;
         (device, body[1])
     }
 
@@ -161,18 +168,37 @@ impl Device {
 
     pub(super) async fn receive(&mut self) -> Message {
         let (first, body) = self.next().await.unwrap();
-        assert_eq!(first & 0xf8, 0x30, "{body:?}");
+        assert_eq!(first & 0xf0, 0x30, "{body:?}");
         let (qos, retained) = ((first >> 1) & 3, if first & 1 == 1 { " retained" } else { "" });
         let (name, rest) = body[2..].split_at(u16::from_be_bytes([body[0], body[1]]).into());
         let (packet_id, rest) = rest.split_at(if qos == 0 { 0 } else { 2 });
         let (properties, payload) =
             if self.version == 5 { rest[1..].split_at(rest[0].into()) } else { (&[][..], rest) };
         let [name, payload] = [name, payload].map(String::from_utf8_lossy);
+        let again = if first & 8 == 8 { " again" } else { "" };
         Message {
-            line: format!("{name} {payload} {qos}{retained}"),
+            line: format!("{name} {payload} {qos}{retained}{again}"),
             packet_id: packet_id.try_into().map_or(0, u16::from_be_bytes),
             properties: properties.to_vec(),
         }
+    }
+
+    /// Sends the acknowledgement with this first byte.
+    pub(super) async fn answer(&mut self, first: u8, packet_id: u16) {
+        self.send(&packet(first, &[&packet_id.to_be_bytes()])).await;
+    }
+
+    /// Nothing comes before the answer to a command.
+    pub(super) async fn expect_nothing(&mut self) {
+        self.subscribe("nothing", 0, &[]).await;
+        self.send(b"\xc0\0").await;
+        assert_eq!(self.next().await, Some((0xd0, Vec::new())));
+    }
+
+    /// Ends the connection with DISCONNECT.
+    pub(super) async fn leave(mut self) {
+        self.send(b"\xe0\0").await;
+        assert_eq!(self.next().await, None);
     }
 
     /// The reason code of the DISCONNECT that ends the connection.

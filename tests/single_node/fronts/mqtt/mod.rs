@@ -3,11 +3,16 @@
 
 mod device;
 mod limits;
+mod sessions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use quinn::crypto::rustls::QuicClientConfig;
 use quorate::client::{Event, ScriptOptions, Value};
 use quorate::domain::topic::specification::TopicType;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use self::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Node, soon};
@@ -96,8 +101,8 @@ async fn overlapping_subscriptions_get_one_message_with_all_their_options() {
     sender.publish("a/b", "3", true).await;
     assert_eq!(device.receive().await.line, "a/b 3 1");
     assert_eq!(
-        [device.subscribe("$share/g/a", 0, &[]).await, device.subscribe("a#", 0, &[]).await],
-        [0x9e, 0x8f]
+        [device.subscribe("$share/g", 0, &[]).await, device.subscribe("a#", 0, &[]).await],
+        [0x8f; 2]
     );
 }
 
@@ -164,8 +169,15 @@ async fn a_will_is_published_when_its_client_is_lost_or_silent() {
     );
     assert_eq!(silent.disconnected().await, 0x8d);
     assert_eq!(watcher.receive().await.line, "silent gone 0");
-    let not_retained = Login { will: Some(("a", false)), ..FIVE };
-    assert_eq!(Device::try_connect(address, not_retained).await.1, 0x83);
+    // These need no topic, and the first does not take the others with it.
+    let mut devices = Vec::new();
+    for _ in 0..3 {
+        devices.push(Device::connect(address, Login { will: Some(("a", false)), ..FIVE }).await);
+    }
+    devices.clear();
+    for _ in 0..3 {
+        assert_eq!(watcher.receive().await.line, "a gone 0");
+    }
 }
 
 #[tokio::test]
@@ -252,4 +264,64 @@ async fn a_refusal_says_nothing_of_a_forbidden_topic_and_holds_for_a_second_copy
             assert_eq!(body.get(2), Some(&0x87));
         }
     }
+}
+
+#[tokio::test]
+async fn a_message_that_is_not_retained_leaves_no_topic() {
+    let node = Node::start().await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    let mut events = soon(client.subscribe("?reply//")).await.unwrap();
+    let mut device = Device::connect(address, FIVE).await;
+    assert_eq!(device.publish("reply/1", "x", false).await, 0);
+    let mut seen = Vec::new();
+    while seen.len() < 3 {
+        match soon(events.next()).await.unwrap() {
+            Event::Subscribed { .. } => seen.push("subscribed"),
+            Event::Value { transient: true, .. } => seen.push("value"),
+            Event::Unsubscribed { .. } => seen.push("unsubscribed"),
+            _ => {}
+        }
+    }
+    assert_eq!(seen, ["subscribed", "value", "unsubscribed"]);
+}
+
+#[tokio::test]
+async fn the_figures_of_the_node_need_the_permission_to_see_its_status() {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    soon(admin.change_security("add principal \"ann\" \"pw\" []", ScriptOptions::default()))
+        .await
+        .unwrap();
+    let mut ann = Device::connect(address, Login { user: "ann", password: "pw", ..FIVE }).await;
+    let mut device = Device::connect(address, FIVE).await;
+    for device in [&mut ann, &mut device] {
+        device.subscribe("$SYS/broker/clients/connected", 1, &[]).await;
+    }
+    assert_eq!(device.receive().await.line, "$SYS/broker/clients/connected 3 0 retained");
+    ann.expect_nothing().await;
+}
+
+#[tokio::test]
+async fn mqtt_over_quic_uses_the_first_stream() {
+    let node = Node::start().await;
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(node.ca.certificate.as_bytes()).unwrap()).unwrap();
+    let mut tls =
+        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    tls.alpn_protocols = vec![b"mqtt".to_vec()];
+    let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+    let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    let connection = soon(
+        endpoint.connect_with(config, node.address(), quorate::transport::tls::ANY_NODE).unwrap(),
+    )
+    .await
+    .unwrap();
+    let (mut send, mut receive) = connection.open_bi().await.unwrap();
+    let connect = packet(
+        0x10,
+        &[&text("MQTT"), &[4, 0xc2, 0, 0], &text("q"), &text("admin"), &text("secret")],
+    );
+    let publish = packet(0x32, &[&text("a"), &[0, 1], b"x"]);
+    send.write_all(&[connect, publish, vec![0xe0, 0]].concat()).await.unwrap();
+    assert_eq!(soon(receive.read_to_end(100)).await.unwrap(), b"\x20\x02\0\0\x40\x02\0\x01");
 }

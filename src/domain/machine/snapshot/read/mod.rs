@@ -141,6 +141,8 @@ impl Reader {
             kind::REMOTE => self.remote(body),
             kind::PASSING => self.passing(body),
             kind::UNUSED => self.unused(body),
+            kind::MESSAGING => self.messaging(body),
+            kind::SUBSCRIPTION => self.subscription(body),
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
                 let (hash, applied) = (body.u64()?, body.u64()?);
@@ -185,9 +187,10 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A security store ends with a revision.
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
-        kind::HANDLER | kind::VIEWS | kind::COLLECTOR..=kind::REMOTE | kind::UNUSED => {
-            (WITH_VIEWS, kind::HEAD..=kind)
-        }
+        kind::HANDLER
+        | kind::VIEWS
+        | kind::COLLECTOR..=kind::REMOTE
+        | kind::UNUSED..=kind::SUBSCRIPTION => (WITH_VIEWS, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
         kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
         _ => return false,

@@ -17,12 +17,15 @@ use crate::domain::selector::Selections;
 use crate::domain::session::answered::{ANSWERS_MAX, AnsweredRing};
 use crate::domain::session::handlers::{Handler, HandlerKind};
 use crate::domain::session::locks::Lock;
+use crate::domain::session::messaging::receipts::Receipts;
+use crate::domain::session::messaging::{Messaging, Subscription, SubscriptionOptions};
 use crate::domain::session::profile::Profile;
 use crate::domain::session::record::{Host, Restored, Session};
 use crate::domain::session::secrets::Secrets;
 use crate::domain::session::state::SessionState;
 use crate::domain::session::wills::{PendingWill, Will};
 use crate::domain::topic::path::TopicPath;
+use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::{TypedValue, own};
 
 /// A session whose items are still coming.
@@ -159,11 +162,13 @@ impl Reader {
         let (due_ms, delay_ms) = (body.u64()?.checked_sub(1), body.u64()?);
         let flags = body.u8()?;
         let path = TopicPath::parse(&body.text()?).map_err(|_| body.illegal("path"))?;
+        let (options, flags) =
+            UpdateOptions::take(flags, &mut body.bytes).map_err(|_| body.illegal("headers"))?;
         let value = TypedValue::of(flags, own(&body.rest())).map_err(|_| body.illegal("value"))?;
         if value.len() > limits::WILL_BYTES_MAX {
             return Err(body.illegal("value"));
         }
-        let will = Arc::new(Will { path, value, delay_ms });
+        let will = Arc::new(Will { path, value, delay_ms, options });
         match self.machine.sessions.restore_will(session, PendingWill { will, due_ms }) {
             true => Ok(()),
             false => Err(body.illegal("session")),
@@ -175,6 +180,32 @@ impl Reader {
         match self.machine.sessions.restore_unused(opened, session) {
             true => Ok(()),
             false => Err(body.illegal("session")),
+        }
+    }
+
+    pub(super) fn messaging(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (session, sessions) = (SessionId(body.u64()?), &mut self.machine.sessions);
+        if sessions.get(session).is_none() || sessions.messaging(session).is_some() {
+            return Err(body.illegal("session"));
+        }
+        let mut messaging = Messaging::default();
+        messaging.record(Receipts::take(&mut body.bytes).ok_or_else(|| body.illegal("receipts"))?);
+        while let Ok(number) = body.bytes.try_get_u16_le() {
+            messaging.set_unreleased(number, true);
+        }
+        sessions.set_messaging(session, messaging, None);
+        Ok(())
+    }
+
+    pub(super) fn subscription(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let session = SessionId(body.u64()?);
+        let (since, renewed) = (Index(body.u64()?), Index(body.u64()?));
+        let options = SubscriptionOptions::of(body.flags(3, "flags")?, body.u64()?);
+        let (name, selector) = (body.text()?, body.selector()?);
+        let subscription = Subscription { since, renewed, selector, options };
+        match self.machine.sessions.restore_subscription(session, &name, subscription) {
+            true => Ok(()),
+            false => Err(body.illegal("subscription")),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::domain::security::script::Statement;
 use crate::domain::selector::Selection;
 use crate::domain::session::handlers::{Handler, HandlerPlace};
 use crate::domain::session::locks::{Holder, Lock};
+use crate::domain::session::messaging::{Messaging, Subscription};
 use crate::domain::session::record::Session;
 use crate::domain::session::trees::BranchMapping;
 use crate::domain::session::wills::PendingWill;
@@ -196,9 +197,32 @@ pub(super) fn put_will(record: &mut BytesMut, session: SessionId, pending: &Pend
     record.put_u64_le(session.0);
     record.put_u64_le(due_ms.map_or(0, |due| due.saturating_add(1)));
     record.put_u64_le(will.delay_ms);
-    record.put_u8(will.value.flags());
+    record.put_u8(will.value.flags() | will.options.bits());
     put_text(record, will.path.as_str());
+    will.options.put(record);
     record.put_slice(will.value.bytes.as_deref().unwrap_or_default());
+}
+
+pub(super) fn put_messaging(record: &mut BytesMut, session: SessionId, messaging: &Messaging) {
+    record.put_u64_le(session.0);
+    record.put_slice(&messaging.receipts().to_bytes());
+    messaging.unreleased().for_each(|number| record.put_u16_le(number));
+}
+
+pub(super) fn put_subscription(
+    record: &mut BytesMut,
+    session: SessionId,
+    name: &str,
+    subscription: &Subscription,
+) {
+    let Subscription { since, renewed, selector, options } = subscription;
+    record.put_u64_le(session.0);
+    record.put_u64_le(since.0);
+    record.put_u64_le(renewed.0);
+    record.put_u8(options.flags());
+    record.put_u64_le(options.of_front);
+    put_text(record, name);
+    put_text(record, selector.as_str());
 }
 
 pub(super) fn put_security(record: &mut BytesMut, security: &VersionedStore) {

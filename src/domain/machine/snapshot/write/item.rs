@@ -16,6 +16,7 @@ use crate::domain::security::script::Statement;
 use crate::domain::selector::Selection;
 use crate::domain::session::handlers::{Handler, HandlerPlace};
 use crate::domain::session::locks::Lock;
+use crate::domain::session::messaging::{Messaging, Subscription};
 use crate::domain::session::record::Session;
 use crate::domain::session::trees::BranchMapping;
 use crate::domain::session::wills::PendingWill;
@@ -58,6 +59,8 @@ pub(super) enum Item<'a> {
     Remote(&'a Remote),
     Passing(&'a Turn, &'a Passing),
     Unused((u64, SessionId)),
+    Messaging(SessionId, &'a Messaging),
+    Subscription(SessionId, &'a str, &'a Subscription),
     End(&'a Machine),
 }
 
@@ -93,6 +96,8 @@ impl Item<'_> {
             Self::Remote(_) => kind::REMOTE,
             Self::Passing(..) => kind::PASSING,
             Self::Unused(_) => kind::UNUSED,
+            Self::Messaging(..) => kind::MESSAGING,
+            Self::Subscription(..) => kind::SUBSCRIPTION,
             Self::End(_) => kind::END,
         }
     }
@@ -148,6 +153,10 @@ impl Item<'_> {
             Self::Remote(remote) => body::put_remote(record, remote),
             Self::Passing(turn, passing) => body::put_passing(record, turn, passing),
             Self::Unused((opened, session)) => body::put_unused(record, *opened, *session),
+            Self::Messaging(session, one) => body::put_messaging(record, *session, one),
+            Self::Subscription(session, name, one) => {
+                body::put_subscription(record, *session, name, one)
+            }
             Self::End(machine) => body::put_end(record, machine),
         }
     }

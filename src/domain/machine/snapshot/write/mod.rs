@@ -53,6 +53,7 @@ impl<'a> Records<'a> {
             .chain(machine.topics().remotes().iter().map(Item::Remote))
             .chain(machine.views().passing().map(|(turn, passing)| Item::Passing(turn, passing)))
             .chain(machine.sessions().unused().map(Item::Unused))
+            .chain(messaging_items(machine))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
@@ -121,6 +122,14 @@ fn topic_items(topic: &Topic) -> impl Iterator<Item = Item<'_>> {
 fn handler_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
     let handlers = machine.sessions().handlers().after(None);
     handlers.map(|(place, session, handler)| Item::Handler(place, session, handler))
+}
+
+fn messaging_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
+    let all = || machine.sessions().all_messaging();
+    let subscriptions = all().flat_map(|(session, messaging)| {
+        messaging.subscriptions().map(move |(name, one)| Item::Subscription(session, name, one))
+    });
+    all().map(|(session, messaging)| Item::Messaging(session, messaging)).chain(subscriptions)
 }
 
 fn view_items(views: &ViewTable) -> impl Iterator<Item = Item<'_>> {

@@ -1,0 +1,41 @@
+//! Deals the values that a command has published to the members of shared subscriptions. The choice is part of the event, so
+//! that every node knows it, also one that reads the log again for a session that has moved.
+
+use std::sync::Arc;
+
+use crate::domain::effect::{Effect, Event};
+use crate::domain::security::permission::PathPermission;
+use crate::domain::security::revisions::VersionedStore;
+use crate::domain::security::rights::KnownRights;
+use crate::domain::session::messaging::shares::{Member, Readiness};
+use crate::domain::session::table::SessionTable;
+
+pub(in crate::domain) fn deal(
+    events: &mut [Event],
+    sessions: &SessionTable,
+    security: &VersionedStore,
+    rights: &mut KnownRights,
+) {
+    if sessions.shares().is_empty() {
+        return;
+    }
+    for Event { position, effect, .. } in events {
+        let Effect::Value { topic, dealt, .. } = effect else { continue };
+        let readiness = |member: &Member| {
+            let Some(session) = sessions.get(member.session) else { return Readiness::Never };
+            let rights = rights.of(security, session.roles());
+            match session.detached_at_ms() {
+                _ if !rights.may(PathPermission::ReadTopic, topic.path.as_str()) => {
+                    Readiness::Never
+                }
+                None => Readiness::Now,
+                Some(_) if member.is_queued && session.reconnect_timeout_ms() > 0 => {
+                    Readiness::Later
+                }
+                Some(_) => Readiness::Never,
+            }
+        };
+        let chosen = sessions.shares().deal(&topic.path, *position, readiness);
+        *dealt = (!chosen.is_empty()).then(|| Arc::new(chosen));
+    }
+}

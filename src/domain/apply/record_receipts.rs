@@ -1,0 +1,88 @@
+//! Record which messages the client of a session has acknowledged.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
+use crate::domain::command::rules::CommandRules;
+use crate::domain::command::samples::Choices;
+use crate::domain::command::target::Target;
+use crate::domain::command::{CommandError, Sender};
+use crate::domain::context::{Context, Decision};
+use crate::domain::id::{Index, Position, SessionId};
+use crate::domain::node::feature_level::FeatureLevel;
+use crate::domain::outcome::Outcome;
+use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
+use crate::domain::session::table::SessionTable;
+use crate::domain::topic::tree::TopicTree;
+
+/// Replace the receipts of the caller's session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordReceipts(pub Receipts);
+
+#[derive(Archive, Serialize)]
+struct RecordReceiptsV1 {
+    /// As in a snapshot.
+    receipts: Vec<u8>,
+}
+
+impl StoredCommand for RecordReceipts {
+    fn write(&self) -> Packed {
+        pack(1, &RecordReceiptsV1 { receipts: self.0.to_bytes() })
+    }
+
+    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let ArchivedRecordReceiptsV1 { receipts } = access(bytes)?;
+        let mut rest = receipts.as_slice();
+        let receipts = Receipts::take(&mut rest).filter(|_| rest.is_empty());
+        receipts.map(Self).ok_or(CommandError::Malformed)
+    }
+
+    fn sample() -> Self {
+        let at = |entry| Position { index: Index::new(entry, 1), ordinal: 2 };
+        let exchanges = vec![Exchange { position: at(5), number: 9, stage: Stage::Received }];
+        Self(Receipts {
+            position: at(4),
+            sent: at(6),
+            last_epoch: 3,
+            retained: Index(7),
+            exchanges,
+        })
+    }
+
+    fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
+        let position = Position::end_of_entry(choices.byte().into());
+        Self(Receipts { position, last_epoch: choices.byte().into(), ..Receipts::default() })
+    }
+}
+
+impl CommandRules for RecordReceipts {
+    const SENDER: Sender = Sender::Session;
+    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+
+    fn authorize(&self, _: &Authorizer<'_>) -> Result<(), Denied> {
+        Ok(())
+    }
+
+    fn describe(&self, _: &TopicTree) -> String {
+        format!("messages up to {} are acknowledged", self.0.position)
+    }
+}
+
+impl RecordReceipts {
+    pub(in crate::domain) fn apply(
+        self,
+        sessions: &mut SessionTable,
+        context: &Context,
+    ) -> Decision {
+        let session = context.origin.session;
+        let after = sessions.messaging_after(session, |it| it.record(self.0))?;
+        sessions.set_messaging(session, after, None);
+        Ok(Outcome::Done)
+    }
+}

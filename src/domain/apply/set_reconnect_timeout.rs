@@ -1,0 +1,86 @@
+//! Change how long a session outlives its connection.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
+use crate::domain::command::rules::CommandRules;
+use crate::domain::command::samples::Choices;
+use crate::domain::command::target::Target;
+use crate::domain::command::{CommandError, Sender};
+use crate::domain::context::{Context, Decision};
+use crate::domain::id::SessionId;
+use crate::domain::node::feature_level::FeatureLevel;
+use crate::domain::outcome::{Outcome, Rejection};
+use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::session::table::SessionTable;
+use crate::domain::topic::tree::TopicTree;
+
+/// Change the reconnect timeout of the caller's session. The host has applied its limit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SetReconnectTimeout {
+    /// In log time.
+    pub timeout_ms: u64,
+}
+
+#[derive(Archive, Serialize)]
+struct SetReconnectTimeoutV1 {
+    timeout_ms: u64,
+}
+
+impl StoredCommand for SetReconnectTimeout {
+    fn write(&self) -> Packed {
+        pack(1, &SetReconnectTimeoutV1 { timeout_ms: self.timeout_ms })
+    }
+
+    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let ArchivedSetReconnectTimeoutV1 { timeout_ms } = access(bytes)?;
+        Ok(Self { timeout_ms: timeout_ms.to_native() })
+    }
+
+    fn sample() -> Self {
+        Self { timeout_ms: 90_000 }
+    }
+
+    fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
+        Self { timeout_ms: u64::from(choices.below(4)) * 300 }
+    }
+}
+
+impl CommandRules for SetReconnectTimeout {
+    const SENDER: Sender = Sender::Session;
+    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+
+    fn authorize(&self, _: &Authorizer<'_>) -> Result<(), Denied> {
+        Ok(())
+    }
+
+    fn describe(&self, _: &TopicTree) -> String {
+        format!("set the reconnect timeout to {} ms", self.timeout_ms)
+    }
+}
+
+impl SetReconnectTimeout {
+    pub(in crate::domain) fn apply(
+        &self,
+        sessions: &mut SessionTable,
+        context: &Context,
+    ) -> Decision {
+        let id = context.origin.session;
+        let session = sessions.get(id).ok_or(Rejection::NoSuchSession)?;
+        if session.reconnect_timeout_ms() == 0 && self.timeout_ms > 0 {
+            // It was opened without regard to the limits of detached sessions.
+            return Err(Rejection::TooManySessions);
+        }
+        if session.detached_at_ms().is_some() {
+            // Its timeout is running.
+            return Ok(Outcome::Unchanged);
+        }
+        sessions.change(id, |session| session.set_reconnect_timeout(self.timeout_ms));
+        Ok(Outcome::Done)
+    }
+}

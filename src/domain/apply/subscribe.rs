@@ -1,0 +1,202 @@
+//! Begin, change or end a named subscription of the caller's session.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use super::select::rejection;
+use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
+use crate::domain::command::rules::CommandRules;
+use crate::domain::command::samples::Choices;
+use crate::domain::command::target::Target;
+use crate::domain::command::{CommandError, Sender};
+use crate::domain::context::{Context, Decision, Effects};
+use crate::domain::effect::Effect;
+use crate::domain::id::{Position, SessionId};
+use crate::domain::node::feature_level::FeatureLevel;
+use crate::domain::outcome::{Outcome, Rejection};
+use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::selector::Selector;
+use crate::domain::session::messaging::receipts::Receipts;
+use crate::domain::session::messaging::{Subscription, SubscriptionOptions};
+use crate::domain::session::table::SessionTable;
+use crate::domain::topic::tree::TopicTree;
+
+/// Begin, change or end a named subscription.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscribe {
+    pub name: String,
+    /// Text of its selector, and its options; `None` ends it. An existing one keeps its selector.
+    pub wanted: Option<(String, SubscriptionOptions)>,
+}
+
+#[derive(Archive, Serialize)]
+struct SubscribeV1 {
+    name: String,
+    wanted: Option<WantedV1>,
+}
+
+#[derive(Archive, Serialize)]
+struct WantedV1 {
+    selector: String,
+    flags: u8,
+    of_front: u64,
+}
+
+impl StoredCommand for Subscribe {
+    fn write(&self) -> Packed {
+        let Self { name, wanted } = self.clone();
+        let wanted = wanted.map(|(selector, options)| WantedV1 {
+            selector,
+            flags: options.flags(),
+            of_front: options.of_front,
+        });
+        pack(1, &SubscribeV1 { name, wanted })
+    }
+
+    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let ArchivedSubscribeV1 { name, wanted } = access(bytes)?;
+        let wanted = wanted.as_ref().map(|ArchivedWantedV1 { selector, flags, of_front }| {
+            (selector.to_string(), SubscriptionOptions::of(*flags, of_front.to_native()))
+        });
+        Ok(Self { name: name.to_string(), wanted })
+    }
+
+    fn sample() -> Self {
+        Self {
+            name: "s".to_owned(),
+            wanted: Some((">a".to_owned(), SubscriptionOptions::of(3, 5))),
+        }
+    }
+
+    fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
+        let wanted = (choices.selector(), SubscriptionOptions::of(choices.below(4), 0));
+        Self { name: choices.text(&["s", "t"]), wanted: (!choices.one_in(4)).then_some(wanted) }
+    }
+}
+
+impl CommandRules for Subscribe {
+    const SENDER: Sender = Sender::Session;
+    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+
+    fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
+        self.wanted.as_ref().map_or(Ok(()), |(selector, _)| session.selects(selector))
+    }
+
+    fn describe(&self, _: &TopicTree) -> String {
+        let verb = if self.wanted.is_some() { "subscribe to" } else { "unsubscribe from" };
+        format!("{verb} {}", self.name)
+    }
+}
+
+impl Subscribe {
+    pub(in crate::domain) fn apply(
+        &self,
+        sessions: &mut SessionTable,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Decision {
+        let (name, session, index) = (&*self.name, context.origin.session, context.index);
+        let former = sessions.messaging(session).and_then(|it| it.subscription(name)).cloned();
+        let next = match (&self.wanted, &former) {
+            (None, _) => None,
+            (Some((_, options)), Some(former)) => {
+                Some(Subscription { renewed: index, options: *options, ..former.clone() })
+            }
+            (Some((selector, options)), None) => {
+                let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
+                Some(Subscription { since: index, renewed: index, selector, options: *options })
+            }
+        };
+        let (scope, selector) = match (&next, &former) {
+            (Some(next), _) => (next.scope(), next.selector.clone()),
+            (None, Some(former)) => (former.scope(), Selector::everything()),
+            (None, None) => return Ok(Outcome::Unchanged),
+        };
+        let is_shared =
+            |one: &Option<Subscription>| one.as_ref().is_some_and(|it| it.options.is_shared);
+        if is_shared(&next) && !is_shared(&former) && !sessions.may_share(session) {
+            return Err(Rejection::TooMany);
+        }
+        let selects = next.is_some();
+        let after = sessions.messaging_after(session, |messaging| {
+            if messaging.queued_after().is_none() {
+                // Nothing has waited for the client so far.
+                let position = Position { index, ordinal: 0 };
+                messaging.record(Receipts { position, ..messaging.receipts().clone() });
+            }
+            messaging.put(name, next);
+        })?;
+        if let Some(change) =
+            sessions.select(session, &scope, selects, selector).map_err(rejection)?
+        {
+            effects.push(Effect::selections(session, change));
+        }
+        sessions.set_messaging(session, after, Some(name));
+        Ok(Outcome::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::domain::apply::fixture::{Fixture, ONE, TWO, opening, plain, update};
+    use crate::domain::command::{Command, DetachSession, OpenSession};
+    use crate::domain::id::TopicId;
+    use crate::domain::limits::PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX;
+    use crate::domain::topic::specification::TopicType;
+
+    fn shared(name: &str) -> Command {
+        let wanted = Some((">a/b".to_owned(), SubscriptionOptions::of(3, 0)));
+        Command::Subscribe(Subscribe { name: name.to_owned(), wanted })
+    }
+
+    /// How many of 100 values each subscription gets, oldest subscription first; none that gets none.
+    fn dealt(fixture: &mut Fixture, topic: TopicId) -> Vec<usize> {
+        let mut counts = BTreeMap::new();
+        for number in 0..100 {
+            let (_, effects) = fixture.send(ONE, update(topic, &number.to_string()));
+            let [Effect::Value { dealt, .. }] = &effects[..] else { panic!("{effects:?}") };
+            for since in dealt.iter().flat_map(|dealt| dealt.iter()) {
+                *counts.entry(*since).or_default() += 1;
+            }
+        }
+        counts.into_values().collect()
+    }
+
+    #[test]
+    fn a_value_is_dealt_to_one_member_of_each_group_and_to_an_absent_one_last() {
+        let mut fixture = Fixture::newest();
+        let topic = fixture.add("a/b", plain(TopicType::String));
+        let members = [SessionId(8), SessionId(9)];
+        for member in members {
+            let roles = vec!["CLIENT".to_owned()];
+            fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(member) }));
+            assert_eq!(fixture.send(member, shared("g")).0, Outcome::Done);
+        }
+        fixture.send(members[0], shared("h"));
+        let [one, two, other] = dealt(&mut fixture, topic)[..] else { panic!() };
+        assert!(one + two == 100 && one.min(two) > 30 && other == 100, "{one} {two} {other}");
+        fixture.cluster(Command::DetachSession(DetachSession { session: members[0], epoch: 1 }));
+        assert_eq!(dealt(&mut fixture, topic), [100, 100]);
+        fixture
+            .send(members[1], Command::Subscribe(Subscribe { name: "g".to_owned(), wanted: None }));
+        assert!(fixture.machine.session(members[1]).unwrap().selections().is_empty());
+        assert_eq!(dealt(&mut fixture, topic), [100, 100]);
+    }
+
+    #[test]
+    fn shared_subscriptions_of_a_principal_are_bounded() {
+        let mut fixture = Fixture::newest();
+        let all = (0..PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX).map(|n| shared(&n.to_string()));
+        fixture.send_all(ONE, all);
+        assert_eq!(fixture.send(ONE, shared("more")).0, Outcome::Rejected(Rejection::TooMany));
+        assert_eq!(fixture.send(TWO, shared("0")).0, Outcome::Done);
+        assert_eq!(fixture.send(ONE, shared("0")).0, Outcome::Done);
+    }
+}

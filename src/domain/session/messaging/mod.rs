@@ -1,0 +1,162 @@
+//! What a session keeps for a client that acknowledges single messages and knows no positions, as those of MQTT do.
+//!
+//! There is no queue: the messages of a session are the values in the log after the position of its receipts.
+
+pub mod receipts;
+pub(in crate::domain) mod shares;
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use self::receipts::Receipts;
+use crate::domain::hash::{ItemKind, ItemSum, digest, item};
+use crate::domain::id::{Index, Position, SessionId};
+use crate::domain::selector::Selector;
+
+/// Estimated memory without subscriptions and unreleased messages, in bytes.
+const MESSAGING_BYTES: usize = 2_048;
+/// Estimated memory of a subscription without its name, in bytes. The session counts its selector.
+const SUBSCRIPTION_BYTES: usize = 128;
+/// Unreleased messages are counted in steps of so many, so that the session's usage seldom changes.
+const UNRELEASED_PER_STEP: usize = 256;
+
+/// How a subscription receives its messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SubscriptionOptions {
+    /// Its messages wait while the client is away.
+    pub is_queued: bool,
+    /// Each message is dealt to one of the sessions that share a subscription of this name.
+    pub is_shared: bool,
+    /// Only the front reads them.
+    pub of_front: u64,
+}
+
+/// A subscription that its client names. It has a scope in the selections of its session.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscription {
+    /// The command that made it, and its identifier. Earlier values are not its messages.
+    pub since: Index,
+    /// The command that gave it these options.
+    pub renewed: Index,
+    pub selector: Selector,
+    pub options: SubscriptionOptions,
+}
+
+/// The subscriptions and the unfinished messages of one session.
+#[derive(Debug, Clone, Default)]
+pub struct Messaging {
+    subscriptions: OrdMap<Arc<str>, Subscription>,
+    /// Numbers of messages from the client that have been published, and that it may send again.
+    unreleased: OrdSet<u16>,
+    receipts: Arc<Receipts>,
+    /// Of the subscriptions and the unreleased messages.
+    sum: ItemSum,
+    subscription_bytes: usize,
+}
+
+impl SubscriptionOptions {
+    /// The two marks as they are stored.
+    pub(in crate::domain) fn flags(self) -> u8 {
+        u8::from(self.is_queued) | u8::from(self.is_shared) << 1
+    }
+
+    pub(in crate::domain) fn of(flags: u8, of_front: u64) -> Self {
+        Self { is_queued: flags & 1 != 0, is_shared: flags & 2 != 0, of_front }
+    }
+}
+
+impl Subscription {
+    pub(in crate::domain) fn scope(&self) -> String {
+        format!("subscription-{}", self.since)
+    }
+
+    fn item(&self, name: &str) -> u64 {
+        let Self { since, renewed, selector, options } = self;
+        let [name, selector] = [name, selector.as_str()].map(|text| digest(text.as_bytes()));
+        let flags = options.flags().into();
+        item(ItemKind::Subscription, [name, selector, since.0, renewed.0, flags, options.of_front])
+    }
+}
+
+fn unreleased_item(number: u16) -> u64 {
+    item(ItemKind::Unreleased, [number.into()])
+}
+
+impl Messaging {
+    /// By their names.
+    pub fn subscriptions(&self) -> impl Iterator<Item = (&Arc<str>, &Subscription)> {
+        self.subscriptions.iter()
+    }
+
+    #[must_use]
+    pub fn subscription(&self, name: &str) -> Option<&Subscription> {
+        self.subscriptions.get(name)
+    }
+
+    /// In rising order.
+    pub fn unreleased(&self) -> impl Iterator<Item = u16> {
+        self.unreleased.iter().copied()
+    }
+
+    #[must_use]
+    pub fn receipts(&self) -> &Receipts {
+        &self.receipts
+    }
+
+    /// The position after which messages wait for the client; `None` if no subscription lets them.
+    #[must_use]
+    pub fn queued_after(&self) -> Option<Position> {
+        let has_queue = self.subscriptions.values().any(|one| one.options.is_queued);
+        has_queue.then_some(self.receipts.position)
+    }
+
+    pub(in crate::domain) fn is_unreleased(&self, number: u16) -> bool {
+        self.unreleased.contains(&number)
+    }
+
+    /// Replaces a subscription; `None` ends it.
+    pub(in crate::domain) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
+        let bytes = SUBSCRIPTION_BYTES + name.len();
+        if let Some(former) = self.subscriptions.remove(name) {
+            self.sum.remove(former.item(name));
+            self.subscription_bytes -= bytes;
+        }
+        if let Some(subscription) = subscription {
+            self.sum.add(subscription.item(name));
+            self.subscription_bytes += bytes;
+            self.subscriptions.insert(name.into(), subscription);
+        }
+    }
+
+    pub(in crate::domain) fn set_unreleased(&mut self, number: u16, is_unreleased: bool) {
+        if is_unreleased && self.unreleased.insert(number).is_none() {
+            self.sum.add(unreleased_item(number));
+        } else if !is_unreleased && self.unreleased.remove(&number).is_some() {
+            self.sum.remove(unreleased_item(number));
+        }
+    }
+
+    /// Replaces the receipts. Their position never falls.
+    pub(in crate::domain) fn record(&mut self, receipts: Receipts) {
+        let position = receipts.position.max(self.receipts.position);
+        self.receipts = Arc::new(Receipts { position, ..receipts });
+    }
+
+    /// Estimated memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let steps = self.unreleased.len() / UNRELEASED_PER_STEP;
+        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4
+    }
+
+    pub(super) fn item(&self, session: SessionId) -> u64 {
+        item(ItemKind::Messaging, [session.0, self.receipts.digest(), self.sum.value()])
+    }
+
+    /// The same, computed from nothing.
+    pub(super) fn recomputed_item(&self, session: SessionId) -> u64 {
+        let subscriptions = self.subscriptions().map(|(name, one)| one.item(name));
+        let sum = subscriptions.chain(self.unreleased().map(unreleased_item)).collect();
+        Self { sum, ..self.clone() }.item(session)
+    }
+}

@@ -1,0 +1,96 @@
+//! Which messages a client has acknowledged, as its host has recorded it.
+//!
+//! ```text
+//! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange*
+//! exchange = position · number u16 · stage u8
+//! position = index u64 · ordinal u32
+//! ```
+
+use bytes::{Buf, BufMut};
+
+use crate::domain::hash::digest;
+use crate::domain::id::{Index, Position};
+use crate::domain::limits::EXCHANGES_MAX;
+
+/// What another host needs to continue the delivery.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Receipts {
+    /// No message up to here is sent again.
+    pub position: Position,
+    /// No later message had been sent.
+    pub sent: Position,
+    /// The epoch of the connection, if that has sent nothing afterwards; else 0.
+    pub last_epoch: u32,
+    /// Subscriptions that were renewed up to here have received the values that they began with.
+    pub retained: Index,
+    /// In the order in which they were sent.
+    pub exchanges: Vec<Exchange>,
+}
+
+/// A message that is delivered exactly once. It is recorded before it is sent, and before it is released.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Exchange {
+    /// Of its event.
+    pub position: Position,
+    /// By which the client recognizes a copy.
+    pub number: u16,
+    pub stage: Stage,
+}
+
+/// How far an exchange has come. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The client may have the message.
+    Sent = 0,
+    /// The client has it, and keeps its number until that is released.
+    Received = 1,
+    /// The client has forgotten its number.
+    Completed = 2,
+}
+
+impl Receipts {
+    pub(in crate::domain) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_position(&mut bytes, self.position);
+        put_position(&mut bytes, self.sent);
+        bytes.put_u32_le(self.last_epoch);
+        bytes.put_u64_le(self.retained.0);
+        bytes.put_u16_le(self.exchanges.len() as u16);
+        for exchange in &self.exchanges {
+            put_position(&mut bytes, exchange.position);
+            bytes.put_u16_le(exchange.number);
+            bytes.put_u8(exchange.stage as u8);
+        }
+        bytes
+    }
+
+    /// `None` if the bytes do not begin with legal receipts.
+    pub(in crate::domain) fn take(bytes: &mut impl Buf) -> Option<Self> {
+        let (position, sent) = (take_position(bytes)?, take_position(bytes)?);
+        let last_epoch = bytes.try_get_u32_le().ok()?;
+        let retained = Index(bytes.try_get_u64_le().ok()?);
+        let count = bytes.try_get_u16_le().ok().filter(|n| usize::from(*n) <= EXCHANGES_MAX)?;
+        let exchange = |_| {
+            let (position, number) = (take_position(bytes)?, bytes.try_get_u16_le().ok()?);
+            let stages = [Stage::Sent, Stage::Received, Stage::Completed];
+            let stage = *stages.get(usize::from(bytes.try_get_u8().ok()?))?;
+            Some(Exchange { position, number, stage })
+        };
+        let exchanges = (0..count).map(exchange).collect::<Option<_>>()?;
+        Some(Self { position, sent, last_epoch, retained, exchanges })
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        digest(&self.to_bytes())
+    }
+}
+
+fn put_position(bytes: &mut Vec<u8>, Position { index, ordinal }: Position) {
+    bytes.put_u64_le(index.0);
+    bytes.put_u32_le(ordinal);
+}
+
+fn take_position(bytes: &mut impl Buf) -> Option<Position> {
+    let index = Index(bytes.try_get_u64_le().ok()?);
+    Some(Position { index, ordinal: bytes.try_get_u32_le().ok()? })
+}

@@ -1,0 +1,139 @@
+//! The subscriptions and receipts of sessions, each counted as its session's.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use super::SessionTable;
+use crate::domain::hash::ItemSum;
+use crate::domain::id::SessionId;
+use crate::domain::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
+use crate::domain::outcome::Rejection;
+use crate::domain::session::messaging::shares::Shares;
+use crate::domain::session::messaging::{Messaging, Subscription};
+
+/// Has the sessions that have ever had a subscription or an unreleased message.
+#[derive(Debug, Clone, Default)]
+pub(super) struct MessagingTable {
+    by_session: OrdMap<SessionId, Arc<Messaging>>,
+    shares: Shares,
+    sum: ItemSum,
+}
+
+impl MessagingTable {
+    pub(super) fn remove(&mut self, id: SessionId) {
+        let Some(former) = self.by_session.remove(&id) else { return };
+        self.sum.remove(former.item(id));
+        for (name, subscription) in former.subscriptions() {
+            self.shares.set(id, (name, subscription), false);
+        }
+    }
+
+    /// The part's share of the state hash.
+    pub(super) fn hash(&self) -> u64 {
+        self.sum.value()
+    }
+
+    /// The same, computed from nothing.
+    pub(super) fn recomputed_hash(&self) -> u64 {
+        let items = self.by_session.iter().map(|(id, one)| one.recomputed_item(*id));
+        items.collect::<ItemSum>().value()
+    }
+}
+
+impl SessionTable {
+    /// `None` if the session has never had a subscription or an unreleased message.
+    #[must_use]
+    pub fn messaging(&self, id: SessionId) -> Option<&Messaging> {
+        self.messaging.by_session.get(&id).map(Arc::as_ref)
+    }
+
+    /// By session.
+    pub(in crate::domain) fn all_messaging(&self) -> impl Iterator<Item = (SessionId, &Messaging)> {
+        self.messaging.by_session.iter().map(|(id, messaging)| (*id, &**messaging))
+    }
+
+    pub(in crate::domain) fn shares(&self) -> &Shares {
+        &self.messaging.shares
+    }
+
+    /// What a session would have after a change, if there is room for that.
+    pub(in crate::domain) fn messaging_after(
+        &self,
+        id: SessionId,
+        change: impl FnOnce(&mut Messaging),
+    ) -> Result<Messaging, Rejection> {
+        let session = self.get(id).ok_or(Rejection::NoSuchSession)?;
+        let mut next = self.messaging(id).cloned().unwrap_or_default();
+        change(&mut next);
+        let growth = next.bytes().saturating_sub(session.messaging_bytes);
+        if growth > 0 && !self.may_grow(session, growth) {
+            return Err(Rejection::TooMany);
+        }
+        Ok(next)
+    }
+
+    /// Whether a session may have one more shared subscription.
+    pub(in crate::domain) fn may_share(&self, id: SessionId) -> bool {
+        let (members, principal) = (|| self.shares().members(), self.principal(id));
+        let own = members().filter(|member| self.principal(member.session) == principal);
+        members().count() < SHARED_SUBSCRIPTIONS_MAX
+            && own.count() < PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX
+    }
+
+    /// Replaces what a session has. `name` is the only subscription that may differ.
+    pub(in crate::domain) fn set_messaging(
+        &mut self,
+        id: SessionId,
+        next: Messaging,
+        name: Option<&str>,
+    ) {
+        let (table, bytes) = (&mut self.messaging, next.bytes());
+        let next = Arc::new(next);
+        let former = table.by_session.insert(id, Arc::clone(&next));
+        for (messaging, is_next) in former.iter().map(|it| (it, false)).chain([(&next, true)]) {
+            let item = messaging.item(id);
+            if is_next {
+                table.sum.add(item)
+            } else {
+                table.sum.remove(item)
+            }
+            if let Some(named) = name.and_then(|name| Some((name, messaging.subscription(name)?))) {
+                table.shares.set(id, named, is_next);
+            }
+        }
+        if former.is_none_or(|former| former.bytes() != bytes) {
+            self.change(id, |session| session.messaging_bytes = bytes);
+        }
+    }
+
+    /// Adds a subscription of a snapshot; false if there is one of its name, or its session has no receipts.
+    pub(in crate::domain) fn restore_subscription(
+        &mut self,
+        id: SessionId,
+        name: &str,
+        subscription: Subscription,
+    ) -> bool {
+        let former = self.messaging(id).filter(|former| former.subscription(name).is_none());
+        let Some(mut next) = former.cloned() else { return false };
+        next.put(name, Some(subscription));
+        self.set_messaging(id, next, Some(name));
+        true
+    }
+
+    pub(super) fn check_messaging(&self) -> Result<(), &'static str> {
+        let mut shares = Shares::default();
+        for (id, messaging) in self.all_messaging() {
+            if self.get(id).is_none_or(|session| session.messaging_bytes != messaging.bytes()) {
+                return Err("what a session's subscriptions take up is not what was counted");
+            }
+            for (name, subscription) in messaging.subscriptions() {
+                shares.set(id, (name, subscription), true);
+            }
+        }
+        match shares == self.messaging.shares {
+            true => Ok(()),
+            false => Err("the groups are not those of the shared subscriptions"),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! SUBSCRIBE and UNSUBSCRIBE: a command for each filter, and one answer for all.
+
+use bytes::BytesMut;
+
+use super::{Conversation, Purpose};
+use crate::domain::command::{Command, Subscribe};
+use crate::domain::id::Index;
+use crate::gateway::mqtt::codec::{FilterOptions, Reason, RetainHandling, ServerPacket, Violation};
+use crate::gateway::mqtt::commands::Action;
+use crate::gateway::mqtt::names;
+use crate::gateway::mqtt::outgoing::subscriptions::stored;
+use crate::gateway::mqtt::reasons::{self, Refusal};
+use crate::protocol::ErrorCode;
+
+/// What follows the result of an action for one filter, or for all.
+#[derive(Debug)]
+pub(in crate::gateway::mqtt) enum FilterPurpose {
+    /// One reason of SUBACK; with the action that makes a new shared subscription a member of its group.
+    Subscribe(String, FilterOptions, Option<Action>),
+    /// The reason at this place changes if that action is refused.
+    Join(String, usize),
+    /// One reason of UNSUBACK.
+    Unsubscribe(String),
+    /// SUBACK or UNSUBACK with the reasons so far.
+    Answer { packet_id: u16, is_subscribe: bool },
+}
+
+/// The answer to the unanswered packet so far.
+#[derive(Debug, Default)]
+pub(super) struct FilterAnswers {
+    reasons: Vec<Reason>,
+    /// Of the last filter that was refused.
+    explanation: String,
+    /// They are sent when the events of their filters have begun: a message that was dealt earlier would be lost.
+    joins: Vec<(Action, FilterPurpose)>,
+}
+
+fn subscribe(filter: &str, wanted: Option<(&str, FilterOptions, bool)>) -> Action {
+    let wanted = wanted
+        .map(|(selector, options, is_shared)| (selector.to_owned(), stored(options, is_shared)));
+    Action::of(Command::Subscribe(Subscribe { name: filter.to_owned(), wanted }))
+}
+
+impl Conversation {
+    pub(super) fn subscribe(
+        &mut self,
+        packet_id: u16,
+        filters: Vec<(String, FilterOptions)>,
+    ) -> Result<(), Violation> {
+        if filters.iter().any(|(filter, options)| options.no_local && names::is_shared(filter)) {
+            return Err(Violation::of_protocol("a shared subscription has the option No Local"));
+        }
+        for (filter, mut options) in filters {
+            let (is_shared, is_known) =
+                (names::is_shared(&filter), self.outgoing.subscriptions.has(&filter));
+            options.retain_handling = match options.retain_handling {
+                RetainHandling::IfNew if !is_known && !is_shared => RetainHandling::Always,
+                RetainHandling::Always if !is_shared => RetainHandling::Always,
+                _ => RetainHandling::Never,
+            };
+            let selector = names::without_share(&filter).and_then(names::selector_of);
+            let (action, join) = match selector.as_deref() {
+                None => {
+                    let text = "+ and # are whole levels, # is the last, and a share has a name";
+                    (Action::Decided(Err(Refusal::new(ErrorCode::InvalidSelector, text))), None)
+                }
+                Some(selector) => {
+                    let with = |is_member| subscribe(&filter, Some((selector, options, is_member)));
+                    (with(is_shared && is_known), (is_shared && !is_known).then(|| with(true)))
+                }
+            };
+            self.for_filter(action, FilterPurpose::Subscribe(filter, options, join));
+        }
+        self.answer_filters(packet_id, true);
+        Ok(())
+    }
+
+    pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<String>) {
+        for filter in filters {
+            let action = match self.outgoing.subscriptions.has(&filter) {
+                true => subscribe(&filter, None),
+                false => Action::Decided(Ok(())),
+            };
+            self.for_filter(action, FilterPurpose::Unsubscribe(filter));
+        }
+        self.answer_filters(packet_id, false);
+    }
+
+    fn for_filter(&mut self, action: Action, purpose: FilterPurpose) {
+        self.commands.push(action, Purpose::Filter(Box::new(purpose)));
+    }
+
+    fn answer_filters(&mut self, packet_id: u16, is_subscribe: bool) {
+        self.is_changing = true;
+        self.for_filter(Action::Decided(Ok(())), FilterPurpose::Answer { packet_id, is_subscribe });
+    }
+
+    pub(super) fn conclude_filter(
+        &mut self,
+        purpose: FilterPurpose,
+        (request, index): (u64, Index),
+        result: Result<(), Refusal>,
+        output: &mut BytesMut,
+    ) {
+        let result = result.map_err(|refusal| {
+            let (reason, text) = self.format.explain(refusal, reasons::of_filter);
+            self.filters.explanation = text;
+            reason
+        });
+        let FilterAnswers { reasons, joins, .. } = &mut self.filters;
+        match (purpose, result) {
+            (FilterPurpose::Subscribe(filter, options, join), Ok(())) => {
+                self.outgoing.subscribe((Some(request), index), &filter, options);
+                joins.extend(join.map(|join| (join, FilterPurpose::Join(filter, reasons.len()))));
+                reasons.push(Reason(options.qos as u8));
+            }
+            (FilterPurpose::Unsubscribe(filter), Ok(())) => {
+                let existed = self.outgoing.subscriptions.remove(&filter, request);
+                reasons.push(if existed { Reason::SUCCESS } else { Reason::NO_SUBSCRIPTION });
+            }
+            (FilterPurpose::Subscribe(..) | FilterPurpose::Unsubscribe(_), Err(reason)) => {
+                reasons.push(reason)
+            }
+            (FilterPurpose::Join(..), Ok(())) => {}
+            (FilterPurpose::Join(filter, place), Err(reason)) => {
+                reasons.get_mut(place).into_iter().for_each(|granted| *granted = reason);
+                self.commands.push(subscribe(&filter, None), Purpose::Left(filter));
+            }
+            // Also waits for the end of one that its group has refused.
+            (FilterPurpose::Answer { packet_id, is_subscribe }, _)
+                if !joins.is_empty() || !self.commands.is_empty() =>
+            {
+                for (action, purpose) in std::mem::take(joins) {
+                    self.for_filter(action, purpose);
+                }
+                self.answer_filters(packet_id, is_subscribe);
+            }
+            (FilterPurpose::Answer { packet_id, is_subscribe }, _) => {
+                let FilterAnswers { reasons, explanation, .. } = std::mem::take(&mut self.filters);
+                let packet = match is_subscribe {
+                    true => ServerPacket::Subscribed { packet_id, reasons },
+                    false => ServerPacket::Unsubscribed { packet_id, reasons },
+                };
+                self.format.put(output, &packet, &explanation);
+                self.is_changing = false;
+            }
+        }
+    }
+}

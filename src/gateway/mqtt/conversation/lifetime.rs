@@ -1,0 +1,158 @@
+//! What the log is sent when a connection begins, while its session has messages, and when it ends.
+
+use bytes::BytesMut;
+
+use super::{Cause, Conversation, Exit, Purpose};
+use crate::domain::command::{
+    Command, PublishMessage, RecordReceipts, SetByPath, SetReconnectTimeout, SetWill,
+};
+use crate::domain::machine::Machine;
+use crate::domain::session::messaging::receipts::Receipts;
+use crate::domain::session::wills::Will;
+use crate::gateway::mqtt::codec::{Properties, Reason, ServerPacket, Violation, id};
+use crate::gateway::mqtt::commands::Action;
+use crate::gateway::mqtt::handshake::Accepted;
+use crate::gateway::mqtt::reasons::{self, Refusal};
+use crate::gateway::session::service::End;
+use crate::protocol::ErrorCode;
+use crate::telemetry::metrics;
+
+/// How long a session lasts.
+#[derive(Debug)]
+pub(super) struct Lifetime {
+    /// After its connection.
+    timeout_ms: u64,
+    /// The most that DISCONNECT may set; `None` if CONNECT has asked for none \[MQTT-3.14.2-2\].
+    timeout_ms_max: Option<u64>,
+    epoch: u32,
+    is_resumed: bool,
+    /// The log may have a will of the session.
+    has_will: bool,
+}
+
+impl Lifetime {
+    /// `timeout_ms_max` is the node's limit.
+    pub(super) fn of(accepted: &Accepted, timeout_ms_max: u64) -> Self {
+        let most = if accepted.timeout_ms > 0 { timeout_ms_max } else { 0 };
+        Self {
+            timeout_ms: accepted.opened.welcome.limits.reconnect_timeout_ms,
+            timeout_ms_max: (accepted.asked_expiry_s() > 0).then_some(most),
+            epoch: accepted.opened.welcome.epoch,
+            is_resumed: accepted.resumed_at.is_some(),
+            has_will: accepted.connect.will.is_some(),
+        }
+    }
+}
+
+impl Conversation {
+    /// Brings the session up to date with CONNECT, and answers that.
+    pub(super) fn greet(&mut self, accepted: &Accepted, view: &Machine) {
+        self.set_timeout(accepted.timeout_ms);
+        let former = view.sessions().wills().get(self.incoming.session());
+        if let Some(former) = former {
+            self.send(Command::SetWill(SetWill { will: None }));
+            // The connection that was taken over has ended without a goodbye. Its will is deleted first, so that it is
+            // published at most once.
+            if let Will { path, value, delay_ms: 0, options } = Will::clone(&former.will) {
+                let update = SetByPath { path, value };
+                self.send(Command::PublishMessage(PublishMessage {
+                    update,
+                    options,
+                    number: None,
+                }));
+                metrics::will_published();
+            }
+        }
+        let purpose = Purpose::Connect(Box::new(accepted.answer()));
+        match &accepted.connect.will {
+            Some(will) => {
+                let plan = self.incoming.will(will, view);
+                self.carry_out(plan, purpose);
+            }
+            None => self.in_turn(purpose),
+        }
+    }
+
+    fn send(&mut self, command: Command) {
+        self.commands.push(Action::of(command), Purpose::Nothing);
+    }
+
+    fn set_timeout(&mut self, timeout_ms: u64) {
+        if std::mem::replace(&mut self.lifetime.timeout_ms, timeout_ms) != timeout_ms {
+            self.send(Command::SetReconnectTimeout(SetReconnectTimeout { timeout_ms }));
+        }
+    }
+
+    /// Sends CONNACK, now that the will has been recorded or refused.
+    pub(super) fn connected(
+        &mut self,
+        answer: &ServerPacket,
+        result: Result<(), Refusal>,
+        output: &mut BytesMut,
+    ) -> Result<(), Exit> {
+        // The cluster takes a retained will whose topic is missing, and would never publish it.
+        if let Some(Refusal { code, text }) = self.refusal.take().or_else(|| result.err()) {
+            self.report(&text);
+            let reason = reasons::of_connect(code);
+            metrics::mqtt_refused(reason.0);
+            self.format.put(output, &ServerPacket::Refused(reason), &text);
+            if !self.lifetime.is_resumed {
+                self.lifetime.timeout_ms = 0;
+            }
+            return Err(Exit::GOODBYE);
+        }
+        self.format.put(output, answer, "");
+        (self.is_accepted, self.is_changing) = (true, false);
+        Ok(())
+    }
+
+    /// The exit that DISCONNECT asks for.
+    pub(super) fn disconnect(&mut self, reason: Reason, properties: &Properties) -> Exit {
+        match (properties.number(id::SESSION_EXPIRY), self.lifetime.timeout_ms_max) {
+            (Some(1..), None) => {
+                return Violation::of_protocol("the session ends with its connection").into();
+            }
+            (Some(seconds), Some(most)) => self.set_timeout((u64::from(seconds) * 1_000).min(most)),
+            _ => {}
+        }
+        if reason == Reason::SUCCESS { Exit::GOODBYE } else { Exit::LOST }
+    }
+
+    /// Messages are missing, so the client must not find its session again.
+    pub(in crate::gateway::mqtt) fn abandon_session(&mut self) {
+        self.set_timeout(0);
+    }
+
+    /// Records which messages the client has acknowledged. `is_last`: this connection sends no more.
+    pub(in crate::gateway::mqtt) fn record_receipts(&mut self, is_last: bool) {
+        let Some(receipts) = self.outgoing.take_receipts() else { return };
+        let last_epoch = if is_last { self.lifetime.epoch } else { 0 };
+        let record = Command::RecordReceipts(RecordReceipts(Receipts { last_epoch, ..receipts }));
+        self.commands.push(Action::of(record), Purpose::Receipts);
+    }
+
+    /// Sends the last commands of a connection whose session stays.
+    pub(in crate::gateway::mqtt) fn take_leave(&mut self, cause: Cause) {
+        if self.lifetime.timeout_ms == 0 {
+            return;
+        }
+        if cause == Cause::Goodbye && self.lifetime.has_will {
+            self.send(Command::SetWill(SetWill { will: None }));
+        }
+        if self.is_accepted && self.outgoing.has_receipts() {
+            self.record_receipts(true);
+        }
+    }
+
+    /// What the end of the connection means for its session.
+    pub(in crate::gateway::mqtt) fn end_of(&self, exit: &Exit) -> End {
+        match (exit.cause, &exit.reason) {
+            _ if self.lifetime.timeout_ms > 0 => End::Lost,
+            (Cause::Goodbye, _) => End::Goodbye,
+            (Cause::Violation, Some((_, text))) => {
+                End::Violation(ErrorCode::Malformed, text.clone())
+            }
+            _ => End::Lost,
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! What the packets of one client mean, and what the answers of its session mean for it. No socket and no waiting.
+
+mod filters;
+mod lifetime;
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use self::filters::{FilterAnswers, FilterPurpose};
+use self::lifetime::Lifetime;
+use super::codec::{
+    Acknowledgement, ClientPacket, Publish, Qos, Reason, ServerPacket, Step, Version, Violation,
+};
+use super::commands::{Action, Commands};
+use super::format::Format;
+use super::handshake::Accepted;
+use super::incoming::{Incoming, Plan};
+use super::outgoing::Outgoing;
+use super::reasons::{self, Refusal};
+use crate::clock::milliseconds;
+use crate::domain::id::Index;
+use crate::domain::machine::Machine;
+use crate::domain::session::messaging::Messaging;
+use crate::domain::topic::path::TopicPath;
+use crate::gateway::context::GatewayContext;
+use crate::protocol::ErrorCode;
+use crate::telemetry::event;
+
+/// How a connection ends once its commands have been answered.
+#[derive(Debug)]
+pub(super) struct Exit {
+    pub(super) cause: Cause,
+    /// For a DISCONNECT.
+    pub(super) reason: Option<(Reason, String)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The only one after which the will is not published.
+    Goodbye,
+    Lost,
+    /// The client has broken the rules.
+    Violation,
+}
+
+impl Exit {
+    const GOODBYE: Self = Self { cause: Cause::Goodbye, reason: None };
+    /// Without a packet.
+    pub(super) const LOST: Self = Self { cause: Cause::Lost, reason: None };
+
+    /// The node ends the connection.
+    pub(super) fn by_node(reason: Reason, text: impl ToString) -> Self {
+        Self { cause: Cause::Lost, reason: Some((reason, text.to_string())) }
+    }
+}
+
+impl From<Violation> for Exit {
+    fn from(Violation { reason, text }: Violation) -> Self {
+        Self { cause: Cause::Violation, reason: Some((reason, text.to_owned())) }
+    }
+}
+
+/// What follows the result of an action.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    Nothing,
+    /// This CONNACK, unless the will is refused.
+    Connect(Box<ServerPacket>),
+    /// Nothing yet: a message or a will to this new topic follows.
+    Addition(TopicPath),
+    /// PUBACK or PUBREC, if any.
+    Message {
+        qos: Qos,
+        packet_id: u16,
+    },
+    /// PUBREC for a further copy of a message, unless the first was refused.
+    Repeated(u16),
+    /// This packet, in its turn.
+    Answer(Acknowledgement),
+    Filter(Box<FilterPurpose>),
+    /// The end of a shared subscription that its group has refused.
+    Left(String),
+    /// The packets that have waited for these receipts.
+    Receipts,
+}
+
+#[derive(Debug)]
+pub(super) struct Conversation {
+    pub(super) format: Format,
+    pub(super) commands: Commands<Purpose>,
+    pub(super) outgoing: Outgoing,
+    incoming: Incoming,
+    lifetime: Lifetime,
+    /// CONNECT, SUBSCRIBE or UNSUBSCRIBE is unanswered. No packet is read and no message sent meanwhile, so that later
+    /// packets meet its result.
+    is_changing: bool,
+    /// CONNACK has accepted the client.
+    pub(super) is_accepted: bool,
+    filters: FilterAnswers,
+    /// Why the addition before the next result was refused.
+    refusal: Option<Refusal>,
+    /// The principal, until a refusal has been logged.
+    unreported: Option<Box<str>>,
+}
+
+impl Conversation {
+    pub(super) fn new(context: &Arc<GatewayContext>, accepted: &Accepted) -> Self {
+        let (view, welcome) = (context.replication.view(), &accepted.opened.welcome);
+        let nothing = Messaging::default();
+        let lasting = (welcome.limits.reconnect_timeout_ms > 0)
+            .then(|| view.sessions().messaging(welcome.session).unwrap_or(&nothing));
+        let timeout_ms_max = milliseconds(context.limits.configured.session_reconnect_timeout_max);
+        let mut new = Self {
+            format: accepted.format,
+            commands: Commands::after(welcome.last_request),
+            outgoing: Outgoing::new(context, accepted, lasting, &view),
+            incoming: Incoming::new(context, welcome.session, lasting),
+            lifetime: Lifetime::of(accepted, timeout_ms_max),
+            is_changing: true,
+            is_accepted: false,
+            filters: FilterAnswers::default(),
+            refusal: None,
+            unreported: view.session(welcome.session).map(|session| session.principal().into()),
+        };
+        new.greet(accepted, &view);
+        new
+    }
+
+    pub(super) fn is_changing(&self) -> bool {
+        self.is_changing
+    }
+
+    /// Takes the next packet of the client.
+    ///
+    /// # Errors
+    /// [`Exit`]: it is the last.
+    pub(super) fn take(
+        &mut self,
+        packet: ClientPacket,
+        view: &Machine,
+        now_ms: u64,
+        output: &mut BytesMut,
+    ) -> Result<(), Exit> {
+        match packet {
+            ClientPacket::Connect(_) => {
+                return Err(Violation::of_protocol("a second CONNECT").into());
+            }
+            ClientPacket::Publish(message) => self.publish(message, view, now_ms)?,
+            ClientPacket::Acknowledgement(Acknowledgement {
+                step: Step::Released,
+                packet_id,
+                ..
+            }) => {
+                let (action, reason) = match self.incoming.release(packet_id) {
+                    true => (self.incoming.record_release(packet_id), Reason::SUCCESS),
+                    false => (Action::Decided(Ok(())), Reason::PACKET_ID_NOT_FOUND),
+                };
+                let answer = Acknowledgement { step: Step::Completed, packet_id, reason };
+                self.commands.push(action, Purpose::Answer(answer));
+            }
+            ClientPacket::Acknowledgement(answer) => {
+                if let Some(release) = self.outgoing.acknowledged(answer) {
+                    self.format.put(output, &ServerPacket::Acknowledgement(release), "");
+                }
+            }
+            ClientPacket::Subscribe { packet_id, filters } => self.subscribe(packet_id, filters)?,
+            ClientPacket::Unsubscribe { packet_id, filters } => {
+                self.unsubscribe(packet_id, filters)
+            }
+            ClientPacket::Ping => self.format.put(output, &ServerPacket::Pong, ""),
+            ClientPacket::Disconnect { reason, properties } => {
+                return Err(self.disconnect(reason, &properties));
+            }
+        }
+        Ok(())
+    }
+
+    fn in_turn(&mut self, purpose: Purpose) {
+        self.commands.push(Action::Decided(Ok(())), purpose);
+    }
+
+    fn carry_out(&mut self, Plan { addition, action }: Plan, purpose: Purpose) {
+        if let Some((path, addition)) = addition {
+            self.commands.push(addition, Purpose::Addition(path));
+        }
+        self.commands.push(action, purpose);
+    }
+
+    fn publish(
+        &mut self,
+        mut message: Publish,
+        view: &Machine,
+        now_ms: u64,
+    ) -> Result<(), Violation> {
+        let Publish { qos, packet_id, .. } = message;
+        if !self.incoming.admit(&mut message, self.format.version)? {
+            self.in_turn(Purpose::Repeated(packet_id));
+            return Ok(());
+        }
+        let is_own = self.outgoing.subscriptions.has_no_local(&message.name);
+        let plan = self.incoming.publish(&message, view, now_ms, is_own);
+        self.carry_out(plan, Purpose::Message { qos, packet_id });
+        Ok(())
+    }
+
+    /// Takes the answer to a command, which is at `index` in the log.
+    ///
+    /// # Errors
+    /// [`Exit`]: the client is refused.
+    pub(super) fn take_answer(
+        &mut self,
+        (request, index): (u64, Index),
+        result: Result<(), Refusal>,
+        output: &mut BytesMut,
+    ) -> Result<(), Exit> {
+        let before = self.answer_decided(output);
+        let Some(purpose) = self.commands.answered(request) else { return before };
+        let concluded = self.conclude(purpose, (request, index), result, output);
+        before.and(concluded)
+    }
+
+    /// Concludes the oldest actions that need no answer of the session.
+    ///
+    /// # Errors
+    /// [`Exit`]: the client is refused.
+    pub(super) fn answer_decided(&mut self, output: &mut BytesMut) -> Result<(), Exit> {
+        let mut first = Ok(());
+        while let Some((purpose, result)) = self.commands.decided() {
+            let concluded = self.conclude(purpose, (0, Index::default()), result, output);
+            first = first.and(concluded);
+        }
+        first
+    }
+
+    fn conclude(
+        &mut self,
+        purpose: Purpose,
+        (request, index): (u64, Index),
+        result: Result<(), Refusal>,
+        output: &mut BytesMut,
+    ) -> Result<(), Exit> {
+        match (purpose, result) {
+            (Purpose::Connect(answer), result) => return self.connected(&answer, result, output),
+            (Purpose::Addition(path), result) => {
+                self.incoming.added(&path);
+                // Another client has added it first: the type of the value decides.
+                self.refusal = result.err().filter(|it| it.code != ErrorCode::ExistsMismatch);
+            }
+            (Purpose::Message { qos, packet_id }, result) => {
+                return self.published(qos, packet_id, result, output);
+            }
+            (Purpose::Repeated(packet_id), _) if self.incoming.is_unreleased(packet_id) => {
+                return self.published(Qos::ExactlyOnce, packet_id, Ok(()), output);
+            }
+            (Purpose::Nothing | Purpose::Repeated(_), _) => {}
+            (Purpose::Answer(answer), Ok(())) => {
+                self.format.put(output, &ServerPacket::Acknowledgement(answer), "");
+            }
+            (Purpose::Filter(purpose), result) => {
+                self.conclude_filter(*purpose, (request, index), result, output)
+            }
+            (Purpose::Left(filter), _) => _ = self.outgoing.subscriptions.remove(&filter, request),
+            (Purpose::Receipts, Ok(())) => self.outgoing.recorded(),
+            (Purpose::Receipts | Purpose::Answer(_), Err(Refusal { code, text })) => {
+                return Err(Exit::by_node(reasons::of_end(code), text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs the first refusal of a connection: most devices cannot show its reason.
+    fn report(&mut self, text: &str) {
+        if let Some(principal) = self.unreported.take() {
+            tracing::warn!(
+                event = event::MQTT_REFUSED,
+                session = %self.incoming.session(),
+                principal = &*principal,
+                text,
+                "a message or a will was refused"
+            );
+        }
+    }
+
+    fn published(
+        &mut self,
+        qos: Qos,
+        packet_id: u16,
+        result: Result<(), Refusal>,
+        output: &mut BytesMut,
+    ) -> Result<(), Exit> {
+        let of_addition = self.refusal.take();
+        let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
+        let refusal = refusal.map(|refusal| {
+            self.report(&refusal.text);
+            self.format.explain(refusal, reasons::of_publish)
+        });
+        let step = match qos {
+            Qos::AtMostOnce => return Ok(()),
+            Qos::AtLeastOnce => {
+                self.incoming.acknowledged();
+                Step::Acknowledged
+            }
+            Qos::ExactlyOnce => Step::Received,
+        };
+        if refusal.is_some() && step == Step::Received {
+            self.incoming.release(packet_id);
+        }
+        // It can only acknowledge, which would say that the message is on disk.
+        if refusal.is_some() && self.format.version == Version::Three && !self.format.hides_refusals
+        {
+            return Err(Exit::LOST);
+        }
+        let (reason, text) = refusal.unwrap_or((Reason::SUCCESS, String::new()));
+        let answer = Acknowledgement { step, packet_id, reason };
+        self.format.put(output, &ServerPacket::Acknowledgement(answer), &text);
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! What the log has to know of the messages to a client whose session outlasts its connection, and when. Pure.
+//!
+//! | QoS | packet identifier | recorded |
+//! |---|---|---|
+//! | 1 | a function of the message's position, so the same on every node | afterwards: the position up to which all are acknowledged |
+//! | 2 | a counter | the identifier, before PUBLISH is sent; PUBREC, before PUBREL is sent |
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use crate::domain::id::{Index, Position};
+use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
+use crate::gateway::mqtt::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
+
+/// Identifiers up to this one are functions of positions; the others are counted.
+pub(super) const POSITIONAL_IDS: u16 = 60_000;
+/// Messages with QoS 2 that are unfinished, or finished after an unacknowledged message.
+const EXCHANGES_OPEN_MAX: usize = 64;
+/// Acknowledgements after which receipts are recorded at once, and the pause between records of fewer. As many messages with
+/// QoS 1 are sent again after the loss of a node.
+const SETTLED_MAX: usize = 256;
+const SETTLED_PAUSE: Duration = Duration::from_secs(1);
+/// Between records of a client that gets no messages. Its position has to follow the log, which is purged, and read from there
+/// when the client comes back.
+const IDLE_PAUSE: Duration = Duration::from_secs(600);
+/// The same if the log has grown by more than so many entries.
+const BEHIND_PAUSE: Duration = Duration::from_secs(60);
+const BEHIND_ENTRIES: u64 = 1_024;
+
+/// Packets that wait until the log has the receipts.
+#[derive(Debug, Default)]
+struct Held {
+    /// From the first new message with QoS 2 on.
+    messages: BytesMut,
+    releases: BytesMut,
+}
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    /// All events up to here have been sent, or were not wanted.
+    pub(super) handled: Position,
+    /// Earlier events were published before this connection began.
+    pub(super) resumed_at: Position,
+    /// Messages up to here may have been sent on an earlier connection.
+    pub(super) repeats_until: Position,
+    pub(super) exchanges: Vec<Exchange>,
+    /// `handled` at the last record, and the acknowledgements since.
+    recorded: (Position, usize),
+    held: Held,
+    /// What waits for the record that is on its way.
+    recording: Option<Held>,
+    /// What has waited for the last one.
+    ready: BytesMut,
+}
+
+/// The packet identifier of the event at a position. Neighbours in an entry have different ones.
+pub(super) fn positional_id(Position { index, ordinal }: Position) -> u16 {
+    let number = index.entry() * 257 + u64::from(index.offset()) + u64::from(ordinal) * 7_919;
+    (number % u64::from(POSITIONAL_IDS)) as u16 + 1
+}
+
+impl Ledger {
+    /// For the connection with this epoch. Its events begin after `handled`.
+    pub(super) fn new(
+        receipts: &Receipts,
+        epoch: u32,
+        handled: Position,
+        resumed_at: Position,
+    ) -> Self {
+        let is_last = receipts.last_epoch > 0 && receipts.last_epoch == epoch - 1;
+        let mut new = Self {
+            handled,
+            resumed_at,
+            repeats_until: if is_last { receipts.sent } else { resumed_at },
+            exchanges: receipts.exchanges.clone(),
+            recorded: (handled, 0),
+            held: Held::default(),
+            recording: None,
+            ready: BytesMut::new(),
+        };
+        for exchange in receipts.exchanges.iter().filter(|it| it.stage == Stage::Received) {
+            put_release(&mut new.ready, exchange.number);
+        }
+        new
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.exchanges.len() < EXCHANGES_OPEN_MAX
+    }
+
+    /// The unfinished exchange with this identifier.
+    pub(super) fn open_exchange(&mut self, number: u16) -> Option<&mut Exchange> {
+        self.exchanges.iter_mut().find(|it| it.number == number && it.stage != Stage::Completed)
+    }
+
+    /// Forgets the finished exchanges that will not be met again: those of retained messages, and of events up to `position`.
+    pub(super) fn forget_until(&mut self, position: Position) {
+        let is_passed = |it: &Exchange| it.position <= position || it.position.ordinal == u32::MAX;
+        self.exchanges.retain(|it| it.stage != Stage::Completed || !is_passed(it));
+    }
+
+    /// Sends PUBREL once the log has the next record.
+    pub(super) fn release(&mut self, number: u16) {
+        put_release(&mut self.held.releases, number);
+    }
+
+    /// A message has been acknowledged, or will not be sent.
+    pub(super) fn settled(&mut self) {
+        self.recorded.1 += 1;
+    }
+
+    /// Where the next message is appended, if not to the output.
+    pub(super) fn buffer(&mut self, is_new_exchange: bool) -> Option<&mut BytesMut> {
+        (is_new_exchange || !self.held.messages.is_empty()).then_some(&mut self.held.messages)
+    }
+
+    /// Whether further messages have to wait for those that are held.
+    pub(super) fn holds_back(&self, bytes_max: usize) -> bool {
+        self.held.messages.len() >= bytes_max
+            || self.recording.as_ref().is_some_and(|held| !held.messages.is_empty())
+    }
+
+    /// How long after the last record the next one is due; `None` if there is nothing to record.
+    pub(super) fn pause(&self, has_queue: bool) -> Option<Duration> {
+        let (position, settled) = self.recorded;
+        let is_awaited = !self.held.messages.is_empty() || !self.held.releases.is_empty();
+        let grown = self.handled.index.entry().saturating_sub(position.index.entry());
+        match grown {
+            _ if self.recording.is_some() => None,
+            _ if is_awaited || settled >= SETTLED_MAX => Some(Duration::ZERO),
+            _ if settled > 0 => Some(SETTLED_PAUSE),
+            _ if !has_queue => None,
+            0 => None,
+            1..=BEHIND_ENTRIES => Some(IDLE_PAUSE),
+            _ => Some(BEHIND_PAUSE),
+        }
+    }
+
+    /// The receipts that are recorded now; all messages up to `position` are acknowledged.
+    pub(super) fn take_receipts(&mut self, position: Position, retained: Index) -> Receipts {
+        self.forget_until(position);
+        self.recorded = (self.handled, 0);
+        // Only the last record of a connection follows another one that is on its way.
+        let held = std::mem::take(&mut self.held);
+        self.recording.get_or_insert(held);
+        let (sent, exchanges) = (self.handled.max(self.repeats_until), self.exchanges.clone());
+        Receipts { position, sent, last_epoch: 0, retained, exchanges }
+    }
+
+    /// The log has them.
+    pub(super) fn recorded(&mut self) {
+        let Held { messages, releases } = self.recording.take().unwrap_or_default();
+        self.ready.unsplit(releases);
+        self.ready.unsplit(messages);
+    }
+
+    /// Appends the packets that have waited for a record.
+    pub(super) fn put_ready(&mut self, output: &mut BytesMut) {
+        if !self.ready.is_empty() {
+            output.unsplit(std::mem::take(&mut self.ready));
+        }
+    }
+}
+
+fn put_release(buffer: &mut BytesMut, packet_id: u16) {
+    let release = Acknowledgement { step: Step::Released, packet_id, reason: Reason::SUCCESS };
+    // It is the same in both versions.
+    ServerPacket::Acknowledgement(release).put(buffer, Version::Three, "", usize::MAX);
+}

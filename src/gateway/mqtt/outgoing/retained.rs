@@ -1,0 +1,91 @@
+//! The retained messages with which a subscription begins.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::Sender;
+use super::packets::Addressed;
+use super::record::{Message, NEVER};
+use super::window::Source;
+use crate::domain::id::Index;
+use crate::domain::machine::Machine;
+use crate::domain::selector::{Selections, Selector};
+use crate::gateway::delivery::interest::Interest;
+use crate::gateway::delivery::topic_walk::{HeldState, TopicWalk};
+use crate::gateway::mqtt::codec::FilterOptions;
+use crate::gateway::mqtt::message::{Envelope, payload_of};
+use crate::gateway::mqtt::names;
+
+/// A subscription that begins with the retained messages.
+#[derive(Debug)]
+pub(super) struct Beginning {
+    /// The request that has asked for them; `None`: that was on an earlier connection.
+    pub(super) request: Option<u64>,
+    /// Its index.
+    pub(super) renewed: Index,
+    pub(super) filter: String,
+    pub(super) options: FilterOptions,
+}
+
+/// The walk over the topics of such a subscription.
+#[derive(Debug)]
+pub(super) struct Retained {
+    pub(super) subscription: Beginning,
+    interest: Interest,
+    walk: TopicWalk,
+    /// Values of later entries come as events.
+    until_entry: u64,
+    _held: HeldState,
+}
+
+impl Retained {
+    /// `access` says what the session may read.
+    pub(super) fn new(
+        subscription: Beginning,
+        access: &Interest,
+        view: Machine,
+        until_entry: u64,
+    ) -> Self {
+        let mut selections = Selections::default();
+        let selector = names::selector_of(&subscription.filter);
+        if let Some(selector) = selector.and_then(|text| Selector::parse(&text).ok()) {
+            let _was_accepted_before = selections.add("", true, selector);
+        }
+        let interest = access.with_selections(Arc::new(selections));
+        let (walk, _held) = (TopicWalk::new(view, interest.ranges()), HeldState::new());
+        Self { subscription, interest, walk, until_entry, _held }
+    }
+
+    /// Appends the next page; false after the last. An empty value is no retained message \[MQTT-3.3.1-7\].
+    pub(super) fn write(
+        &mut self,
+        sender: &mut Sender,
+        output: &mut BytesMut,
+        now_ms: u64,
+    ) -> bool {
+        let Self { subscription, interest, walk, until_entry, .. } = self;
+        let Beginning { renewed, filter, options, .. } = subscription;
+        walk.page(|topic| {
+            let value = topic.value().map(|value| &value[..]);
+            let payload = payload_of(topic.topic_type(), value, topic.headers());
+            if !payload.is_empty()
+                && topic.version().entry() <= *until_entry
+                && let Some(path) = interest.path_of(topic.info())
+                && let Some(name) = names::name_of(path.as_str())
+                && names::matches(filter, &name)
+            {
+                let Envelope { qos, expires_ms, properties, .. } = Envelope::of(topic.headers());
+                let mut encoded = BytesMut::new();
+                properties.put_content(&mut encoded);
+                let (qos, expires_ms) = (qos.min(options.qos), expires_ms.unwrap_or(NEVER));
+                let message = Message { qos, expires_ms, properties: &encoded, payload: &payload };
+                let subscription_ids = options.subscription_id.into_iter().collect();
+                let addressed = Addressed { name: &name, retain: true, subscription_ids, message };
+                let source = Source::Retained { version: topic.version(), renewed: *renewed };
+                sender.send(output, addressed, source, now_ms);
+            }
+            sender.takes_any(output)
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! Opens or resumes the session of a client that keeps neither a secret nor a position: it shows its credentials and its
+//! identifier with each connection, and the session has its receipts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{
+    Admitted, Claimed, ClientAddress, Front, Opened, admit, attach, catch_up, check_host,
+    check_node, open_new, outcome_of, propose,
+};
+use crate::domain::command::{CloseSession, Command, MoveSession, Reauthenticate};
+use crate::domain::effect::CloseReason;
+use crate::domain::id::{Position, SessionId};
+use crate::domain::node::feature_level::FeatureLevel;
+use crate::domain::outcome::Outcome;
+use crate::domain::session::messaging::Messaging;
+use crate::domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
+use crate::domain::session::record::{Host, Session};
+use crate::gateway::context::GatewayContext;
+use crate::gateway::delivery::subscriber::StartMode;
+use crate::gateway::session::credentials::secret::Secret;
+use crate::gateway::session::detach;
+use crate::gateway::session::refusal::OpenRefused;
+use crate::protocol::ErrorCode;
+use crate::protocol::handshake::{Hello, Verdict};
+
+/// The fixed property that names the protocol of such a client. It resumes no session of another one.
+const PROTOCOL: &str = "$Protocol";
+/// Before the identifiers of anonymous clients, so that these do not take those that principals use.
+const ANONYMOUS: &str = "anonymous:";
+/// How long the former connection has to record its end. A client that reconnects at once would otherwise get acknowledged
+/// messages again, and a will would be published after a goodbye. It also slows down two clients with one identifier.
+const HANDOVER: Duration = Duration::from_millis(500);
+const HANDOVER_POLL: Duration = Duration::from_millis(10);
+
+/// What such a client asks for.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::gateway) struct Identity<'a> {
+    pub(in crate::gateway) protocol: &'static str,
+    /// `None`: nobody takes the session over.
+    pub(in crate::gateway) client_id: Option<&'a str>,
+    /// False: a former session ends.
+    pub(in crate::gateway) resumes: bool,
+}
+
+/// The session of a client, and what became of the former one.
+#[derive(Debug)]
+pub(in crate::gateway) struct Identified {
+    pub(in crate::gateway) opened: Opened,
+    /// For a session that is resumed with all its messages: the position at which this connection has begun.
+    pub(in crate::gateway) resumed_at: Option<Position>,
+    /// Another connection had the identifier.
+    pub(in crate::gateway) took_over: bool,
+}
+
+/// The will of a former session that ends here is published before this returns.
+///
+/// # Errors
+/// [`OpenRefused`]; after [`ErrorCode::ClientIdBusy`] another attempt may succeed.
+pub(in crate::gateway) async fn open(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    hello: &Hello,
+    identity: Identity<'_>,
+    front: Front,
+    deadline: Instant,
+) -> Result<Identified, OpenRefused> {
+    check_node(context)?;
+    if context.replication.view().configuration().feature_level() < FeatureLevel::CORRECTIONS {
+        let text = format!("{} needs an upgrade of every node of the cluster", identity.protocol);
+        return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
+    }
+    let mut admitted = admit(context, client, hello).await?;
+    let prefix = if admitted.principal.is_empty() { ANONYMOUS } else { "" };
+    let client_id = identity.client_id.map(|id| format!("{prefix}{id}"));
+    let former = match &client_id {
+        Some(id) => former_session(context, id, &admitted.principal, identity).await,
+        None => None,
+    };
+    let took_over = former.as_ref().is_some_and(|former| former.detached_at_ms().is_none());
+    if let Some(former) = &former {
+        if identity.resumes && is_resumable(context, former, deadline).await? {
+            let (claimed, at) = resume(context, client, former, admitted, deadline).await?;
+            let opened = attach(context, client, hello, front, None, claimed)?;
+            return Ok(Identified { opened, resumed_at: Some(at), took_over });
+        }
+        if has_will(context, former.id()) {
+            // Its replacement would delete the will.
+            let close = CloseSession { session: former.id(), reason: CloseReason::Replaced };
+            let _has_ended_anyway =
+                outcome_of(context, &Command::CloseSession(close), deadline).await?;
+        }
+    }
+    admitted.given.insert(PROTOCOL.to_owned(), identity.protocol.to_owned());
+    admitted.given.extend(client_id.map(|id| (CLIENT_ID.to_owned(), id)));
+    let claimed = open_new(context, client, hello, admitted, deadline).await?;
+    let opened = attach(context, client, hello, front, None, claimed)?;
+    Ok(Identified { opened, resumed_at: None, took_over })
+}
+
+fn has_will(context: &GatewayContext, session: SessionId) -> bool {
+    context.replication.view().sessions().wills().get(session).is_some()
+}
+
+/// The session of this identifier, principal and protocol, once its connection has had the time to end.
+async fn former_session(
+    context: &GatewayContext,
+    client_id: &str,
+    principal: &str,
+    identity: Identity<'_>,
+) -> Option<Session> {
+    let until = context.clock.now() + HANDOVER;
+    loop {
+        let former = context.replication.view().sessions().of_client(client_id)?.clone();
+        let protocol = former.properties().get(PROTOCOL).map(String::as_str);
+        if former.principal() != principal || protocol != Some(identity.protocol) {
+            return None;
+        }
+        let has_to_record = identity.resumes || has_will(context, former.id());
+        if !has_to_record || former.detached_at_ms().is_some() || context.clock.now() >= until {
+            return Some(former);
+        }
+        tokio::time::sleep(HANDOVER_POLL).await;
+    }
+}
+
+/// Whether a session outlasts its connection, and this node has all messages that wait for it.
+async fn is_resumable(
+    context: &Arc<GatewayContext>,
+    former: &Session,
+    deadline: Instant,
+) -> Result<bool, OpenRefused> {
+    if former.reconnect_timeout_ms() == 0 || check_host(context, former.id()).is_err() {
+        return Ok(false);
+    }
+    let has_messages = || {
+        let view = context.replication.view();
+        let after = view.sessions().messaging(former.id()).and_then(Messaging::queued_after);
+        after.is_none_or(|after| context.replication.remembers(after))
+    };
+    if has_messages() {
+        return Ok(true);
+    }
+    // Its receipts may be newer than the state here.
+    catch_up(context, deadline).await?;
+    Ok(has_messages())
+}
+
+/// Moves the session here, and gives it the roles of the credentials that were shown now.
+async fn resume(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    former: &Session,
+    Admitted { principal, roles, given: mut properties, seen }: Admitted,
+    deadline: Instant,
+) -> Result<(Claimed, Position), OpenRefused> {
+    let changed = || OpenRefused::new(ErrorCode::ClientIdBusy, "the session has changed meanwhile");
+    let secret = Secret::draw().map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?;
+    let (session, member) = (former.id(), context.replication.member());
+    let host = Host { node: member.id, incarnation: member.incarnation };
+    let claim = Command::MoveSession(MoveSession::without_secret(former, secret.hash(), host));
+    let epoch = propose(context, &claim, deadline).await.map_err(|refusal| match refusal.code {
+        ErrorCode::NotReady | ErrorCode::NoSuchSession | ErrorCode::WrongSecret => changed(),
+        _ => refusal,
+    })?;
+    properties.insert(CLIENT_ADDRESS.to_owned(), client.remote.ip().to_string());
+    let roles = roles.into_iter().collect();
+    let shown = Reauthenticate { session, epoch, principal, roles, properties, seen };
+    let outcome = outcome_of(context, &Command::Reauthenticate(shown), deadline).await;
+    let view = context.replication.view();
+    let record = match (outcome, view.session(session)) {
+        (Ok(Outcome::Done), Some(record)) => record,
+        (outcome, _) => {
+            detach::detach(context, session, epoch);
+            return Err(outcome.err().unwrap_or_else(changed));
+        }
+    };
+    let here = Position::end_of_entry(view.applied());
+    let position = view.sessions().messaging(session).and_then(Messaging::queued_after);
+    let position = position.unwrap_or(here);
+    let claimed = Claimed {
+        session,
+        epoch,
+        secret,
+        start: StartMode::Continuous(position, Arc::new(context.interest_of(&view, record))),
+        verdict: Verdict::Continuous { position },
+        lineage: context.replication.lineage(),
+        selected_by_others: view.changes_by_others(record),
+    };
+    Ok((claimed, here))
+}

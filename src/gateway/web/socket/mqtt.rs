@@ -1,0 +1,126 @@
+//! MQTT over WebSocket: binary messages carry its bytes, wherever its packets begin and end.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::{ConnectInfo, Extension, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures::{SinkExt as _, StreamExt as _};
+use hyper::upgrade::OnUpgrade;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Interval, MissedTickBehavior};
+use tokio_tungstenite::tungstenite::Message;
+
+use super::{ClientSocket, checked, config, socket_of, switch_protocols};
+use crate::gateway::mqtt::{self, PACKET_BYTES_MAX};
+use crate::gateway::web::WebContext;
+use crate::gateway::web::client_stream::ClientConnection;
+use crate::gateway::web::problem::Problem;
+use crate::protocol::ErrorCode;
+
+const SUBPROTOCOL: &str = "mqtt";
+/// The longest message that is written.
+const WRITE_BYTES: usize = 64 * 1024;
+/// The port closes connections that are idle for a minute, and a client's Keep Alive may be longer.
+const PING_INTERVAL: Duration = Duration::from_secs(25);
+
+/// Turns a request into a WebSocket for MQTT. Its CONNECT has the credentials.
+pub(in crate::gateway::web) async fn upgrade(
+    State(web): State<Arc<WebContext>>,
+    ConnectInfo(remote): ConnectInfo<SocketAddr>,
+    Extension(connection): Extension<Arc<ClientConnection>>,
+    upgraded: Option<Extension<OnUpgrade>>,
+    headers: HeaderMap,
+    upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+) -> Response {
+    let (upgrade, upgraded) = match checked(upgrade, upgraded) {
+        Ok(both) => both,
+        Err(refusal) => return *refusal,
+    };
+    if upgrade.protocols([SUBPROTOCOL]).selected_protocol().is_none() {
+        let text = format!("ask for the subprotocol {SUBPROTOCOL}");
+        return Problem::new(ErrorCode::Version, text).into_response();
+    }
+    let context = Arc::clone(&web.gateway);
+    web.gateway.supervisor.spawn("MQTT client", async move {
+        let config = config(PACKET_BYTES_MAX).max_write_buffer_size(4 * WRITE_BYTES);
+        let Some(socket) = Box::pin(socket_of(upgraded, Arc::clone(&connection), config)).await
+        else {
+            return;
+        };
+        let mut pings =
+            tokio::time::interval_at(context.clock.now() + PING_INTERVAL, PING_INTERVAL);
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stream = Box::new(ByteStream { socket, unread: Bytes::new(), pings });
+        mqtt::serve(&context, stream, remote, &connection.permit()).await;
+    });
+    switch_protocols(&headers, SUBPROTOCOL)
+}
+
+struct ByteStream {
+    socket: ClientSocket,
+    /// The rest of the last message.
+    unread: Bytes,
+    pings: Interval,
+}
+
+impl AsyncRead for ByteStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.pings.poll_tick(context).is_ready() {
+            // A socket that takes no ping is not idle.
+            if matches!(self.socket.poll_ready_unpin(context), Poll::Ready(Ok(()))) {
+                let _next_read_fails = self.socket.start_send_unpin(Message::Ping(Bytes::new()));
+            }
+        }
+        while self.unread.is_empty() {
+            match ready!(self.socket.poll_next_unpin(context))
+                .transpose()
+                .map_err(io::Error::other)?
+            {
+                Some(Message::Binary(bytes)) => self.unread = bytes,
+                Some(Message::Ping(_) | Message::Pong(_)) => {}
+                // A text ends the connection \[MQTT-6.0.0-1\].
+                Some(_) | None => return Poll::Ready(Ok(())),
+            }
+        }
+        let bytes = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread.split_to(bytes));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for ByteStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        // The first packet answers CONNECT; a client that it refuses is not read for long.
+        self.socket.get_mut().admit_messages(PACKET_BYTES_MAX);
+        ready!(self.socket.poll_ready_unpin(context)).map_err(io::Error::other)?;
+        let part = Bytes::copy_from_slice(bytes.get(..WRITE_BYTES).unwrap_or(bytes));
+        let written = part.len();
+        self.socket.start_send_unpin(Message::Binary(part)).map_err(io::Error::other)?;
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.poll_flush_unpin(context).map_err(io::Error::other)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.poll_close_unpin(context).map_err(io::Error::other)
+    }
+}

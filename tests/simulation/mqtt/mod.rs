@@ -1,0 +1,132 @@
+//! Devices that speak MQTT, in a world with all its faults: no message with QoS 2 comes twice, no acknowledged one is lost, a
+//! packet identifier in flight names one message, a will comes at most once, and a shared message comes to one member.
+//!
+//! ```text
+//! QUORATE_SEEDS=1000 cargo test --release --test simulation -- mqtt::seeds --nocapture
+//! ```
+
+mod device;
+mod oracle;
+
+use std::net::SocketAddr;
+use std::time::{Duration, UNIX_EPOCH};
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use self::device::{Defect, Device, Fleet};
+use self::oracle::Journal;
+use crate::dice::Dice;
+use crate::runs::{log_lines, number_from, shape_of};
+use crate::world::{Faults, Shape, World, turn};
+
+const STORM: Duration = Duration::from_secs(15);
+/// Time limit for the last messages after it.
+const REST: Duration = Duration::from_secs(90);
+const TICK: Duration = Duration::from_millis(50);
+/// A subscriber, and the members of a group; two more devices publish.
+const AUDIENCES: [&[u8]; 2] = [&[1], &[2, 3]];
+const SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 300 };
+
+fn faults_of(journal: &Journal) -> Vec<String> {
+    AUDIENCES
+        .iter()
+        .flat_map(|devices| journal.judge(devices))
+        .chain(journal.faults.clone())
+        .collect()
+}
+
+/// Lets time pass, and connects the devices that have dialed.
+async fn tick(world: &mut World, fleet: &Fleet) {
+    world.storm(TICK).await;
+    for (place, device, stream) in fleet.dialed.take() {
+        world.machines[place].serve_mqtt(stream, SocketAddr::from(([10, 0, 9, device], 1)));
+    }
+}
+
+async fn live(mut world: World, defect: Option<Defect>) -> Journal {
+    let mut dice = Dice::new(world.random.next());
+    world.start_all();
+    let bootstrap = Instant::now() + world.plan.pace.bootstrap();
+    let (journal, dialed) = Default::default();
+    let busy_until = bootstrap + STORM;
+    let fleet = Fleet { journal, dialed, nodes: world.plan.nodes.into(), busy_until, defect };
+    let other = if defect == Some(Defect::SharesAlone) { "h" } else { "g" };
+    let filters = ["m/#".to_owned(), "$share/g/m/#".to_owned(), format!("$share/{other}/m/#")];
+    let filters = filters.into_iter().map(Some).chain([None, None]);
+    let devices = (1..)
+        .zip(filters)
+        .map(|(number, filter)| Device::new(&fleet, number, filter, dice.fork()).run());
+    let devices = join_all(devices);
+    let running = async {
+        while Instant::now() < bootstrap {
+            tick(&mut world, &fleet).await;
+        }
+        world.faults = Faults::mixed(&mut world.random);
+        while Instant::now() < busy_until {
+            tick(&mut world, &fleet).await;
+        }
+        world.calm();
+        // Copies that must not come have some seconds to do so.
+        let mut until = Instant::now() + Duration::from_secs(3);
+        while Instant::now() < until.min(busy_until + REST) {
+            tick(&mut world, &fleet).await;
+            let is_open =
+                |fault: &String| fault.starts_with("lost") || fault.starts_with("liveness");
+            if faults_of(&fleet.journal.borrow()).iter().any(is_open) {
+                until = Instant::now() + Duration::from_secs(3);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = running => {}
+        _ = devices => {}
+    }
+    fleet.journal.take()
+}
+
+fn run(seed: u64, defect: Option<Defect>) -> Journal {
+    // MQTT needs the newest feature level.
+    turn(seed, Shape { older_level: None, ..shape_of(seed) }, async |world| {
+        live(world, defect).await
+    })
+}
+
+#[test]
+fn seeds() {
+    log_lines();
+    let first = number_from("QUORATE_FIRST").unwrap_or(1);
+    let until = number_from("QUORATE_UNTIL").map_or(Duration::MAX, Duration::from_secs);
+    let seeds = first..first + number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
+    let (mut count, mut due, mut sessions_lost, mut failed) = (0, 0, 0, Vec::new());
+    for seed in seeds.take_while(|seed| *seed == first || UNIX_EPOCH.elapsed().unwrap() < until) {
+        let journal = run(seed, None);
+        let faults = faults_of(&journal);
+        faults.iter().take(5).for_each(|fault| println!("seed {seed}: {fault}"));
+        failed.extend((!faults.is_empty()).then_some(seed));
+        count += 1;
+        due += AUDIENCES.iter().map(|devices| journal.due(devices).count()).sum::<usize>();
+        sessions_lost += journal.sessions_lost;
+    }
+    println!(
+        "MQTT: {count} seeds, {due} deliveries were due, {sessions_lost} sessions were not present"
+    );
+    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
+    assert!(count < 10 || due > 10 * count, "the runs prove too little");
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
+fn planted_faults_are_found() {
+    for (defect, kind) in [
+        (Defect::ForgetsIds, "twice"),
+        (Defect::DropsRepeated, "lost"),
+        (Defect::RepeatsWill, "will"),
+        (Defect::SharesAlone, "twice"),
+    ] {
+        let finds =
+            |seed| faults_of(&run(seed, Some(defect))).iter().any(|fault| fault.starts_with(kind));
+        assert!((1..30).any(finds), "{defect:?}");
+    }
+}
