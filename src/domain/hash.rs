@@ -72,6 +72,8 @@ pub(in crate::domain) enum ItemKind {
     /// A message that a client has not released, a part of the same.
     Unreleased = 30,
     Collector = 31,
+    /// The unacknowledged messages of a shared subscription whose session has ended.
+    Remainder = 32,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,
     View = 41,

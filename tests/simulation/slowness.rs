@@ -116,7 +116,7 @@ fn purges_on_slow_disks_replace_no_leader() {
             let client = Client::connect(config).await.unwrap();
             client.add_topic("t", TopicType::String).await.unwrap();
             for number in 0.. {
-                let _may_fail = client.set("t", Value::String(format!("{number:5000}"))).await;
+                let _may_fail = client.set("t", Value::String(&format!("{number:5000}"))).await;
             }
         });
         until(3 * STEADY, || leader(&world) != Some(first)).await

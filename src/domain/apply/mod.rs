@@ -62,6 +62,7 @@ pub(super) mod set_password;
 pub(super) mod set_reconnect_timeout;
 pub(super) mod set_topic;
 pub(super) mod set_will;
+pub(super) mod settle_remainder;
 pub(super) mod subscribe;
 pub(super) mod unlisten;
 pub(super) mod unregister_handler;
@@ -124,6 +125,7 @@ macro_rules! table {
             50 = subscribe::Subscribe(sessions, context, effects),
             51 = record_receipts::RecordReceipts(sessions, context),
             52 = set_reconnect_timeout::SetReconnectTimeout(sessions, context),
+            53 = settle_remainder::SettleRemainder(sessions, context),
         }
     };
 }

@@ -162,7 +162,8 @@ mod tests {
     use crate::domain::topic::specification::TopicType;
 
     fn will(at: &str, value: &str, delay_ms: u64) -> Command {
-        let will = Will { path: path(at), value: string(value), delay_ms };
+        let will =
+            Will { path: path(at), value: string(value), delay_ms, options: Default::default() };
         Command::SetWill(SetWill { will: Some(will) })
     }
 

@@ -41,7 +41,8 @@ impl StoredCommand for RecordReceipts {
 
     fn sample() -> Self {
         let at = |entry| Position { index: Index::new(entry, 1), ordinal: 2 };
-        let exchanges = vec![Exchange { position: at(5), number: 9, stage: Stage::Received }];
+        let exchanges =
+            vec![Exchange { position: at(5), copy: 1, number: 9, stage: Stage::Received }];
         Self(Receipts {
             position: at(4),
             sent: at(6),

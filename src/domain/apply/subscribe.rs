@@ -17,7 +17,7 @@ use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::selector::Selector;
 use crate::domain::session::messaging::receipts::Receipts;
-use crate::domain::session::messaging::{Subscription, SubscriptionOptions};
+use crate::domain::session::messaging::{Subscription, SubscriptionOptions, ended_name};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 
@@ -27,12 +27,15 @@ pub struct Subscribe {
     pub name: String,
     /// Text of its selector, and its options; `None` ends it. An existing one keeps its selector.
     pub wanted: Option<(String, SubscriptionOptions)>,
+    /// One that ends is kept, with its selection, until a further command ends it under its [`ended_name`].
+    pub keeps_ended: bool,
 }
 
 #[derive(Archive, Serialize)]
 struct SubscribeV1 {
     name: String,
     wanted: Option<WantedV1>,
+    keeps_ended: bool,
 }
 
 #[derive(Archive, Serialize)]
@@ -44,33 +47,38 @@ struct WantedV1 {
 
 impl StoredCommand for Subscribe {
     fn write(&self) -> Packed {
-        let Self { name, wanted } = self.clone();
+        let Self { name, wanted, keeps_ended } = self.clone();
         let wanted = wanted.map(|(selector, options)| WantedV1 {
             selector,
             flags: options.flags(),
             of_front: options.of_front,
         });
-        pack(1, &SubscribeV1 { name, wanted })
+        pack(1, &SubscribeV1 { name, wanted, keeps_ended })
     }
 
     fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let ArchivedSubscribeV1 { name, wanted } = access(bytes)?;
+        let ArchivedSubscribeV1 { name, wanted, keeps_ended } = access(bytes)?;
         let wanted = wanted.as_ref().map(|ArchivedWantedV1 { selector, flags, of_front }| {
             (selector.to_string(), SubscriptionOptions::of(*flags, of_front.to_native()))
         });
-        Ok(Self { name: name.to_string(), wanted })
+        Ok(Self { name: name.to_string(), wanted, keeps_ended: *keeps_ended })
     }
 
     fn sample() -> Self {
         Self {
             name: "s".to_owned(),
             wanted: Some((">a".to_owned(), SubscriptionOptions::of(3, 5))),
+            keeps_ended: false,
         }
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
         let wanted = (choices.selector(), SubscriptionOptions::of(choices.below(4), 0));
-        Self { name: choices.text(&["s", "t"]), wanted: (!choices.one_in(4)).then_some(wanted) }
+        Self {
+            name: choices.text(&["s", "t"]),
+            wanted: (!choices.one_in(4)).then_some(wanted),
+            keeps_ended: choices.one_in(2),
+        }
     }
 }
 
@@ -88,7 +96,7 @@ impl CommandRules for Subscribe {
 
     fn describe(&self, _: &TopicTree) -> String {
         let verb = if self.wanted.is_some() { "subscribe to" } else { "unsubscribe from" };
-        format!("{verb} {}", self.name)
+        format!("{verb} {}", self.name.escape_debug())
     }
 }
 
@@ -102,13 +110,31 @@ impl Subscribe {
         let (name, session, index) = (&*self.name, context.origin.session, context.index);
         let former = sessions.messaging(session).and_then(|it| it.subscription(name)).cloned();
         let next = match (&self.wanted, &former) {
+            (None, Some(former)) if self.keeps_ended => {
+                let ended = Subscription { renewed: index, is_ended: true, ..former.clone() };
+                // Without room for its longer name, it ends at once.
+                if let Ok(after) = sessions.messaging_after(session, |messaging| {
+                    messaging.put(name, None);
+                    messaging.put(&ended_name(name, former.since), Some(ended));
+                }) {
+                    sessions.set_messaging(session, after, Some(name));
+                    return Ok(Outcome::Done);
+                }
+                None
+            }
             (None, _) => None,
             (Some((_, options)), Some(former)) => {
                 Some(Subscription { renewed: index, options: *options, ..former.clone() })
             }
             (Some((selector, options)), None) => {
                 let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
-                Some(Subscription { since: index, renewed: index, selector, options: *options })
+                Some(Subscription {
+                    since: index,
+                    renewed: index,
+                    is_ended: false,
+                    selector,
+                    options: *options,
+                })
             }
         };
         let (scope, selector) = match (&next, &former) {
@@ -146,14 +172,17 @@ mod tests {
 
     use super::*;
     use crate::domain::apply::fixture::{Fixture, ONE, TWO, opening, plain, update};
-    use crate::domain::command::{Command, DetachSession, OpenSession};
+    use crate::domain::command::{
+        CloseSession, Command, DetachSession, OpenSession, SettleRemainder,
+    };
+    use crate::domain::effect::CloseReason;
     use crate::domain::id::TopicId;
     use crate::domain::limits::PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX;
     use crate::domain::topic::specification::TopicType;
 
     fn shared(name: &str) -> Command {
         let wanted = Some((">a/b".to_owned(), SubscriptionOptions::of(3, 0)));
-        Command::Subscribe(Subscribe { name: name.to_owned(), wanted })
+        Command::Subscribe(Subscribe { name: name.to_owned(), wanted, keeps_ended: false })
     }
 
     /// How many of 100 values each subscription gets, oldest subscription first; none that gets none.
@@ -184,10 +213,48 @@ mod tests {
         assert!(one + two == 100 && one.min(two) > 30 && other == 100, "{one} {two} {other}");
         fixture.cluster(Command::DetachSession(DetachSession { session: members[0], epoch: 1 }));
         assert_eq!(dealt(&mut fixture, topic), [100, 100]);
-        fixture
-            .send(members[1], Command::Subscribe(Subscribe { name: "g".to_owned(), wanted: None }));
+        fixture.send(
+            members[1],
+            Command::Subscribe(Subscribe {
+                name: "g".to_owned(),
+                wanted: None,
+                keeps_ended: false,
+            }),
+        );
         assert!(fixture.machine.session(members[1]).unwrap().selections().is_empty());
         assert_eq!(dealt(&mut fixture, topic), [100, 100]);
+    }
+
+    #[test]
+    fn the_oldest_attached_member_delivers_a_remainder_while_its_group_lasts() {
+        let mut fixture = Fixture::newest();
+        let members = [6, 7, 8, 9].map(SessionId);
+        for member in members {
+            fixture.cluster(Command::OpenSession(opening(member)));
+            fixture.send(member, shared("g"));
+        }
+        let [ended, absent, oldest, newest] = members;
+        let close = |session| {
+            Command::CloseSession(CloseSession { session, reason: CloseReason::Replaced })
+        };
+        let due = |fixture: &Fixture| {
+            members
+                .map(|member| fixture.machine.sessions().remainder_for(member).map(|it| it.since))
+        };
+        let end = Subscribe { name: "g".to_owned(), wanted: None, keeps_ended: true };
+        fixture.send(ended, Command::Subscribe(end));
+        fixture.cluster(close(ended));
+        fixture.cluster(Command::DetachSession(DetachSession { session: absent, epoch: 1 }));
+        let [None, None, Some(since), None] = due(&fixture) else { panic!() };
+        let settle = || Command::SettleRemainder(SettleRemainder { name: "g".to_owned(), since });
+        assert_eq!(fixture.send(ONE, settle()).0, Outcome::Unchanged, "it is no member");
+        fixture.cluster(close(oldest));
+        assert_eq!(due(&fixture), [None, None, None, Some(since)]);
+        assert_eq!(fixture.send(newest, settle()).0, Outcome::Done);
+        assert!(due(&fixture)[3] > Some(since));
+        fixture.cluster(close(newest));
+        fixture.cluster(close(absent));
+        assert_eq!(fixture.machine.sessions().remainders().iter().count(), 0);
     }
 
     #[test]

@@ -129,6 +129,7 @@ impl Connection {
                 records = next_records(&mut self.events), if takes_events => {
                     self.conversation.outgoing.push(records);
                 }
+                () = self.conversation.outgoing.read_remainder() => {}
                 () = tokio::task::yield_now(), if has_work => {}
                 () = wait_until(wake) => if let Some(exit) = self.check_timers() {
                     break (exit, None);
@@ -199,6 +200,7 @@ impl Connection {
         }
         if self.delivers() {
             self.deliver(now);
+            self.conversation.free_finished();
         }
         if self.record_due().is_some_and(|due| due <= now) {
             self.conversation.record_receipts(false);
@@ -332,9 +334,9 @@ impl Connection {
     }
 
     fn wake(&self, now: Instant) -> Option<Instant> {
-        let system = self.conversation.outgoing.system_due().filter(|_| self.delivers());
+        let write = self.conversation.outgoing.write_due().filter(|_| self.delivers());
         let pauses =
-            [self.timers.paused_until, self.session.held_until(now), self.record_due(), system];
+            [self.timers.paused_until, self.session.held_until(now), self.record_due(), write];
         self.deadlines(now).into_iter().chain(pauses).flatten().min()
     }
 

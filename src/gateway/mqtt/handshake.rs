@@ -33,6 +33,8 @@ use crate::telemetry::metrics;
 pub(in crate::gateway) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
 /// The largest CONNECT: a will, and as much again.
 const CONNECT_BYTES_MAX: usize = 2 * WILL_BYTES_MAX;
+/// CONNACK without properties, for a client whose Maximum Packet Size is unknown.
+const CONNACK_BYTES_MIN: usize = 5;
 /// Between two attempts to take over a client identifier, which changes its session once a second at most.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(250);
 
@@ -88,7 +90,7 @@ pub(super) async fn open(
     let connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
         Err(violation) if version == Version::Five => {
-            return Err(refuse(version, violation.reason, broken(violation), 0));
+            return Err(refuse(version, violation.reason, broken(violation), CONNACK_BYTES_MIN));
         }
         _ => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
     };

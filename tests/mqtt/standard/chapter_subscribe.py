@@ -224,3 +224,39 @@ class Shared(Case):
         member, message, other = self.dealt(1)
         member.send(p.ack(p.PUBACK, message.packet_id, 0x80))
         self.assertEqual((member.drain(), other.drain()), ([], []))
+
+    def test_another_member_gets_what_an_ended_session_has_not_acknowledged(self) -> None:
+        member, sender = self.subscriber(self.share, receive_max=2), self.client()
+        for number, qos in enumerate((1, 1, 2, 1, 0, 1)):
+            sender.publish(self.topic, str(number), qos)
+        member.acknowledge(member.message())
+        second, third = (self.subscriber(self.share, receive_max=1) for _ in range(2))
+        member.unsubscribe(self.share)
+        member.leave()
+        self.assertEqual(second.message().payload, b"1")
+        second.drop()
+        for payload in (b"1", b"3", b"5"):
+            third.acknowledge(found := third.message())
+            self.assertEqual((found.payload, found.qos), (payload, 1))
+        self.assertEqual(third.drain(), [])
+
+    def test_no_message_is_lost_with_the_node_of_a_member(self) -> None:
+        self.use_own_nodes(3)
+        self.subscriber(self.share, node=0)
+        member, sender = self.subscriber(self.share, node=1), self.client(node=2)
+        self.nodes.kill(0)
+        for number in range(30):
+            sender.publish(self.topic, str(number))
+        member.socket.settimeout(60)
+        self.assertCountEqual([int(member.message().payload) for _ in range(30)], range(30))
+
+    def test_copies_for_many_groups_outlast_a_connection(self) -> None:
+        client = self.lasting()
+        client.send(p.subscribe(*((f"$share/{group}/{self.topic}", 2) for group in range(40))))
+        client.expect(p.SUBACK)
+        client.publish(self.topic, qos=2)
+        first, *others = client.drain()
+        self.assertEqual([it.qos for it in others], [2] * 31 + [1] * 8)
+        client.acknowledge(first)
+        client.drop()
+        self.assertEqual([it.packet_id for it in self.lasting(present=True).drain()], [it.packet_id for it in others])

@@ -3,6 +3,7 @@
 //! There is no queue: the messages of a session are the values in the log after the position of its receipts.
 
 pub mod receipts;
+pub mod remainders;
 pub(in crate::domain) mod shares;
 
 use std::sync::Arc;
@@ -37,8 +38,10 @@ pub struct SubscriptionOptions {
 pub struct Subscription {
     /// The command that made it, and its identifier. Earlier values are not its messages.
     pub since: Index,
-    /// The command that gave it these options.
+    /// The command that gave it these options, or ended it.
     pub renewed: Index,
+    /// It is only kept, under its [`ended_name`], for messages that its client has not acknowledged.
+    pub is_ended: bool,
     pub selector: Selector,
     pub options: SubscriptionOptions,
 }
@@ -66,15 +69,32 @@ impl SubscriptionOptions {
     }
 }
 
+/// The name under which an ended subscription is kept, so that its own is free for a new one. No client's name has U+0000.
+#[must_use]
+pub fn ended_name(name: &str, since: Index) -> String {
+    format!("{name}\0{since}")
+}
+
+/// The name that a subscription had before its end.
+#[must_use]
+pub fn given_name(name: &str) -> &str {
+    name.split_once('\0').map_or(name, |(given, _)| given)
+}
+
 impl Subscription {
+    /// Its three marks as they are stored.
+    pub(in crate::domain) fn flags(&self) -> u8 {
+        self.options.flags() | u8::from(self.is_ended) << 2
+    }
+
     pub(in crate::domain) fn scope(&self) -> String {
         format!("subscription-{}", self.since)
     }
 
     fn item(&self, name: &str) -> u64 {
-        let Self { since, renewed, selector, options } = self;
+        let Self { since, renewed, selector, options, is_ended: _ } = self;
         let [name, selector] = [name, selector.as_str()].map(|text| digest(text.as_bytes()));
-        let flags = options.flags().into();
+        let flags = self.flags().into();
         item(ItemKind::Subscription, [name, selector, since.0, renewed.0, flags, options.of_front])
     }
 }

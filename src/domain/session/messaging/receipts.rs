@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange*
-//! exchange = position · number u16 · stage u8
+//! exchange = position · copy u16 · number u16 · stage u8
 //! position = index u64 · ordinal u32
 //! ```
 
@@ -32,6 +32,8 @@ pub struct Receipts {
 pub struct Exchange {
     /// Of its event.
     pub position: Position,
+    /// Which of the messages of that event: 0, or the place of a shared subscription among those that it was dealt to, from 1.
+    pub copy: u16,
     /// By which the client recognizes a copy.
     pub number: u16,
     pub stage: Stage,
@@ -58,6 +60,7 @@ impl Receipts {
         bytes.put_u16_le(self.exchanges.len() as u16);
         for exchange in &self.exchanges {
             put_position(&mut bytes, exchange.position);
+            bytes.put_u16_le(exchange.copy);
             bytes.put_u16_le(exchange.number);
             bytes.put_u8(exchange.stage as u8);
         }
@@ -71,10 +74,11 @@ impl Receipts {
         let retained = Index(bytes.try_get_u64_le().ok()?);
         let count = bytes.try_get_u16_le().ok().filter(|n| usize::from(*n) <= EXCHANGES_MAX)?;
         let exchange = |_| {
-            let (position, number) = (take_position(bytes)?, bytes.try_get_u16_le().ok()?);
+            let position = take_position(bytes)?;
+            let (copy, number) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?);
             let stages = [Stage::Sent, Stage::Received, Stage::Completed];
             let stage = *stages.get(usize::from(bytes.try_get_u8().ok()?))?;
-            Some(Exchange { position, number, stage })
+            Some(Exchange { position, copy, number, stage })
         };
         let exchanges = (0..count).map(exchange).collect::<Option<_>>()?;
         Some(Self { position, sent, last_epoch, retained, exchanges })

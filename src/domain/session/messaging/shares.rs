@@ -56,6 +56,13 @@ impl Shares {
         self.by_prefix.values().flat_map(|groups| groups.iter()).flat_map(|group| &group.members)
     }
 
+    /// Oldest first; none if there is no such group.
+    pub(in crate::domain) fn members_of(&self, name: &str, selector: &Selector) -> &[Member] {
+        let groups = self.by_prefix.get(selector.prefix().map_or("", TopicPath::as_str));
+        let group = groups.and_then(|groups| groups.get(place_of(groups, name, selector).ok()?));
+        group.map_or(&[], |group| &group.members)
+    }
+
     /// Adds or removes a subscription, if it is shared.
     pub(in crate::domain) fn set(
         &mut self,
@@ -64,14 +71,12 @@ impl Shares {
         is_member: bool,
     ) {
         let Subscription { since, selector, options, .. } = subscription;
-        if !options.is_shared {
+        if !options.is_shared || subscription.is_ended {
             return;
         }
         let prefix = selector.prefix().map_or("", TopicPath::as_str);
         let groups = Arc::make_mut(self.by_prefix.entry(prefix.into()).or_default());
-        let key = (name, selector.as_str());
-        let found = groups.binary_search_by(|it| (&*it.name, it.selector.as_str()).cmp(&key));
-        let place = found.unwrap_or_else(|place| {
+        let place = place_of(groups, name, selector).unwrap_or_else(|place| {
             let (name, selector) = (name.into(), selector.clone());
             groups.insert(place, Group { name, selector, members: Vec::new() });
             place
@@ -103,6 +108,10 @@ impl Shares {
         let selecting = groups.filter(|group| group.selector.matches(path));
         selecting.filter_map(|group| group.choose(position, &mut readiness)).collect()
     }
+}
+
+fn place_of(groups: &[Group], name: &str, selector: &Selector) -> Result<usize, usize> {
+    groups.binary_search_by(|it| (&*it.name, it.selector.as_str()).cmp(&(name, selector.as_str())))
 }
 
 impl Group {

@@ -6,17 +6,19 @@ use imbl::OrdMap;
 
 use super::SessionTable;
 use crate::domain::hash::ItemSum;
-use crate::domain::id::SessionId;
+use crate::domain::id::{Position, SessionId};
 use crate::domain::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
 use crate::domain::outcome::Rejection;
+use crate::domain::session::messaging::remainders::{Remainder, Remainders};
 use crate::domain::session::messaging::shares::Shares;
-use crate::domain::session::messaging::{Messaging, Subscription};
+use crate::domain::session::messaging::{Messaging, Subscription, given_name};
 
 /// Has the sessions that have ever had a subscription or an unreleased message.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MessagingTable {
     by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
+    remainders: Remainders,
     sum: ItemSum,
 }
 
@@ -26,18 +28,32 @@ impl MessagingTable {
         self.sum.remove(former.item(id));
         for (name, subscription) in former.subscriptions() {
             self.shares.set(id, (name, subscription), false);
+            let (name, &Subscription { since, options, .. }) = (given_name(name), subscription);
+            if options.is_shared && options.is_queued {
+                let after = former.receipts().position.max(Position { index: since, ordinal: 0 });
+                let (name, of_front) = (name.into(), options.of_front);
+                self.remainders.add(Remainder { name, since, after, of_front });
+            }
+            self.end_empty_group(name, subscription);
+        }
+    }
+
+    /// The messages of a group end with its last member.
+    fn end_empty_group(&mut self, name: &str, former: &Subscription) {
+        if former.options.is_shared && self.shares.members_of(name, &former.selector).is_empty() {
+            self.remainders.remove_group(name);
         }
     }
 
     /// The part's share of the state hash.
     pub(super) fn hash(&self) -> u64 {
-        self.sum.value()
+        self.sum.value().wrapping_add(self.remainders.hash())
     }
 
     /// The same, computed from nothing.
     pub(super) fn recomputed_hash(&self) -> u64 {
         let items = self.by_session.iter().map(|(id, one)| one.recomputed_item(*id));
-        items.collect::<ItemSum>().value()
+        items.collect::<ItemSum>().value().wrapping_add(self.remainders.recomputed_hash())
     }
 }
 
@@ -55,6 +71,28 @@ impl SessionTable {
 
     pub(in crate::domain) fn shares(&self) -> &Shares {
         &self.messaging.shares
+    }
+
+    pub(in crate::domain) fn remainders(&self) -> &Remainders {
+        &self.messaging.remainders
+    }
+
+    pub(in crate::domain) fn remainders_mut(&mut self) -> &mut Remainders {
+        &mut self.messaging.remainders
+    }
+
+    /// The next remainder that a session has to deliver: one of a group in which it is the oldest attached member that
+    /// acknowledges messages.
+    #[must_use]
+    pub fn remainder_for(&self, id: SessionId) -> Option<&Remainder> {
+        let is_attached = |id| self.get(id).is_some_and(|it| it.detached_at_ms().is_none());
+        let mut shared = self.messaging(id)?.subscriptions().filter(|(_, it)| it.options.is_shared);
+        shared.find_map(|(name, own)| {
+            let remainder = self.remainders().of_group(name).next()?;
+            let mut members = self.shares().members_of(name, &own.selector).iter();
+            let oldest = members.find(|it| it.is_queued && is_attached(it.session))?;
+            (oldest.session == id).then_some(remainder)
+        })
     }
 
     /// What a session would have after a change, if there is room for that.
@@ -81,7 +119,7 @@ impl SessionTable {
             && own.count() < PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX
     }
 
-    /// Replaces what a session has. `name` is the only subscription that may differ.
+    /// Replaces what a session has. `name` is the only subscription whose membership of a group may differ.
     pub(in crate::domain) fn set_messaging(
         &mut self,
         id: SessionId,
@@ -101,6 +139,11 @@ impl SessionTable {
             if let Some(named) = name.and_then(|name| Some((name, messaging.subscription(name)?))) {
                 table.shares.set(id, named, is_next);
             }
+        }
+        if let Some(name) = name
+            && let Some(replaced) = former.as_ref().and_then(|former| former.subscription(name))
+        {
+            table.end_empty_group(name, replaced);
         }
         if former.is_none_or(|former| former.bytes() != bytes) {
             self.change(id, |session| session.messaging_bytes = bytes);

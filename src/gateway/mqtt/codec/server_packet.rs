@@ -34,7 +34,7 @@ pub(in crate::gateway::mqtt) enum ServerPacket {
 }
 
 impl ServerPacket {
-    /// Appends it. `explanation` is sent as the Reason String if the packet has at most `bytes_max` then.
+    /// Appends it, unless it has more than `bytes_max` \[MQTT-3.1.2-24\]. `explanation` is its Reason String if that fits.
     pub(in crate::gateway::mqtt) fn put(
         &self,
         buffer: &mut BytesMut,
@@ -48,8 +48,11 @@ impl ServerPacket {
             Version::Five => Some(self.body_of_five(&mut body, explanation)),
         };
         let Some(first) = first else { return };
-        if !explanation.is_empty() && packet_bytes(body.len()) > bytes_max {
-            return self.put(buffer, version, "", bytes_max);
+        if packet_bytes(body.len()) > bytes_max {
+            if !explanation.is_empty() {
+                self.put(buffer, version, "", bytes_max);
+            }
+            return;
         }
         buffer.put_u8(first);
         put_variable(buffer, body.len());

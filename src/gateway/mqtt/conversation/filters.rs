@@ -20,7 +20,7 @@ pub(in crate::gateway::mqtt) enum FilterPurpose {
     /// The reason at this place changes if that action is refused.
     Join(String, usize),
     /// One reason of UNSUBACK.
-    Unsubscribe(String),
+    Unsubscribe { filter: String, keeps_ended: bool },
     /// SUBACK or UNSUBACK with the reasons so far.
     Answer { packet_id: u16, is_subscribe: bool },
 }
@@ -38,7 +38,11 @@ pub(super) struct FilterAnswers {
 fn subscribe(filter: &str, wanted: Option<(&str, FilterOptions, bool)>) -> Action {
     let wanted = wanted
         .map(|(selector, options, is_shared)| (selector.to_owned(), stored(options, is_shared)));
-    Action::of(Command::Subscribe(Subscribe { name: filter.to_owned(), wanted }))
+    Action::of(Command::Subscribe(Subscribe {
+        name: filter.to_owned(),
+        wanted,
+        keeps_ended: false,
+    }))
 }
 
 impl Conversation {
@@ -77,11 +81,14 @@ impl Conversation {
 
     pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<String>) {
         for filter in filters {
+            let (name, keeps_ended) = (filter.clone(), self.outgoing.has_unfinished(&filter));
             let action = match self.outgoing.subscriptions.has(&filter) {
-                true => subscribe(&filter, None),
+                true => {
+                    Action::of(Command::Subscribe(Subscribe { name, wanted: None, keeps_ended }))
+                }
                 false => Action::Decided(Ok(())),
             };
-            self.for_filter(action, FilterPurpose::Unsubscribe(filter));
+            self.for_filter(action, FilterPurpose::Unsubscribe { filter, keeps_ended });
         }
         self.answer_filters(packet_id, false);
     }
@@ -114,11 +121,14 @@ impl Conversation {
                 joins.extend(join.map(|join| (join, FilterPurpose::Join(filter, reasons.len()))));
                 reasons.push(Reason(options.qos as u8));
             }
-            (FilterPurpose::Unsubscribe(filter), Ok(())) => {
-                let existed = self.outgoing.subscriptions.remove(&filter, request);
+            (FilterPurpose::Unsubscribe { filter, keeps_ended }, Ok(())) => {
+                let existed = match keeps_ended {
+                    true => self.outgoing.subscriptions.keep(&filter, index),
+                    false => self.outgoing.subscriptions.remove(&filter, request),
+                };
                 reasons.push(if existed { Reason::SUCCESS } else { Reason::NO_SUBSCRIPTION });
             }
-            (FilterPurpose::Subscribe(..) | FilterPurpose::Unsubscribe(_), Err(reason)) => {
+            (FilterPurpose::Subscribe(..) | FilterPurpose::Unsubscribe { .. }, Err(reason)) => {
                 reasons.push(reason)
             }
             (FilterPurpose::Join(..), Ok(())) => {}

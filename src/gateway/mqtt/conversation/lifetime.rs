@@ -96,14 +96,24 @@ impl Conversation {
             let reason = reasons::of_connect(code);
             metrics::mqtt_refused(reason.0);
             self.format.put(output, &ServerPacket::Refused(reason), &text);
-            if !self.lifetime.is_resumed {
-                self.lifetime.timeout_ms = 0;
-            }
-            return Err(Exit::GOODBYE);
+            return Err(self.refused());
         }
+        let before = output.len();
         self.format.put(output, answer, "");
+        if output.len() == before {
+            self.format.put(output, &ServerPacket::Refused(Reason::PACKET_TOO_LARGE), "");
+            return Err(self.refused());
+        }
         (self.is_accepted, self.is_changing) = (true, false);
         Ok(())
+    }
+
+    /// The exit after a CONNACK that refuses. A session that was opened for it ends.
+    fn refused(&mut self) -> Exit {
+        if !self.lifetime.is_resumed {
+            self.lifetime.timeout_ms = 0;
+        }
+        Exit::GOODBYE
     }
 
     /// The exit that DISCONNECT asks for.
@@ -131,12 +141,21 @@ impl Conversation {
         self.commands.push(Action::of(record), Purpose::Receipts);
     }
 
-    /// Sends the last commands of a connection whose session stays.
-    pub(in crate::gateway::mqtt) fn take_leave(&mut self, cause: Cause) {
-        if self.lifetime.timeout_ms == 0 {
-            return;
+    /// Frees what was kept for messages that the client has acknowledged by now.
+    pub(in crate::gateway::mqtt) fn free_finished(&mut self) {
+        while let Some(command) = self.outgoing.take_finished() {
+            let settles = matches!(command, Command::SettleRemainder(_));
+            self.commands.push(
+                Action::of(command),
+                if settles { Purpose::Settled } else { Purpose::Nothing },
+            );
         }
-        if cause == Cause::Goodbye && self.lifetime.has_will {
+    }
+
+    /// Sends the last commands of a connection.
+    pub(in crate::gateway::mqtt) fn take_leave(&mut self, cause: Cause) {
+        self.free_finished();
+        if cause == Cause::Goodbye && self.lifetime.timeout_ms > 0 && self.lifetime.has_will {
             self.send(Command::SetWill(SetWill { will: None }));
         }
         if self.is_accepted && self.outgoing.has_receipts() {

@@ -83,6 +83,8 @@ pub(super) enum Purpose {
     Left(String),
     /// The packets that have waited for these receipts.
     Receipts,
+    /// The search for the next remainder.
+    Settled,
 }
 
 #[derive(Debug)]
@@ -262,7 +264,11 @@ impl Conversation {
             }
             (Purpose::Left(filter), _) => _ = self.outgoing.subscriptions.remove(&filter, request),
             (Purpose::Receipts, Ok(())) => self.outgoing.recorded(),
-            (Purpose::Receipts | Purpose::Answer(_), Err(Refusal { code, text })) => {
+            (Purpose::Settled, Ok(())) => self.outgoing.find_remainder(),
+            (
+                Purpose::Receipts | Purpose::Settled | Purpose::Answer(_),
+                Err(Refusal { code, text }),
+            ) => {
                 return Err(Exit::by_node(reasons::of_end(code), text));
             }
         }

@@ -54,9 +54,12 @@ pub(super) struct Ledger {
     ready: BytesMut,
 }
 
-/// The packet identifier of the event at a position. Neighbours in an entry have different ones.
-pub(super) fn positional_id(Position { index, ordinal }: Position) -> u16 {
-    let number = index.entry() * 257 + u64::from(index.offset()) + u64::from(ordinal) * 7_919;
+/// The packet identifier of a copy of the event at a position. Neighbours in an entry have different ones.
+pub(super) fn positional_id(Position { index, ordinal }: Position, copy: u16) -> u16 {
+    let number = index.entry() * 257
+        + u64::from(index.offset())
+        + u64::from(ordinal) * 7_919
+        + u64::from(copy) * 20_011;
     (number % u64::from(POSITIONAL_IDS)) as u16 + 1
 }
 
@@ -108,6 +111,11 @@ impl Ledger {
     /// A message has been acknowledged, or will not be sent.
     pub(super) fn settled(&mut self) {
         self.recorded.1 += 1;
+    }
+
+    /// A message with QoS 2 is complete. Some clients disconnect at a repeated PUBREL, so this is recorded at once.
+    pub(super) fn completed(&mut self) {
+        self.recorded.1 += SETTLED_MAX;
     }
 
     /// Where the next message is appended, if not to the output.

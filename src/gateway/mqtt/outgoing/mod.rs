@@ -3,7 +3,9 @@
 mod ledger;
 mod packets;
 pub(super) mod record;
+mod remainder;
 mod retained;
+mod sender;
 pub(super) mod subscriptions;
 mod system;
 mod window;
@@ -18,20 +20,25 @@ use tokio::time::Instant;
 use self::ledger::Ledger;
 use self::packets::{Addressed, Packets};
 use self::record::{Message, NEVER, Record, ValueRecord};
+use self::remainder::Redelivery;
 use self::retained::{Beginning, Retained};
-use self::subscriptions::Subscriptions;
-use self::window::{Source, Ticket, Window, Withheld};
+use self::sender::Sender;
+use self::subscriptions::{Subscriptions, Wanted};
+use self::window::{Source, Ticket, Window};
 use super::codec::{Acknowledgement, FilterOptions, Qos, RetainHandling, id};
 use super::handshake::Accepted;
 use super::names;
+use crate::domain::command::{Command, SettleRemainder, Subscribe};
 use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::machine::Machine;
-use crate::domain::session::messaging::Messaging;
 use crate::domain::session::messaging::receipts::Receipts;
+use crate::domain::session::messaging::{Messaging, given_name};
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
+
+/// How often a member of a group looks for the remainders of others.
+const REMAINDER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Chunks of whole records, and the interest by which they were chosen.
 #[derive(Debug)]
@@ -53,15 +60,6 @@ pub(super) enum Pause {
     HasGap,
 }
 
-/// Makes packets of messages, as the window allows.
-#[derive(Debug)]
-struct Sender {
-    window: Window,
-    packets: Packets,
-    /// Messages since they were last counted in the metrics.
-    sent: u64,
-}
-
 /// The subscriptions that wait for their retained messages.
 #[derive(Debug, Default)]
 struct Beginnings {
@@ -78,6 +76,11 @@ pub(super) struct Outgoing {
     pub(super) subscriptions: Subscriptions,
     sender: Sender,
     records: VecDeque<Bytes>,
+    /// The copies of the first record below this number have been sent.
+    next_copy: u16,
+    redelivery: Option<Box<Redelivery>>,
+    /// When the client's groups are next searched for a remainder.
+    remainder_due: Option<Instant>,
     beginnings: Beginnings,
     /// That by which the records were chosen.
     interest: Arc<Interest>,
@@ -118,6 +121,9 @@ impl Outgoing {
                 sent: 0,
             },
             records: VecDeque::new(),
+            next_copy: 0,
+            redelivery: None,
+            remainder_due: None,
             beginnings: Beginnings::default(),
             interest: Arc::default(),
             system_due: None,
@@ -134,12 +140,16 @@ impl Outgoing {
         all.sort_unstable_by_key(|(_, subscription)| subscription.renewed);
         for (filter, subscription) in all {
             let (mut options, renewed) =
-                (subscriptions::restored(subscription.options), subscription.renewed);
+                (subscriptions::restored(subscription.options.of_front), subscription.renewed);
             if renewed <= messaging.receipts().retained || options.qos == Qos::AtMostOnce {
                 options.retain_handling = RetainHandling::Never;
             }
+            let filter = given_name(filter);
             self.subscriptions.insert(filter, subscription.since, options);
-            self.subscribe((None, renewed), filter, options);
+            match subscription.is_ended {
+                true => _ = self.subscriptions.keep(filter, renewed),
+                false => self.subscribe((None, renewed), filter, options),
+            }
         }
     }
 
@@ -164,6 +174,68 @@ impl Outgoing {
         if filter.starts_with(system::ROOT) {
             self.system_due = Some((self.context.clock.now(), true));
         }
+        if names::is_shared(filter) && options.qos != Qos::AtMostOnce {
+            // Its receipts say where its remainder begins.
+            let new = || Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
+            self.sender.window.ledger.get_or_insert_with(|| Box::new(new()));
+            self.remainder_due = Some(self.context.clock.now() + REMAINDER_INTERVAL);
+        }
+    }
+
+    /// Whether a subscription that ends now may have messages that another connection or member has to deliver.
+    pub(super) fn has_unfinished(&self, filter: &str) -> bool {
+        let window = &self.sender.window;
+        let Some(ledger) = &window.ledger else { return false };
+        let has_begun = window.in_flight() > 0 || ledger.handled < ledger.repeats_until;
+        self.subscriptions.options(filter).is_some_and(|it| it.qos != Qos::AtMostOnce)
+            && (has_begun || names::is_shared(filter))
+    }
+
+    /// A command that frees what the session or a group has kept for messages that are acknowledged now.
+    pub(super) fn take_finished(&mut self) -> Option<Command> {
+        let window = &self.sender.window;
+        if let Some(done) = self.redelivery.take_if(|it| it.is_sent() && !window.has_remainder()) {
+            // The state has it until the command is answered.
+            self.remainder_due = None;
+            let (name, since) = (done.remainder.name.to_string(), done.remainder.since);
+            return Some(Command::SettleRemainder(SettleRemainder { name, since }));
+        }
+        let acknowledged = self.subscriptions.has_kept().then(|| window.acknowledged_until())??;
+        let name = self.subscriptions.take_kept(acknowledged.index).next()?;
+        Some(Command::Subscribe(Subscribe { name, wanted: None, keeps_ended: false }))
+    }
+
+    /// Begins the next remainder of the client's groups, if it is the member to deliver one.
+    pub(super) fn find_remainder(&mut self) {
+        let (context, view) = (&self.context, self.context.replication.view());
+        self.remainder_due =
+            self.subscriptions.has_shared().then(|| context.clock.now() + REMAINDER_INTERVAL);
+        if self.redelivery.is_none() {
+            let found = view.sessions().remainder_for(self.session).cloned();
+            self.redelivery = found
+                .map(|it| Box::new(Redelivery::new(context, self.session, it, view.applied())));
+        }
+    }
+
+    /// Waits for more messages of a remainder. Cancel-safe.
+    pub(super) async fn read_remainder(&mut self) {
+        match &mut self.redelivery {
+            Some(redelivery) => redelivery.read().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn write_remainder(&mut self, output: &mut BytesMut, now: Instant, now_ms: u64) {
+        if self.remainder_due.is_some_and(|due| due <= now) {
+            self.find_remainder();
+        }
+        let Some(redelivery) = &mut self.redelivery else { return };
+        match self.subscriptions.options(&redelivery.remainder.name) {
+            Some(own) if own.qos != Qos::AtMostOnce => {
+                redelivery.write(own, &mut self.sender, output, now_ms);
+            }
+            _ => self.redelivery = None,
+        }
     }
 
     /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
@@ -176,8 +248,9 @@ impl Outgoing {
         self.beginnings.current.is_some()
     }
 
-    pub(super) fn system_due(&self) -> Option<Instant> {
-        self.system_due.map(|(at, _)| at)
+    /// When [`write`](Self::write) has work that no event causes.
+    pub(super) fn write_due(&self) -> Option<Instant> {
+        self.system_due.map(|(at, _)| at).into_iter().chain(self.remainder_due).min()
     }
 
     /// The messages that were sent since the last call, and those in flight.
@@ -215,6 +288,7 @@ impl Outgoing {
         if let Some((_, is_new)) = self.system_due.take_if(|(at, _)| *at <= now) {
             self.write_system(output, now, is_new);
         }
+        self.write_remainder(output, now, now_ms);
         loop {
             if self.beginnings.current.is_none() {
                 let handled = self.sender.window.ledger.as_ref().map(|ledger| ledger.handled);
@@ -265,16 +339,14 @@ impl Outgoing {
                     position
                 }
                 Some(Record::Value(position, value)) => {
-                    if !self.sender.takes_more(output)
-                        || !self.write_value(position, &value, output, now_ms)
-                    {
+                    if !self.write_value(position, &value, output, now_ms) {
                         return Some(Pause::Waits);
                     }
                     position
                 }
             };
             self.sender.window.handled(position);
-            *records = rest;
+            (*records, self.next_copy) = (rest, 0);
         }
         None
     }
@@ -293,19 +365,20 @@ impl Outgoing {
         let path =
             seen.as_ref().map_or(Some(value.path), |seen| seen.as_ref().map(TopicPath::as_str));
         let Some(name) = path.and_then(names::name_of) else { return true };
-        let (is_own, is_dealt_to) =
-            (value.sender == self.session, |since| value.is_dealt_to(since));
-        let Some(wanted) = self.subscriptions.wanted(&name, position.index, is_own, is_dealt_to)
-        else {
-            return true;
+        let ledger = self.sender.window.ledger.as_ref();
+        let may_be_repeated = ledger.is_some_and(|it| position <= it.repeats_until);
+        let is_own = value.sender == self.session;
+        let mut send = |(copy, wanted): (u16, Wanted)| {
+            if copy < self.next_copy {
+                return true;
+            }
+            self.next_copy = copy;
+            let (addressed, source) = (wanted.address(&name, value), Source::Event(position, copy));
+            self.sender.takes_more(output) && self.sender.send(output, addressed, source, now_ms)
         };
-        let addressed = Addressed {
-            name: &name,
-            retain: wanted.retain_as_published && !value.transient,
-            subscription_ids: wanted.subscription_ids,
-            message: Message { qos: value.message.qos.min(wanted.qos), ..value.message },
-        };
-        self.sender.send(output, addressed, Source::Event(position), now_ms)
+        let own = self.subscriptions.wanted(&name, position.index, is_own, may_be_repeated);
+        own.is_none_or(|wanted| send((0, wanted)))
+            && (!value.is_dealt() || self.subscriptions.dealt(&name, value).into_iter().all(send))
     }
 
     /// Begins the retained messages that a request has asked for, if they are the next. The events have reached `position`.
@@ -338,52 +411,5 @@ impl Outgoing {
                 }
             }
         }
-    }
-}
-
-impl Sender {
-    fn takes_more(&self, output: &BytesMut) -> bool {
-        let is_held = self.window.ledger.as_ref().is_some_and(|it| it.holds_back(BATCH_BYTES_SOFT));
-        !self.window.is_full() && output.len() < BATCH_BYTES_SOFT && !is_held
-    }
-
-    /// Whether a retained message of any QoS would be taken.
-    fn takes_any(&mut self, output: &BytesMut) -> bool {
-        self.takes_more(output) && self.window.has_room_for_exchange()
-    }
-
-    /// False: it waits for an acknowledgement.
-    fn send(
-        &mut self,
-        output: &mut BytesMut,
-        addressed: Addressed<'_>,
-        source: Source,
-        now_ms: u64,
-    ) -> bool {
-        let Message { qos, expires_ms, .. } = addressed.message;
-        match self.window.ticket(qos, source, expires_ms < now_ms) {
-            Ok(ticket) => {
-                if self.put(output, addressed, ticket, now_ms) {
-                    self.window.sent(ticket, source);
-                }
-            }
-            Err(Withheld::Dropped) => {}
-            Err(Withheld::Waits) => return false,
-        }
-        true
-    }
-
-    fn put(
-        &mut self,
-        output: &mut BytesMut,
-        addressed: Addressed<'_>,
-        ticket: Ticket,
-        now_ms: u64,
-    ) -> bool {
-        let is_new_exchange = ticket.qos == Qos::ExactlyOnce && !ticket.is_repeated;
-        let held = self.window.ledger.as_mut().and_then(|ledger| ledger.buffer(is_new_exchange));
-        let fits = self.packets.put(held.unwrap_or(output), addressed, ticket, now_ms);
-        self.sent += u64::from(fits);
-        fits
     }
 }

@@ -124,9 +124,16 @@ impl<'a> ValueRecord<'a> {
         Some(Self { message, transient, sender, dealt, path })
     }
 
-    /// Whether the shared subscription that this command has made gets it.
-    pub(super) fn is_dealt_to(&self, since: Index) -> bool {
-        self.dealt.contains(&since.0.to_be_bytes())
+    pub(super) fn is_dealt(&self) -> bool {
+        !self.dealt.is_empty()
+    }
+
+    /// The number of the copy, from 1, that the shared subscription of this command gets.
+    pub(super) fn copy_for(&self, since: Index) -> Option<u16> {
+        (1..=u16::MAX)
+            .zip(self.dealt)
+            .find(|(_, one)| **one == since.0.to_be_bytes())
+            .map(|it| it.0)
     }
 }
 

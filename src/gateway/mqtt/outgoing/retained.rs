@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::Sender;
 use super::packets::Addressed;
 use super::record::{Message, NEVER};
+use super::sender::Sender;
 use super::window::Source;
 use crate::domain::id::Index;
 use crate::domain::machine::Machine;

@@ -6,10 +6,16 @@
 
 use std::collections::BTreeMap;
 
+use super::packets::Addressed;
+use super::record::{Message, ValueRecord};
 use crate::domain::id::Index;
-use crate::domain::session::messaging::SubscriptionOptions;
+use crate::domain::session::messaging::{SubscriptionOptions, ended_name};
 use crate::gateway::mqtt::codec::{FilterOptions, Qos, RetainHandling};
 use crate::gateway::mqtt::names;
+
+/// Copies of one message that the shared subscriptions of a client get with QoS 2; further ones have QoS 1. All stay
+/// recorded until the last is complete.
+const EXACT_COPIES_MAX: usize = 32;
 
 #[derive(Debug, Clone, Copy)]
 struct Subscription {
@@ -27,6 +33,8 @@ pub(in crate::gateway::mqtt) struct Subscriptions {
     shared: BTreeMap<String, Subscription>,
     /// Shared ones that have ended, by the request that ended them. Nobody else gets what was dealt to them before.
     ending: Vec<(u64, String, Subscription)>,
+    /// Those that the session keeps until their messages are acknowledged \[MQTT-3.10.4-3\], by the index of their end.
+    kept: Vec<(Index, String, Subscription)>,
     /// How many have the option No Local.
     without_own: usize,
     /// How many have QoS 1 or 2.
@@ -47,6 +55,15 @@ impl Wanted {
         let FilterOptions { qos, retain_as_published, subscription_id, .. } = options;
         Self { qos, retain_as_published, subscription_ids: subscription_id.into_iter().collect() }
     }
+
+    pub(super) fn address<'a>(self, name: &'a str, value: &ValueRecord<'a>) -> Addressed<'a> {
+        Addressed {
+            name,
+            retain: self.retain_as_published && !value.transient,
+            subscription_ids: self.subscription_ids,
+            message: Message { qos: value.message.qos.min(self.qos), ..value.message },
+        }
+    }
 }
 
 /// The options as the session keeps them. Whether the filter is new has been decided.
@@ -64,7 +81,7 @@ pub(in crate::gateway::mqtt) fn stored(
     SubscriptionOptions { is_queued: qos != Qos::AtMostOnce, is_shared, of_front }
 }
 
-pub(super) fn restored(SubscriptionOptions { of_front, .. }: SubscriptionOptions) -> FilterOptions {
+pub(super) fn restored(of_front: u64) -> FilterOptions {
     let has = |bit: u8| of_front & (1 << bit) != 0;
     FilterOptions {
         qos: Qos::of(of_front as u8 & 3).unwrap_or(Qos::ExactlyOnce),
@@ -85,14 +102,25 @@ impl Subscriptions {
     }
 
     pub(in crate::gateway::mqtt) fn has(&self, filter: &str) -> bool {
-        [&self.exact, &self.with_wildcards, &self.shared]
-            .iter()
-            .any(|kind| kind.contains_key(filter))
+        self.options(filter).is_some()
+    }
+
+    pub(super) fn options(&self, filter: &str) -> Option<FilterOptions> {
+        let kinds = [&self.exact, &self.with_wildcards, &self.shared];
+        kinds.iter().find_map(|kind| kind.get(filter)).map(|one| one.options)
+    }
+
+    pub(super) fn has_kept(&self) -> bool {
+        !self.kept.is_empty()
+    }
+
+    pub(super) fn has_shared(&self) -> bool {
+        !self.shared.is_empty()
     }
 
     /// Whether messages wait for the client while it is away.
     pub(super) fn has_queue(&self) -> bool {
-        self.queued > 0
+        self.queued > 0 || self.has_kept()
     }
 
     /// Those that are not shared and whose filters begin so.
@@ -129,6 +157,19 @@ impl Subscriptions {
         true
     }
 
+    /// Ends a subscription that the session keeps, as the command at `index` has done; true if there was one.
+    pub(in crate::gateway::mqtt) fn keep(&mut self, filter: &str, index: Index) -> bool {
+        let Some(ended) = self.take(filter) else { return false };
+        self.kept.push((index, filter.to_owned(), ended));
+        true
+    }
+
+    /// Forgets those that were kept for messages up to `acknowledged`; gives their names in the session.
+    pub(super) fn take_kept(&mut self, acknowledged: Index) -> impl Iterator<Item = String> {
+        let finished = self.kept.extract_if(.., move |(end, ..)| *end <= acknowledged);
+        finished.map(|(_, filter, one)| ended_name(&filter, one.since))
+    }
+
     /// The events have reached the change that this request has made.
     pub(super) fn reached(&mut self, request: u64) {
         self.ending.retain(|(ended_by, ..)| *ended_by != request);
@@ -144,24 +185,21 @@ impl Subscriptions {
         self.without_own > 0 && self.matching(name).any(|one| one.options.no_local)
     }
 
-    /// `None` if no subscription wants the message of the command at `index`. `is_own`: this client has published it.
+    /// What those that are not shared want of the message of the command at `index`. `is_own`: this client has published
+    /// it. `may_be_repeated`: an earlier connection may have sent it.
     pub(super) fn wanted(
         &self,
         name: &str,
         index: Index,
         is_own: bool,
-        is_dealt_to: impl Fn(Index) -> bool,
+        may_be_repeated: bool,
     ) -> Option<Wanted> {
-        let own = self
-            .matching(name)
-            .filter(|one| one.since < index && !(is_own && one.options.no_local));
-        let shared =
-            self.shared.iter().chain(self.ending.iter().map(|(_, filter, one)| (filter, one)));
-        let dealt = shared.filter(|(filter, one)| {
-            is_dealt_to(one.since)
-                && names::without_share(filter).is_some_and(|it| names::matches(it, name))
+        let kept = self.kept.iter().filter(|(end, filter, _)| {
+            may_be_repeated && index < *end && names::matches(filter, name)
         });
-        let mut all = own.chain(dealt.map(|(_, one)| one)).map(|one| one.options);
+        let all = self.matching(name).chain(kept.map(|(.., one)| one));
+        let all = all.filter(|one| one.since < index && !(is_own && one.options.no_local));
+        let mut all = all.map(|one| one.options);
         let mut wanted = Wanted::by(all.next()?);
         for options in all {
             wanted.qos = wanted.qos.max(options.qos);
@@ -169,5 +207,22 @@ impl Subscriptions {
             wanted.subscription_ids.extend(options.subscription_id);
         }
         Some(wanted)
+    }
+
+    /// The copies of a message for shared subscriptions, by their numbers.
+    pub(super) fn dealt(&self, name: &str, value: &ValueRecord<'_>) -> Vec<(u16, Wanted)> {
+        let ending = self.ending.iter().map(|(_, filter, one)| (filter, one));
+        let kept = self.kept.iter().map(|(_, filter, one)| (filter, one));
+        let copies = self.shared.iter().chain(ending).chain(kept).filter_map(|(filter, one)| {
+            let copy = value.copy_for(one.since)?;
+            names::matches(names::without_share(filter)?, name)
+                .then(|| (copy, Wanted::by(one.options)))
+        });
+        let mut copies: Vec<_> = copies.collect();
+        copies.sort_unstable_by_key(|(copy, _)| *copy);
+        for (_, wanted) in copies.iter_mut().skip(EXACT_COPIES_MAX) {
+            wanted.qos = wanted.qos.min(Qos::AtLeastOnce);
+        }
+        copies
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use crate::domain::id::{Index, Position};
+use crate::domain::limits::EXCHANGES_MAX;
 use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 use crate::gateway::mqtt::codec::{Acknowledgement, Qos, Reason, Step};
 
@@ -13,19 +14,21 @@ const IN_FLIGHT_MAX: usize = 1_024;
 /// Where a message comes from.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Source {
-    Event(Position),
+    /// An event, and the number of its copy.
+    Event(Position, u16),
+    /// It was dealt to a session that has ended. Its QoS is 1.
+    Remainder,
     /// The value that the command `version` has set, for the subscription that `renewed` has asked for.
-    Retained {
-        version: Index,
-        renewed: Index,
-    },
+    Retained { version: Index, renewed: Index },
 }
 
 impl Source {
-    fn position(self) -> Position {
+    /// The position and the copy by which another connection recognizes it.
+    fn key(self) -> (Position, u16) {
         match self {
-            Self::Event(position) => position,
-            Self::Retained { version, .. } => Position { index: version, ordinal: u32::MAX },
+            Self::Event(position, copy) => (position, copy),
+            Self::Remainder => (Position::START, 0),
+            Self::Retained { version, .. } => (Position { index: version, ordinal: u32::MAX }, 0),
         }
     }
 }
@@ -60,6 +63,8 @@ enum Bound {
     Position(Position),
     /// The renewal of its subscription.
     Retained(Index),
+    /// Its remainder is not settled.
+    Remainder,
 }
 
 #[derive(Debug)]
@@ -68,7 +73,7 @@ pub(in crate::gateway::mqtt) struct Window {
     /// The step that is expected of the client for each packet identifier.
     in_flight: BTreeMap<u16, (Step, Bound)>,
     last_id: u16,
-    /// `None` if the session ends with its connection.
+    /// `None` if the session ends with its connection, and shares no subscription.
     pub(super) ledger: Option<Box<Ledger>>,
     /// Messages with QoS 2 that were sent on an earlier connection, and not on this one so far.
     unmet: usize,
@@ -94,6 +99,15 @@ impl Window {
         self.in_flight.len()
     }
 
+    pub(super) fn has_remainder(&self) -> bool {
+        self.in_flight.values().any(|(_, bound)| matches!(bound, Bound::Remainder))
+    }
+
+    /// The position up to which no event has to be sent again; `None` without a ledger.
+    pub(super) fn acknowledged_until(&self) -> Option<Position> {
+        self.ledger.as_ref().map(|ledger| acknowledged_until(&self.in_flight, ledger))
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.in_flight.len() >= self.in_flight_max
     }
@@ -105,7 +119,7 @@ impl Window {
             return true;
         };
         ledger.forget_until(acknowledged_until(&self.in_flight, ledger));
-        ledger.has_room() || self.in_flight.is_empty()
+        ledger.has_room() || self.in_flight.is_empty() && ledger.exchanges.len() < EXCHANGES_MAX
     }
 
     /// Decides on the next message, while the window is not full.
@@ -115,14 +129,14 @@ impl Window {
         source: Source,
         has_expired: bool,
     ) -> Result<Ticket, Withheld> {
-        let (position, is_event) = (source.position(), matches!(source, Source::Event(_)));
+        let ((position, copy), is_event) = (source.key(), matches!(source, Source::Event(..)));
         let ledger = self.ledger.as_deref();
         let earlier = ledger.filter(|ledger| position <= ledger.resumed_at);
         let is_unmet =
             |it: &Exchange| it.stage == Stage::Sent && !self.in_flight.contains_key(&it.number);
         let mut exchanges = earlier.into_iter().flat_map(|ledger| &ledger.exchanges);
-        if let Some(former) =
-            exchanges.find(|it| it.position == position && (is_event || is_unmet(it)))
+        if let Some(former) = exchanges
+            .find(|it| (it.position, it.copy) == (position, copy) && (is_event || is_unmet(it)))
         {
             // Also if it has expired meanwhile \[MQTT-4.3.3-7\].
             let again =
@@ -135,7 +149,7 @@ impl Window {
             (Qos::AtMostOnce, _) if is_event && earlier.is_some() => return Err(Withheld::Dropped),
             (Qos::AtMostOnce, _) => return Ok(Ticket::AT_MOST_ONCE),
             (Qos::AtLeastOnce, Some(ledger)) if is_event => {
-                let packet_id = positional_id(position);
+                let packet_id = positional_id(position, copy);
                 if self.in_flight.contains_key(&packet_id) {
                     return Err(Withheld::Waits);
                 }
@@ -172,16 +186,17 @@ impl Window {
             Qos::ExactlyOnce => Step::Received,
         };
         let bound = match (&self.ledger, source) {
+            (_, Source::Remainder) => Bound::Remainder,
             (None, _) => Bound::None,
-            (Some(ledger), Source::Event(_)) => Bound::Position(ledger.handled),
+            (Some(ledger), Source::Event(..)) => Bound::Position(ledger.handled),
             (Some(_), Source::Retained { renewed, .. }) => Bound::Retained(renewed),
         };
         self.in_flight.insert(packet_id, (step, bound));
         match &mut self.ledger {
             Some(_) if step == Step::Received && is_repeated => self.unmet -= 1,
             Some(ledger) if step == Step::Received => {
-                let (position, number) = (source.position(), packet_id);
-                ledger.exchanges.push(Exchange { position, number, stage: Stage::Sent });
+                let ((position, copy), number) = (source.key(), packet_id);
+                ledger.exchanges.push(Exchange { position, copy, number, stage: Stage::Sent });
             }
             _ => {}
         }
@@ -216,6 +231,8 @@ impl Window {
         if stage == Stage::Received {
             self.in_flight.insert(number, (Step::Completed, Bound::None));
             ledger.release(number);
+        } else {
+            ledger.completed();
         }
     }
 
@@ -283,7 +300,7 @@ mod tests {
     }
 
     fn send(window: &mut Window, qos: Qos, entry: u64) -> Result<Ticket, Withheld> {
-        let source = Source::Event(at(entry));
+        let source = Source::Event(at(entry), 0);
         let ticket = window.ticket(qos, source, false);
         ticket.iter().for_each(|ticket| window.sent(*ticket, source));
         if ticket != Err(Withheld::Waits) {

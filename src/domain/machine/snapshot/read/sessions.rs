@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use super::body::Body;
 use super::error::RestoreError;
 use super::{Reader, WITH_CONTROL, WITH_SECURITY};
-use crate::domain::id::{Index, NodeId, SessionId};
+use crate::domain::id::{Index, NodeId, Position, SessionId};
 use crate::domain::limits;
 use crate::domain::machine::snapshot::kind;
 use crate::domain::outcome::Outcome;
@@ -18,6 +18,7 @@ use crate::domain::session::answered::{ANSWERS_MAX, AnsweredRing};
 use crate::domain::session::handlers::{Handler, HandlerKind};
 use crate::domain::session::locks::Lock;
 use crate::domain::session::messaging::receipts::Receipts;
+use crate::domain::session::messaging::remainders::Remainder;
 use crate::domain::session::messaging::{Messaging, Subscription, SubscriptionOptions};
 use crate::domain::session::profile::Profile;
 use crate::domain::session::record::{Host, Restored, Session};
@@ -200,12 +201,24 @@ impl Reader {
     pub(super) fn subscription(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let session = SessionId(body.u64()?);
         let (since, renewed) = (Index(body.u64()?), Index(body.u64()?));
-        let options = SubscriptionOptions::of(body.flags(3, "flags")?, body.u64()?);
+        let flags = body.flags(7, "flags")?;
+        let (options, is_ended) = (SubscriptionOptions::of(flags, body.u64()?), flags & 4 != 0);
         let (name, selector) = (body.text()?, body.selector()?);
-        let subscription = Subscription { since, renewed, selector, options };
+        let subscription = Subscription { since, renewed, is_ended, selector, options };
         match self.machine.sessions.restore_subscription(session, &name, subscription) {
             true => Ok(()),
             false => Err(body.illegal("subscription")),
+        }
+    }
+
+    pub(super) fn remainder(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let since = Index(body.u64()?);
+        let after = Position { index: Index(body.u64()?), ordinal: body.u32()? };
+        let (of_front, name) = (body.u64()?, body.text()?.into());
+        match self.machine.sessions.remainders_mut().add(Remainder { name, since, after, of_front })
+        {
+            true => Ok(()),
+            false => Err(body.illegal("remainder")),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::domain::security::script::Statement;
 use crate::domain::selector::Selection;
 use crate::domain::session::handlers::{Handler, HandlerPlace};
 use crate::domain::session::locks::{Holder, Lock};
+use crate::domain::session::messaging::remainders::Remainder;
 use crate::domain::session::messaging::{Messaging, Subscription};
 use crate::domain::session::record::Session;
 use crate::domain::session::trees::BranchMapping;
@@ -215,14 +216,23 @@ pub(super) fn put_subscription(
     name: &str,
     subscription: &Subscription,
 ) {
-    let Subscription { since, renewed, selector, options } = subscription;
+    let Subscription { since, renewed, selector, options, is_ended: _ } = subscription;
     record.put_u64_le(session.0);
     record.put_u64_le(since.0);
     record.put_u64_le(renewed.0);
-    record.put_u8(options.flags());
+    record.put_u8(subscription.flags());
     record.put_u64_le(options.of_front);
     put_text(record, name);
     put_text(record, selector.as_str());
+}
+
+pub(super) fn put_remainder(record: &mut BytesMut, remainder: &Remainder) {
+    let Remainder { name, since, after, of_front } = remainder;
+    record.put_u64_le(since.0);
+    record.put_u64_le(after.index.0);
+    record.put_u32_le(after.ordinal);
+    record.put_u64_le(*of_front);
+    put_text(record, name);
 }
 
 pub(super) fn put_security(record: &mut BytesMut, security: &VersionedStore) {

@@ -16,6 +16,7 @@ use crate::domain::security::script::Statement;
 use crate::domain::selector::Selection;
 use crate::domain::session::handlers::{Handler, HandlerPlace};
 use crate::domain::session::locks::Lock;
+use crate::domain::session::messaging::remainders::Remainder;
 use crate::domain::session::messaging::{Messaging, Subscription};
 use crate::domain::session::record::Session;
 use crate::domain::session::trees::BranchMapping;
@@ -61,6 +62,7 @@ pub(super) enum Item<'a> {
     Unused((u64, SessionId)),
     Messaging(SessionId, &'a Messaging),
     Subscription(SessionId, &'a str, &'a Subscription),
+    Remainder(&'a Remainder),
     End(&'a Machine),
 }
 
@@ -98,6 +100,7 @@ impl Item<'_> {
             Self::Unused(_) => kind::UNUSED,
             Self::Messaging(..) => kind::MESSAGING,
             Self::Subscription(..) => kind::SUBSCRIPTION,
+            Self::Remainder(_) => kind::REMAINDER,
             Self::End(_) => kind::END,
         }
     }
@@ -157,6 +160,7 @@ impl Item<'_> {
             Self::Subscription(session, name, one) => {
                 body::put_subscription(record, *session, name, one)
             }
+            Self::Remainder(remainder) => body::put_remainder(record, remainder),
             Self::End(machine) => body::put_end(record, machine),
         }
     }

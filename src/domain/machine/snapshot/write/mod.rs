@@ -54,6 +54,7 @@ impl<'a> Records<'a> {
             .chain(machine.views().passing().map(|(turn, passing)| Item::Passing(turn, passing)))
             .chain(machine.sessions().unused().map(Item::Unused))
             .chain(messaging_items(machine))
+            .chain(machine.sessions().remainders().iter().map(Item::Remainder))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {

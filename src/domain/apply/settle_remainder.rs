@@ -1,0 +1,81 @@
+//! Settle a remainder: the caller's client has acknowledged the messages that another member of its group has left.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
+use crate::domain::command::rules::CommandRules;
+use crate::domain::command::samples::Choices;
+use crate::domain::command::target::Target;
+use crate::domain::command::{CommandError, Sender};
+use crate::domain::context::{Context, Decision};
+use crate::domain::id::{Index, SessionId};
+use crate::domain::node::feature_level::FeatureLevel;
+use crate::domain::outcome::Outcome;
+use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::session::table::SessionTable;
+use crate::domain::topic::tree::TopicTree;
+
+/// Settle a remainder of one of the caller's groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SettleRemainder {
+    pub name: String,
+    pub since: Index,
+}
+
+#[derive(Archive, Serialize)]
+struct SettleRemainderV1 {
+    name: String,
+    since: u64,
+}
+
+impl StoredCommand for SettleRemainder {
+    fn write(&self) -> Packed {
+        pack(1, &SettleRemainderV1 { name: self.name.clone(), since: self.since.0 })
+    }
+
+    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let ArchivedSettleRemainderV1 { name, since } = access(bytes)?;
+        Ok(Self { name: name.to_string(), since: Index(since.to_native()) })
+    }
+
+    fn sample() -> Self {
+        Self { name: "s".to_owned(), since: Index(8) }
+    }
+
+    fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
+        Self { name: choices.text(&["s", "t"]), since: Index::new(choices.below(32).into(), 0) }
+    }
+}
+
+impl CommandRules for SettleRemainder {
+    const SENDER: Sender = Sender::Session;
+    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+
+    fn authorize(&self, _: &Authorizer<'_>) -> Result<(), Denied> {
+        Ok(())
+    }
+
+    fn describe(&self, _: &TopicTree) -> String {
+        format!("the remainder {} of {} is acknowledged", self.since, self.name.escape_debug())
+    }
+}
+
+impl SettleRemainder {
+    pub(in crate::domain) fn apply(
+        &self,
+        sessions: &mut SessionTable,
+        context: &Context,
+    ) -> Decision {
+        let own = sessions.messaging(context.origin.session);
+        let is_member = own.is_some_and(|own| own.subscription(&self.name).is_some());
+        match is_member && sessions.remainders_mut().remove(&self.name, self.since) {
+            true => Ok(Outcome::Done),
+            false => Ok(Outcome::Unchanged),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The messages with QoS 1 that another member of a group had not acknowledged when its session ended, read from the log.
+//! Those with QoS 2 go to no other member \[MQTT-4.8.2-5\].
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+
+use super::record::{RECORDS, Record};
+use super::sender::Sender;
+use super::subscriptions::{Wanted, restored};
+use super::window::Source;
+use crate::domain::effect::Effect;
+use crate::domain::id::{Index, Position, SessionId};
+use crate::domain::session::messaging::remainders::Remainder;
+use crate::gateway::context::GatewayContext;
+use crate::gateway::delivery::item::Item;
+use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
+use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
+use crate::gateway::mqtt::codec::{FilterOptions, Qos};
+use crate::gateway::mqtt::names;
+use crate::replica::{JournalReader, Read};
+
+/// Blocks of the journal that are searched before other tasks take their turn.
+const BLOCKS_PER_READ: usize = 64;
+
+/// The delivery of one remainder.
+pub(super) struct Redelivery {
+    pub(super) remainder: Remainder,
+    /// `None` after the last.
+    pages: Option<BoxStream<'static, Bytes>>,
+    records: Bytes,
+}
+
+/// Finds the values of a remainder that a session may read.
+struct Search {
+    context: Arc<GatewayContext>,
+    session: SessionId,
+    since: Index,
+    after: Position,
+    /// The subscription had ended by this entry.
+    until: u64,
+    journal: JournalReader,
+    past: Option<PastEdits>,
+}
+
+impl Redelivery {
+    /// For a remainder of the state after the entry `until`.
+    pub(super) fn new(
+        context: &Arc<GatewayContext>,
+        session: SessionId,
+        remainder: Remainder,
+        until: u64,
+    ) -> Self {
+        let Remainder { since, after, .. } = remainder;
+        let (context, journal) = (Arc::clone(context), context.replication.journal_reader());
+        let search = Search { context, session, since, after, until, journal, past: None };
+        let next = |mut search: Search| async move { Some((search.page().await?, search)) };
+        let pages = Some(futures::stream::unfold(search, next).boxed());
+        Self { remainder, pages, records: Bytes::new() }
+    }
+
+    pub(super) fn is_sent(&self) -> bool {
+        self.pages.is_none()
+    }
+
+    /// Reads the next records once the former ones have been sent. Cancel-safe.
+    pub(super) async fn read(&mut self) {
+        let Some(pages) = self.pages.as_mut().filter(|_| self.records.is_empty()) else {
+            return std::future::pending().await;
+        };
+        match pages.next().await {
+            Some(records) => self.records = records,
+            None => self.pages = None,
+        }
+    }
+
+    /// Appends messages for the client's own subscription, as the window allows.
+    pub(super) fn write(
+        &mut self,
+        own: FilterOptions,
+        sender: &mut Sender,
+        output: &mut BytesMut,
+        now_ms: u64,
+    ) {
+        let (mut rest, former) = (&self.records[..], restored(self.remainder.of_front));
+        while sender.takes_more(output)
+            && let Some(Record::Value(_, value)) = Record::take(&mut rest)
+        {
+            if value.message.qos.min(former.qos) == Qos::AtLeastOnce
+                && let Some(name) = names::name_of(value.path)
+                && names::without_share(&self.remainder.name)
+                    .is_some_and(|it| names::matches(it, &name))
+            {
+                let wanted = Wanted::by(FilterOptions { qos: Qos::AtLeastOnce, ..own });
+                sender.send(output, wanted.address(&name, &value), Source::Remainder, now_ms);
+            }
+        }
+        self.records.advance(self.records.len() - rest.len());
+    }
+}
+
+impl fmt::Debug for Redelivery {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.remainder.fmt(formatter)
+    }
+}
+
+impl Search {
+    /// The next records, which may be none; `None` at the end.
+    async fn page(&mut self) -> Option<Bytes> {
+        let replication = &self.context.replication;
+        if self.after >= Position::end_of_entry(self.until) {
+            return None;
+        }
+        tokio::task::yield_now().await;
+        drop(replication.journal().applied().wait_for(|entry| *entry >= self.until).await.ok()?);
+        let blocks = match self.journal.after(self.after, BLOCKS_PER_READ).await {
+            Read::Blocks(blocks) => blocks,
+            Read::CaughtUp => return None,
+            Read::Gone { oldest } => {
+                self.after = Position::end_of_entry(oldest);
+                return Some(Bytes::new());
+            }
+        };
+        let view = replication.view();
+        let session = view.session(self.session)?;
+        let interest = self.context.interest_of(&view, session);
+        let past = self.past.get_or_insert_with(|| PastEdits::before(session.opened_at()));
+        let rights = self.context.rights.of(&view, session);
+        past.prepare(self.after, &blocks, rights, replication.journal_reader()).await;
+        let (mut records, after) = (BytesMut::new(), self.after);
+        for event in blocks.iter().flat_map(|block| block.after(after)) {
+            if let Effect::Value { topic, dealt: Some(dealt), .. } = &event.effect
+                && dealt.contains(&self.since)
+                && interest.path_of(topic).as_ref() == Some(&topic.path)
+                && !past.hide(event, topic, &interest)
+                && let Some(item) = Item::of(event)
+            {
+                RECORDS.put(&mut records, &item);
+            }
+            self.after = event.position;
+            if records.len() >= BATCH_BYTES_SOFT {
+                break;
+            }
+        }
+        Some(records.freeze())
+    }
+}

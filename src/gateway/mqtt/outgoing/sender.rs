@@ -1,0 +1,65 @@
+//! The last step of every message to a client: its place in the window, and its packet. Pure.
+
+use bytes::BytesMut;
+
+use super::packets::{Addressed, Packets};
+use super::record::Message;
+use super::window::{Source, Ticket, Window, Withheld};
+use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
+use crate::gateway::mqtt::codec::Qos;
+
+/// Makes packets of messages, as the window allows.
+#[derive(Debug)]
+pub(super) struct Sender {
+    pub(super) window: Window,
+    pub(super) packets: Packets,
+    /// Messages since they were last counted in the metrics.
+    pub(super) sent: u64,
+}
+
+impl Sender {
+    pub(super) fn takes_more(&self, output: &BytesMut) -> bool {
+        let is_held = self.window.ledger.as_ref().is_some_and(|it| it.holds_back(BATCH_BYTES_SOFT));
+        !self.window.is_full() && output.len() < BATCH_BYTES_SOFT && !is_held
+    }
+
+    /// Whether a retained message of any QoS would be taken.
+    pub(super) fn takes_any(&mut self, output: &BytesMut) -> bool {
+        self.takes_more(output) && self.window.has_room_for_exchange()
+    }
+
+    /// False: it waits for an acknowledgement.
+    pub(super) fn send(
+        &mut self,
+        output: &mut BytesMut,
+        addressed: Addressed<'_>,
+        source: Source,
+        now_ms: u64,
+    ) -> bool {
+        let Message { qos, expires_ms, .. } = addressed.message;
+        match self.window.ticket(qos, source, expires_ms < now_ms) {
+            Ok(ticket) => {
+                if self.put(output, addressed, ticket, now_ms) {
+                    self.window.sent(ticket, source);
+                }
+            }
+            Err(Withheld::Dropped) => {}
+            Err(Withheld::Waits) => return false,
+        }
+        true
+    }
+
+    pub(super) fn put(
+        &mut self,
+        output: &mut BytesMut,
+        addressed: Addressed<'_>,
+        ticket: Ticket,
+        now_ms: u64,
+    ) -> bool {
+        let is_new_exchange = ticket.qos == Qos::ExactlyOnce && !ticket.is_repeated;
+        let held = self.window.ledger.as_mut().and_then(|ledger| ledger.buffer(is_new_exchange));
+        let fits = self.packets.put(held.unwrap_or(output), addressed, ticket, now_ms);
+        self.sent += u64::from(fits);
+        fits
+    }
+}
