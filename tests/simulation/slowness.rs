@@ -121,5 +121,5 @@ fn purges_on_slow_disks_replace_no_leader() {
         });
         until(3 * STEADY, || leader(&world) != Some(first)).await
     };
-    assert_eq!((1..=SEEDS).filter_map(|seed| turn(seed, shape, changes)).collect::<Vec<_>>(), []);
+    assert_eq!((1..=SEEDS).find_map(|seed| turn(seed, shape, changes)), None);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::WORKERS;
 use super::oracle::{Journal, Sent};
 use crate::dice::Dice;
 use crate::world::ADMIN_PASSWORD;
@@ -119,7 +120,8 @@ impl<'a> Device<'a> {
             &text(&format!("will-{}-{connection}", self.number)),
         ];
         let window = *self.dice.pick(&[1, 3, 100]).unwrap();
-        let properties = [8, 0x11, 0, 0, 0x0e, 0x10, 0x21, 0, window];
+        let [high, low] = if self.number == WORKERS[1] { [0, 0] } else { 3_600_u16.to_be_bytes() };
+        let properties = [8, 0x11, 0, 0, high, low, 0x21, 0, window];
         let (id, user, password) =
             (text(&format!("d{}", self.number)), text("admin"), text(ADMIN_PASSWORD));
         packet(
@@ -172,7 +174,8 @@ impl<'a> Device<'a> {
             self.output.extend(&*bytes);
         }
         if let Some(filter) = self.filter.as_ref().filter(|_| !self.is_subscribed) {
-            self.output.extend(packet(0x82, &[&[0, 1, 0], &text(filter), &[0x22]]));
+            let options = if WORKERS.contains(&self.number) { 0x21 } else { 0x22 };
+            self.output.extend(packet(0x82, &[&[0, 1, 0], &text(filter), &[options]]));
         }
     }
 
@@ -229,7 +232,7 @@ impl<'a> Device<'a> {
                 self.held.remove(&id);
                 self.output.extend(packet(0x70, &[&id.to_be_bytes()]));
             }
-            9 if body.last() == Some(&2) => {
+            9 if matches!(body.last(), Some(1 | 2)) => {
                 self.is_subscribed = true;
                 journal.subscribed.insert(self.number, Instant::now());
             }

@@ -26,12 +26,15 @@ const REST: Duration = Duration::from_secs(90);
 const TICK: Duration = Duration::from_millis(50);
 /// A subscriber, and the members of a group; two more devices publish.
 const AUDIENCES: [&[u8]; 2] = [&[1], &[2, 3]];
+/// The members of a group with QoS 1. The session of the second ends with each connection.
+const WORKERS: [u8; 2] = [6, 7];
 const SEEDS: u64 = if cfg!(debug_assertions) { 1 } else { 300 };
 
 fn faults_of(journal: &Journal) -> Vec<String> {
     AUDIENCES
         .iter()
         .flat_map(|devices| journal.judge(devices))
+        .chain(journal.judge_workers(WORKERS))
         .chain(journal.faults.clone())
         .collect()
 }
@@ -54,6 +57,7 @@ async fn live(mut world: World, defect: Option<Defect>) -> Journal {
     let other = if defect == Some(Defect::SharesAlone) { "h" } else { "g" };
     let filters = ["m/#".to_owned(), "$share/g/m/#".to_owned(), format!("$share/{other}/m/#")];
     let filters = filters.into_iter().map(Some).chain([None, None]);
+    let filters = filters.chain(WORKERS.map(|_| Some("$share/w/m/#".to_owned())));
     let devices = (1..)
         .zip(filters)
         .map(|(number, filter)| Device::new(&fleet, number, filter, dice.fork()).run());

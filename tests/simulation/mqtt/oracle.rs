@@ -30,7 +30,8 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn session_began(&mut self, device: u8) {
-        self.sessions_lost += usize::from(self.subscribed.remove(&device).is_some());
+        let was_subscribed = self.subscribed.remove(&device).is_some();
+        self.sessions_lost += usize::from(was_subscribed && device != super::WORKERS[1]);
     }
 
     /// Since when all of these devices are subscribed.
@@ -46,6 +47,14 @@ impl Journal {
         let is_due =
             move |sent: &Sent| sent.is_acknowledged && since.is_some_and(|since| sent.at > since);
         self.sent.iter().filter(move |(_, sent)| is_due(sent)).map(|(payload, _)| payload)
+    }
+
+    /// While the first member has its session, no message is lost with those of the second.
+    pub(super) fn judge_workers(&self, workers: [u8; 2]) -> Vec<String> {
+        let seen: BTreeSet<_> =
+            workers.iter().filter_map(|it| self.received.get(it)).flatten().collect();
+        let lost = self.due(&workers[..1]).filter(|payload| !seen.contains(payload));
+        lost.map(|payload| format!("lost: {payload} never came to {workers:?}")).collect()
     }
 
     /// The faults of one subscriber, or of the members of a group.
