@@ -362,7 +362,8 @@ fn every_setting_has_a_reader() {
         }
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut readers = ["node", "cli/nodes"].map(|folder| source(&root.join(folder))).concat();
+    let mut readers =
+        ["node", "cli/nodes", "gateway/mqtt"].map(|folder| source(&root.join(folder))).concat();
     // The gateway has the section whole.
     for rest in source(&root.join("gateway")).split("limits.configured.").skip(1) {
         readers.extend("limits.".chars().chain(rest.chars().take(64)));

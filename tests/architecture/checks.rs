@@ -377,7 +377,7 @@ fn is_root(path: &str) -> bool {
         ["tests" | "benches" | "examples", file] => file.ends_with(".rs"),
         ["tests" | "benches" | "examples", _, "main.rs"] | ["fuzz_targets", _, ..] => true,
         // An application of its own.
-        ["tests", "released", "api", "src", "main.rs"] => true,
+        ["tests" | "benches", .., "src", "main.rs"] => true,
         _ => false,
     }
 }

@@ -232,5 +232,6 @@ pub(crate) const NOT_ON_THE_WIRE: &[&str] = &[
     "RecordReceipts",
     "ReleaseMessage",
     "SetReconnectTimeout",
+    "SettleRemainder",
     "Subscribe",
 ];

@@ -313,7 +313,11 @@ async def run(program: pathlib.Path, folder: pathlib.Path, port: int) -> bool:
             # Interpreters that start would take the processors from the nodes.
             await asyncio.gather(*(row.cell("connect", Row.started) for row in rows))
             await asyncio.gather(*(row.cells_before_kill() for row in rows))
-            await asyncio.gather(*(row.cell("resume", Row.publish_around_kill, "before") for row in rows))
+            # rumqttc forgets its exchanges with the connection and disconnects at a repeated PUBREL, so they end first.
+            early = [row for row in rows if row.title.startswith("rumqttc")]
+            for group, pause_s in ((early, 3 * QUIET_S), ([row for row in rows if row not in early], 0)):
+                await asyncio.gather(*(row.cell("resume", Row.publish_around_kill, "before") for row in group))
+                await asyncio.sleep(pause_s)
             nodes.kill_first()
             await asyncio.gather(*(row.cell("resume", Row.resume) for row in rows))
             report(rows)

@@ -73,8 +73,9 @@ mod tests {
     };
     use crate::domain::command::archive::StoredCommand;
     use crate::domain::command::{
-        AcquireLock, AnyUpdate, ChangeSecurity, Command, ControlSessions, DetachSession, EditEvent,
-        MoveSession, OpenSession, PutView, SessionControl, SetByPath, SetTopic, Update, UpdateWith,
+        AcquireLock, AnyUpdate, ChangeSecurity, CloseSession, Command, ControlSessions,
+        DetachSession, EditEvent, MoveSession, OpenSession, PublishMessage, PutView,
+        SessionControl, SetByPath, SetTopic, SetWill, Subscribe, Update, UpdateWith,
     };
     use crate::domain::id::{NodeId, SessionId};
     use crate::domain::limits;
@@ -294,6 +295,40 @@ mod tests {
             damaged[at] ^= 1 << (at % 8);
             assert!(Machine::from_records([damaged.freeze()]).is_err(), "byte {at}");
         }
+    }
+
+    #[test]
+    fn subscriptions_receipts_and_remainders_keep_their_bytes() {
+        let mut fixture = Fixture::newest();
+        let subscribe = |name: &str| Subscribe { name: name.to_owned(), ..StoredCommand::sample() };
+        let mut message: PublishMessage = StoredCommand::sample();
+        message.options.transient = true;
+        let mut will: SetWill = StoredCommand::sample();
+        will.will.as_mut().unwrap().options = message.options.clone();
+        for session in [ONE, TWO] {
+            for command in [
+                Command::Subscribe(subscribe("g")),
+                Command::Subscribe(subscribe("h")),
+                Command::Subscribe(Subscribe { wanted: None, keeps_ended: true, ..subscribe("h") }),
+                Command::RecordReceipts(StoredCommand::sample()),
+                Command::PublishMessage(message.clone()),
+                Command::SetWill(will.clone()),
+            ] {
+                assert_eq!(fixture.send(session, command).0, Outcome::Done);
+            }
+        }
+        fixture.cluster(Command::CloseSession(CloseSession {
+            session: TWO,
+            ..StoredCommand::sample()
+        }));
+        let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+        assert_eq!(invariants::check(&restored), Ok(()));
+        assert!(restored.sessions().remainder_for(ONE).is_some());
+        let hex: String = whole(&restored).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(
+            hex,
+            include_str!("../../../../tests/fixtures/snapshots/v9-messaging.hex").trim()
+        );
     }
 
     #[test]

@@ -78,7 +78,10 @@ proptest! {
         let (qos, payload) = (Qos::of(qos).unwrap(), payload.into());
         let meant = Publish { name: name.clone(), qos, retain: flag, packet_id, properties, payload };
         let sent = sent.with_packet_id(packet_id).with_retain(flag);
-        prop_assert_eq!(read(version, &sent), ClientPacket::Publish(meant));
+        let ClientPacket::Publish(mut message) = read(version, &sent) else { panic!() };
+        // That codec writes them in any order.
+        message.properties.0.sort_by_key(|(property, _)| *property);
+        prop_assert_eq!(message, meant);
 
         let sent = if is_five { SubscribePacket::new(packet_id) } else { SubscribePacket::new_v311(packet_id) };
         let (retain_handling, subscription_id) = (RetainHandling::Always, None);

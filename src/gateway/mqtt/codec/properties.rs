@@ -218,7 +218,8 @@ mod tests {
     fn read_back(properties: Vec<Property>, place: u8) -> Result<(), Reason> {
         let (properties, mut bytes) = (Properties(properties), BytesMut::new());
         properties.put(&mut bytes);
-        assert_eq!(bytes.len(), 1 + properties.content_bytes());
+        let content = properties.content_bytes();
+        assert_eq!(bytes.len(), variable_bytes(content) + content);
         let read = Properties::read(&mut Reader(bytes.freeze()), place);
         assert_eq!(read.map_err(|violation| violation.reason)?, properties);
         Ok(())
