@@ -56,8 +56,9 @@ fn every_target_has_its_line() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for (name, _) in TARGETS {
         let file = format!("{name}.rs");
-        let folders = ["fuzz_targets", "fuzz_targets/language", "fuzz_targets/mqtt"]
-            .map(|folder| root.join(folder));
+        let folders =
+            ["fuzz_targets", "fuzz_targets/frames", "fuzz_targets/language", "fuzz_targets/mqtt"]
+                .map(|folder| root.join(folder));
         let text = folders.iter().find_map(|folder| fs::read_to_string(folder.join(&file)).ok());
         let text = text.unwrap();
         assert!(text.contains(&format!("quorate_fuzz::run({name:?}, data)")), "{name}");

@@ -58,10 +58,10 @@ pub const WILL_BYTES_MAX: usize = 64 * 1024;
 pub const SHARED_SUBSCRIPTIONS_MAX: usize = 2_048;
 /// Shared subscriptions of one principal.
 pub const PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX: usize = 512;
-/// Shared subscriptions of ended sessions whose messages wait for another member of one group,
-pub const GROUP_REMAINDERS_MAX: usize = 512;
-/// and of all groups.
-pub const REMAINDERS_MAX: usize = 8_192;
+/// Shared subscriptions of ended sessions whose messages wait for another member.
+pub const REMAINDERS_MAX: usize = 16_384;
+/// The same of one principal.
+pub const PRINCIPAL_REMAINDERS_MAX: usize = 1_024;
 /// Messages to one session whose delivery exactly once is recorded as unfinished.
 pub const EXCHANGES_MAX: usize = 128;
 /// Handlers that a session has registered, of every kind.

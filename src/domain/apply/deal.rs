@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use crate::domain::configuration::Configuration;
 use crate::domain::effect::{Effect, Event};
 use crate::domain::security::permission::PathPermission;
-use crate::domain::security::revisions::VersionedStore;
 use crate::domain::security::rights::KnownRights;
 use crate::domain::session::messaging::shares::{Member, Readiness};
 use crate::domain::session::table::SessionTable;
@@ -13,7 +13,7 @@ use crate::domain::session::table::SessionTable;
 pub(in crate::domain) fn deal(
     events: &mut [Event],
     sessions: &SessionTable,
-    security: &VersionedStore,
+    configuration: &Configuration,
     rights: &mut KnownRights,
 ) {
     if sessions.shares().is_empty() {
@@ -23,9 +23,12 @@ pub(in crate::domain) fn deal(
         let Effect::Value { topic, dealt, .. } = effect else { continue };
         let readiness = |member: &Member| {
             let Some(session) = sessions.get(member.session) else { return Readiness::Never };
-            let rights = rights.of(security, session.roles());
+            let rights = rights.of(configuration.security(), session.roles());
+            let tree = configuration.tree_of(session);
+            let is_hidden =
+                tree.is_some_and(|it| !it.session_paths(&topic.path).contains(&topic.path));
             match session.detached_at_ms() {
-                _ if !rights.may(PathPermission::ReadTopic, topic.path.as_str()) => {
+                _ if is_hidden || !rights.may(PathPermission::ReadTopic, topic.path.as_str()) => {
                     Readiness::Never
                 }
                 None => Readiness::Now,

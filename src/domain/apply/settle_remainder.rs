@@ -9,10 +9,11 @@ use crate::domain::command::samples::Choices;
 use crate::domain::command::target::Target;
 use crate::domain::command::{CommandError, Sender};
 use crate::domain::context::{Context, Decision};
-use crate::domain::id::{Index, SessionId};
+use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::Outcome;
 use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::session::messaging::remainders::Remainder;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 
@@ -21,30 +22,41 @@ use crate::domain::topic::tree::TopicTree;
 pub struct SettleRemainder {
     pub name: String,
     pub since: Index,
+    /// Only the messages up to here. If these are none, the next member takes its turn.
+    pub until: Option<Position>,
 }
 
 #[derive(Archive, Serialize)]
 struct SettleRemainderV1 {
     name: String,
     since: u64,
+    until: Option<(u64, u32)>,
 }
 
 impl StoredCommand for SettleRemainder {
     fn write(&self) -> Packed {
-        pack(1, &SettleRemainderV1 { name: self.name.clone(), since: self.since.0 })
+        let until = self.until.map(|until| (until.index.0, until.ordinal));
+        pack(1, &SettleRemainderV1 { name: self.name.clone(), since: self.since.0, until })
     }
 
     fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let ArchivedSettleRemainderV1 { name, since } = access(bytes)?;
-        Ok(Self { name: name.to_string(), since: Index(since.to_native()) })
+        let ArchivedSettleRemainderV1 { name, since, until } = access(bytes)?;
+        let until = until
+            .as_ref()
+            .map(|it| Position { index: Index(it.0.to_native()), ordinal: it.1.to_native() });
+        Ok(Self { name: name.to_string(), since: Index(since.to_native()), until })
     }
 
     fn sample() -> Self {
-        Self { name: "s".to_owned(), since: Index(8) }
+        Self { name: "s".to_owned(), since: Index(8), until: Some(Position::end_of_entry(9)) }
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
-        Self { name: choices.text(&["s", "t"]), since: Index::new(choices.below(32).into(), 0) }
+        Self {
+            name: choices.text(&["s", "t"]),
+            since: Index::new(choices.below(32).into(), 0),
+            until: choices.one_in(2).then_some(Position::START),
+        }
     }
 }
 
@@ -73,9 +85,17 @@ impl SettleRemainder {
     ) -> Decision {
         let own = sessions.messaging(context.origin.session);
         let is_member = own.is_some_and(|own| own.subscription(&self.name).is_some());
-        match is_member && sessions.remainders_mut().remove(&self.name, self.since) {
-            true => Ok(Outcome::Done),
-            false => Ok(Outcome::Unchanged),
+        let remainders = sessions.remainders_mut();
+        let Some(former) = is_member.then(|| remainders.remove(&self.name, self.since)).flatten()
+        else {
+            return Ok(Outcome::Unchanged);
+        };
+        if let Some(after) = self.until {
+            remainders.add(match after > former.after {
+                true => Remainder { after, passes: 0, ..former },
+                false => Remainder { passes: former.passes.saturating_add(1), ..former },
+            });
         }
+        Ok(Outcome::Done)
     }
 }

@@ -239,14 +239,16 @@ mod tests {
         };
         let due = |fixture: &Fixture| {
             members
-                .map(|member| fixture.machine.sessions().remainder_for(member).map(|it| it.since))
+                .map(|member| fixture.machine.sessions().remainder_for(member).map(|it| it.0.since))
         };
         let end = Subscribe { name: "g".to_owned(), wanted: None, keeps_ended: true };
         fixture.send(ended, Command::Subscribe(end));
         fixture.cluster(close(ended));
         fixture.cluster(Command::DetachSession(DetachSession { session: absent, epoch: 1 }));
         let [None, None, Some(since), None] = due(&fixture) else { panic!() };
-        let settle = || Command::SettleRemainder(SettleRemainder { name: "g".to_owned(), since });
+        let settle = || {
+            Command::SettleRemainder(SettleRemainder { name: "g".to_owned(), since, until: None })
+        };
         assert_eq!(fixture.send(ONE, settle()).0, Outcome::Unchanged, "it is no member");
         fixture.cluster(close(oldest));
         assert_eq!(due(&fixture), [None, None, None, Some(since)]);

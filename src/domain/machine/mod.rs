@@ -403,7 +403,7 @@ impl Machine {
         let Self { topics, sessions, configuration, rights, .. } = self;
         configuration.trees().follow(effects.own(), sessions);
         withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
-        deal(effects.own_mut(), sessions, configuration.security(), rights);
+        deal(effects.own_mut(), sessions, configuration, rights);
         effects.finish();
         if former_level < FeatureLevel::SECURITY
             && self.configuration.feature_level() >= FeatureLevel::SECURITY

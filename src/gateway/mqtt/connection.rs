@@ -200,7 +200,7 @@ impl Connection {
         }
         if self.delivers() {
             self.deliver(now);
-            self.conversation.free_finished();
+            self.conversation.free_finished(false);
         }
         if self.record_due().is_some_and(|due| due <= now) {
             self.conversation.record_receipts(false);

@@ -162,7 +162,9 @@ impl Incoming {
     /// The commands of a will.
     pub(super) fn will(&mut self, will: &Publish, view: &Machine) -> Plan {
         let delay_ms = u64::from(will.properties.number(id::WILL_DELAY).unwrap_or(0)) * 1_000;
+        let permitted = path_for(will).and_then(|path| self.check_permission(&path, view));
         self.plan(will, view, |path, value| {
+            permitted?;
             let options = options_of(will, &value, None, None)?;
             Ok(Command::SetWill(SetWill { will: Some(Will { path, value, delay_ms, options }) }))
         })

@@ -213,3 +213,9 @@ class Wills(Case):
         self.lasting(present=True)
         self.client(will=p.will(self.topic, "later", delay=4), session_expiry=300).drop()
         self.assertEqual(watcher.message().payload, b"later")
+
+    def test_a_refused_connect_leaves_the_former_will(self) -> None:
+        watcher = self.subscriber()
+        self.lasting(will=p.will(self.topic, "last", delay=4)).drop()
+        refused = self.open().connect(self.name, clean=False, session_expiry=300, will=p.will(CLOSED))
+        self.assertEqual((refused.reason, watcher.message().payload), (p.NOT_AUTHORIZED, b"last"))

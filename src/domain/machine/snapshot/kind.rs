@@ -48,7 +48,7 @@
 //! 35 unused    opened entry u64 · session u64, from feature level 6 on
 //! 36 messaging session u64 · receipts (see `session/messaging/receipts.rs`) · unreleased u16*, from feature level 6 on
 //! 37 named     session u64 · since u64 · renewed u64 · flags u8 (1 queued, 2 shared, 4 ended) · options u64 · text name · text selector
-//! 38 remainder since u64 · after (index u64 · ordinal u32) · options u64 · text name
+//! 38 remainder since u64 · after (index u64 · ordinal u32) · options u64 · passes u32 · text name · text principal
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 

@@ -1,7 +1,7 @@
 //! The messages that members of shared subscriptions had not acknowledged when their sessions ended.
 //!
 //! They are not copied: the host of another member reads them from the log, and settles the remainder when its client has
-//! acknowledged all. If that member leaves before, the next one begins again.
+//! acknowledged all. A member that leaves before, or may not read a message, passes the rest on.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use imbl::OrdMap;
 
 use crate::domain::hash::{ItemKind, ItemSum, digest, item};
 use crate::domain::id::{Index, Position};
-use crate::domain::limits::{GROUP_REMAINDERS_MAX, REMAINDERS_MAX};
+use crate::domain::limits::{PRINCIPAL_REMAINDERS_MAX, REMAINDERS_MAX};
 
 /// The values that were dealt to one subscription after a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,19 +21,35 @@ pub struct Remainder {
     pub after: Position,
     /// The options that the front gave the subscription.
     pub of_front: u64,
+    /// Of its session.
+    pub principal: Arc<str>,
+    /// How many members could not read its first message.
+    pub passes: u32,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::domain) struct Remainders {
     by_group: OrdMap<(Arc<str>, Index), Remainder>,
+    per_principal: OrdMap<Arc<str>, usize>,
     sum: ItemSum,
 }
 
 impl Remainder {
     fn item(&self) -> u64 {
-        let Self { name, since, after, of_front } = self;
-        let name = digest(name.as_bytes());
-        item(ItemKind::Remainder, [name, since.0, after.index.0, after.ordinal.into(), *of_front])
+        let Self { name, since, after, of_front, principal, passes } = self;
+        let [name, principal] = [name, principal].map(|text| digest(text.as_bytes()));
+        item(
+            ItemKind::Remainder,
+            [
+                name,
+                since.0,
+                after.index.0,
+                after.ordinal.into(),
+                *of_front,
+                principal,
+                (*passes).into(),
+            ],
+        )
     }
 }
 
@@ -55,19 +71,23 @@ impl Remainders {
     pub(in crate::domain) fn add(&mut self, remainder: Remainder) -> bool {
         let key = (Arc::clone(&remainder.name), remainder.since);
         let is_taken = self.by_group.len() < REMAINDERS_MAX
-            && self.of_group(&remainder.name).count() < GROUP_REMAINDERS_MAX
+            && self.per_principal.get(&remainder.principal) < Some(&PRINCIPAL_REMAINDERS_MAX)
             && !self.by_group.contains_key(&key);
         if is_taken {
             self.sum.add(remainder.item());
+            *self.per_principal.entry(Arc::clone(&remainder.principal)).or_default() += 1;
             self.by_group.insert(key, remainder);
         }
         is_taken
     }
 
-    /// False if there is none.
-    pub(in crate::domain) fn remove(&mut self, name: &str, since: Index) -> bool {
-        let removed = self.by_group.remove(&(name.into(), since));
-        removed.inspect(|remainder| self.sum.remove(remainder.item())).is_some()
+    pub(in crate::domain) fn remove(&mut self, name: &str, since: Index) -> Option<Remainder> {
+        let removed = self.by_group.remove(&(name.into(), since))?;
+        self.sum.remove(removed.item());
+        if let Some(count @ 2..) = self.per_principal.remove(&removed.principal) {
+            self.per_principal.insert(Arc::clone(&removed.principal), count - 1);
+        }
+        Some(removed)
     }
 
     pub(in crate::domain) fn remove_group(&mut self, name: &str) {
@@ -92,17 +112,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn remainders_are_bounded_in_each_group_and_together() {
+    fn remainders_are_bounded_for_each_principal_and_together() {
         let mut remainders = Remainders::default();
-        for group in 0..=REMAINDERS_MAX / GROUP_REMAINDERS_MAX {
-            for since in (0..=GROUP_REMAINDERS_MAX as u64).map(Index) {
-                let name = group.to_string().into();
-                remainders.add(Remainder { name, since, after: Position::START, of_front: 0 });
+        for group in 0..=REMAINDERS_MAX / PRINCIPAL_REMAINDERS_MAX {
+            for since in (0..=PRINCIPAL_REMAINDERS_MAX as u64).map(Index) {
+                let [name, principal] = [group; 2].map(|it| it.to_string().into());
+                remainders.add(Remainder {
+                    name,
+                    since,
+                    after: Position::START,
+                    of_front: 0,
+                    principal,
+                    passes: 0,
+                });
             }
         }
-        assert_eq!(remainders.of_group("1").count(), GROUP_REMAINDERS_MAX);
+        assert_eq!(remainders.of_group("1").count(), PRINCIPAL_REMAINDERS_MAX);
         remainders.remove_group("1");
-        assert_eq!(remainders.iter().count(), REMAINDERS_MAX - GROUP_REMAINDERS_MAX);
+        assert_eq!(remainders.iter().count(), REMAINDERS_MAX - PRINCIPAL_REMAINDERS_MAX);
         assert_eq!(remainders.hash(), remainders.recomputed_hash());
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct MessagingTable {
 }
 
 impl MessagingTable {
-    pub(super) fn remove(&mut self, id: SessionId) {
+    pub(super) fn remove(&mut self, id: SessionId, principal: Arc<str>) {
         let Some(former) = self.by_session.remove(&id) else { return };
         self.sum.remove(former.item(id));
         for (name, subscription) in former.subscriptions() {
@@ -31,8 +31,16 @@ impl MessagingTable {
             let (name, &Subscription { since, options, .. }) = (given_name(name), subscription);
             if options.is_shared && options.is_queued {
                 let after = former.receipts().position.max(Position { index: since, ordinal: 0 });
-                let (name, of_front) = (name.into(), options.of_front);
-                self.remainders.add(Remainder { name, since, after, of_front });
+                let (name, of_front, principal) =
+                    (name.into(), options.of_front, Arc::clone(&principal));
+                self.remainders.add(Remainder {
+                    name,
+                    since,
+                    after,
+                    of_front,
+                    principal,
+                    passes: 0,
+                });
             }
             self.end_empty_group(name, subscription);
         }
@@ -81,17 +89,19 @@ impl SessionTable {
         &mut self.messaging.remainders
     }
 
-    /// The next remainder that a session has to deliver: one of a group in which it is the oldest attached member that
-    /// acknowledges messages.
+    /// The next remainder that a session has to deliver: the attached members that acknowledge messages take it in turn,
+    /// oldest first. True: all others have passed it on.
     #[must_use]
-    pub fn remainder_for(&self, id: SessionId) -> Option<&Remainder> {
+    pub fn remainder_for(&self, id: SessionId) -> Option<(&Remainder, bool)> {
         let is_attached = |id| self.get(id).is_some_and(|it| it.detached_at_ms().is_none());
         let mut shared = self.messaging(id)?.subscriptions().filter(|(_, it)| it.options.is_shared);
         shared.find_map(|(name, own)| {
             let remainder = self.remainders().of_group(name).next()?;
-            let mut members = self.shares().members_of(name, &own.selector).iter();
-            let oldest = members.find(|it| it.is_queued && is_attached(it.session))?;
-            (oldest.session == id).then_some(remainder)
+            let members = self.shares().members_of(name, &own.selector).iter();
+            let mut ready = members.filter(|it| it.is_queued && is_attached(it.session)).peekable();
+            let chosen =
+                ready.by_ref().take((remainder.passes as usize).saturating_add(1)).last()?;
+            (chosen.session == id).then(|| (remainder, ready.peek().is_none()))
         })
     }
 

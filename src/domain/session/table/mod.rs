@@ -322,9 +322,9 @@ impl SessionTable {
                 self.wills.reschedule(id, Some(state));
             }
             Transition::Ended => {
+                self.messaging.remove(id, session.principal().into());
                 self.remove(id);
                 self.handlers.remove_all_of(id);
-                self.messaging.remove(id);
                 self.wills.reschedule(id, None);
             }
             Transition::Unchanged => {}

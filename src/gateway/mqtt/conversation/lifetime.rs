@@ -12,6 +12,7 @@ use crate::domain::session::wills::Will;
 use crate::gateway::mqtt::codec::{Properties, Reason, ServerPacket, Violation, id};
 use crate::gateway::mqtt::commands::Action;
 use crate::gateway::mqtt::handshake::Accepted;
+use crate::gateway::mqtt::incoming::Plan;
 use crate::gateway::mqtt::reasons::{self, Refusal};
 use crate::gateway::session::service::End;
 use crate::protocol::ErrorCode;
@@ -47,6 +48,13 @@ impl Lifetime {
 impl Conversation {
     /// Brings the session up to date with CONNECT, and answers that.
     pub(super) fn greet(&mut self, accepted: &Accepted, view: &Machine) {
+        let purpose = Purpose::Connect(Box::new(accepted.answer()));
+        let plan = accepted.connect.will.as_ref().map(|will| self.incoming.will(will, view));
+        if let Some(Plan { action: refusal @ Action::Decided(Err(_)), .. }) = plan {
+            // The session keeps its former will.
+            self.lifetime.has_will = false;
+            return self.commands.push(refusal, purpose);
+        }
         self.set_timeout(accepted.timeout_ms);
         let former = view.sessions().wills().get(self.incoming.session());
         if let Some(former) = former {
@@ -63,12 +71,8 @@ impl Conversation {
                 metrics::will_published();
             }
         }
-        let purpose = Purpose::Connect(Box::new(accepted.answer()));
-        match &accepted.connect.will {
-            Some(will) => {
-                let plan = self.incoming.will(will, view);
-                self.carry_out(plan, purpose);
-            }
+        match plan {
+            Some(plan) => self.carry_out(plan, purpose),
             None => self.in_turn(purpose),
         }
     }
@@ -142,8 +146,8 @@ impl Conversation {
     }
 
     /// Frees what was kept for messages that the client has acknowledged by now.
-    pub(in crate::gateway::mqtt) fn free_finished(&mut self) {
-        while let Some(command) = self.outgoing.take_finished() {
+    pub(in crate::gateway::mqtt) fn free_finished(&mut self, leaves: bool) {
+        while let Some(command) = self.outgoing.take_finished(leaves) {
             let settles = matches!(command, Command::SettleRemainder(_));
             self.commands.push(
                 Action::of(command),
@@ -154,7 +158,7 @@ impl Conversation {
 
     /// Sends the last commands of a connection.
     pub(in crate::gateway::mqtt) fn take_leave(&mut self, cause: Cause) {
-        self.free_finished();
+        self.free_finished(true);
         if cause == Cause::Goodbye && self.lifetime.timeout_ms > 0 && self.lifetime.has_will {
             self.send(Command::SetWill(SetWill { will: None }));
         }

@@ -28,7 +28,7 @@ use self::window::{Source, Ticket, Window};
 use super::codec::{Acknowledgement, FilterOptions, Qos, RetainHandling, id};
 use super::handshake::Accepted;
 use super::names;
-use crate::domain::command::{Command, SettleRemainder, Subscribe};
+use crate::domain::command::{Command, Subscribe};
 use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::machine::Machine;
 use crate::domain::session::messaging::receipts::Receipts;
@@ -192,13 +192,14 @@ impl Outgoing {
     }
 
     /// A command that frees what the session or a group has kept for messages that are acknowledged now.
-    pub(super) fn take_finished(&mut self) -> Option<Command> {
+    pub(super) fn take_finished(&mut self, leaves: bool) -> Option<Command> {
         let window = &self.sender.window;
-        if let Some(done) = self.redelivery.take_if(|it| it.is_sent() && !window.has_remainder()) {
+        if let Some(settlement) =
+            self.redelivery.as_ref().and_then(|it| it.settlement(window, leaves))
+        {
             // The state has it until the command is answered.
-            self.remainder_due = None;
-            let (name, since) = (done.remainder.name.to_string(), done.remainder.since);
-            return Some(Command::SettleRemainder(SettleRemainder { name, since }));
+            (self.redelivery, self.remainder_due) = (None, None);
+            return Some(Command::SettleRemainder(settlement));
         }
         let acknowledged = self.subscriptions.has_kept().then(|| window.acknowledged_until())??;
         let name = self.subscriptions.take_kept(acknowledged.index).next()?;
@@ -210,8 +211,9 @@ impl Outgoing {
         let (context, view) = (&self.context, self.context.replication.view());
         self.remainder_due =
             self.subscriptions.has_shared().then(|| context.clock.now() + REMAINDER_INTERVAL);
-        if self.redelivery.is_none() {
-            let found = view.sessions().remainder_for(self.session).cloned();
+        // Messages in flight of one that it has given up would count for the next.
+        if self.redelivery.is_none() && self.sender.window.remainder_bound().is_none() {
+            let found = view.sessions().remainder_for(self.session);
             self.redelivery = found
                 .map(|it| Box::new(Redelivery::new(context, self.session, it, view.applied())));
         }

@@ -11,7 +11,8 @@ use futures::stream::BoxStream;
 use super::record::{RECORDS, Record};
 use super::sender::Sender;
 use super::subscriptions::{Wanted, restored};
-use super::window::Source;
+use super::window::{Source, Window};
+use crate::domain::command::SettleRemainder;
 use crate::domain::effect::Effect;
 use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::session::messaging::remainders::Remainder;
@@ -32,9 +33,13 @@ pub(super) struct Redelivery {
     /// `None` after the last.
     pages: Option<BoxStream<'static, Bytes>>,
     records: Bytes,
+    /// Its messages up to here have been sent.
+    sent: Position,
+    /// The next one is for another member.
+    is_passed: bool,
 }
 
-/// Finds the values of a remainder that a session may read.
+/// Finds the values of a remainder. A record of progress ends them before one that the session may not read.
 struct Search {
     context: Arc<GatewayContext>,
     session: SessionId,
@@ -44,6 +49,8 @@ struct Search {
     until: u64,
     journal: JournalReader,
     past: Option<PastEdits>,
+    /// No other member could read the next value.
+    is_last_member: bool,
 }
 
 impl Redelivery {
@@ -51,19 +58,35 @@ impl Redelivery {
     pub(super) fn new(
         context: &Arc<GatewayContext>,
         session: SessionId,
-        remainder: Remainder,
+        (remainder, is_last_member): (&Remainder, bool),
         until: u64,
     ) -> Self {
-        let Remainder { since, after, .. } = remainder;
+        let Remainder { since, after, .. } = *remainder;
         let (context, journal) = (Arc::clone(context), context.replication.journal_reader());
-        let search = Search { context, session, since, after, until, journal, past: None };
+        let search =
+            Search { context, session, since, after, until, journal, past: None, is_last_member };
         let next = |mut search: Search| async move { Some((search.page().await?, search)) };
         let pages = Some(futures::stream::unfold(search, next).boxed());
-        Self { remainder, pages, records: Bytes::new() }
+        Self {
+            remainder: remainder.clone(),
+            pages,
+            records: Bytes::new(),
+            sent: after,
+            is_passed: false,
+        }
     }
 
-    pub(super) fn is_sent(&self) -> bool {
-        self.pages.is_none()
+    /// What the log is sent when this member has done its part, or leaves after some of it.
+    pub(super) fn settlement(&self, window: &Window, leaves: bool) -> Option<SettleRemainder> {
+        let Remainder { name, since, after, .. } = &self.remainder;
+        let until = match self.pages.is_none() && window.remainder_bound().is_none() {
+            true => self.is_passed.then_some(self.sent),
+            false => {
+                let acknowledged = leaves.then(|| window.remainder_bound().unwrap_or(self.sent));
+                Some(acknowledged.filter(|until| until > after)?)
+            }
+        };
+        Some(SettleRemainder { name: name.to_string(), since: *since, until })
     }
 
     /// Reads the next records once the former ones have been sent. Cancel-safe.
@@ -87,15 +110,24 @@ impl Redelivery {
     ) {
         let (mut rest, former) = (&self.records[..], restored(self.remainder.of_front));
         while sender.takes_more(output)
-            && let Some(Record::Value(_, value)) = Record::take(&mut rest)
+            && let Some(record) = Record::take(&mut rest)
         {
+            let (position, value) = match record {
+                Record::Value(position, value) => (position, value),
+                Record::Progress(position) => {
+                    (self.sent, self.is_passed, self.pages) = (position, true, None);
+                    break;
+                }
+                _ => continue,
+            };
+            let source = Source::Remainder(std::mem::replace(&mut self.sent, position));
             if value.message.qos.min(former.qos) == Qos::AtLeastOnce
                 && let Some(name) = names::name_of(value.path)
                 && names::without_share(&self.remainder.name)
                     .is_some_and(|it| names::matches(it, &name))
             {
                 let wanted = Wanted::by(FilterOptions { qos: Qos::AtLeastOnce, ..own });
-                sender.send(output, wanted.address(&name, &value), Source::Remainder, now_ms);
+                sender.send(output, wanted.address(&name, &value), source, now_ms);
             }
         }
         self.records.advance(self.records.len() - rest.len());
@@ -121,7 +153,14 @@ impl Search {
             Read::Blocks(blocks) => blocks,
             Read::CaughtUp => return None,
             Read::Gone { oldest } => {
-                self.after = Position::end_of_entry(oldest);
+                // The memory begins there, and the log may begin earlier.
+                let (mut gone, mut kept) = (self.after.index.entry(), oldest);
+                while gone + 1 < kept {
+                    let middle = gone.midpoint(kept);
+                    let is_kept = replication.remembers(Position::end_of_entry(middle));
+                    *if is_kept { &mut kept } else { &mut gone } = middle;
+                }
+                self.after = Position::end_of_entry(kept);
                 return Some(Bytes::new());
             }
         };
@@ -135,10 +174,15 @@ impl Search {
         for event in blocks.iter().flat_map(|block| block.after(after)) {
             if let Effect::Value { topic, dealt: Some(dealt), .. } = &event.effect
                 && dealt.contains(&self.since)
-                && interest.path_of(topic).as_ref() == Some(&topic.path)
                 && !past.hide(event, topic, &interest)
                 && let Some(item) = Item::of(event)
             {
+                let is_last_member = std::mem::take(&mut self.is_last_member);
+                if interest.path_of(topic).as_ref() != Some(&topic.path) {
+                    let position = if is_last_member { event.position } else { self.after };
+                    RECORDS.put(&mut records, &Item::Progress { position });
+                    break;
+                }
                 RECORDS.put(&mut records, &item);
             }
             self.after = event.position;

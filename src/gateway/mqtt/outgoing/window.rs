@@ -16,8 +16,8 @@ const IN_FLIGHT_MAX: usize = 1_024;
 pub(super) enum Source {
     /// An event, and the number of its copy.
     Event(Position, u16),
-    /// It was dealt to a session that has ended. Its QoS is 1.
-    Remainder,
+    /// It was dealt to a session that has ended, and is the first of its remainder after this position. Its QoS is 1.
+    Remainder(Position),
     /// The value that the command `version` has set, for the subscription that `renewed` has asked for.
     Retained { version: Index, renewed: Index },
 }
@@ -27,7 +27,7 @@ impl Source {
     fn key(self) -> (Position, u16) {
         match self {
             Self::Event(position, copy) => (position, copy),
-            Self::Remainder => (Position::START, 0),
+            Self::Remainder(_) => (Position::START, 0),
             Self::Retained { version, .. } => (Position { index: version, ordinal: u32::MAX }, 0),
         }
     }
@@ -63,8 +63,8 @@ enum Bound {
     Position(Position),
     /// The renewal of its subscription.
     Retained(Index),
-    /// Its remainder is not settled.
-    Remainder,
+    /// Its remainder is not settled beyond this position.
+    Remainder(Position),
 }
 
 #[derive(Debug)]
@@ -99,8 +99,13 @@ impl Window {
         self.in_flight.len()
     }
 
-    pub(super) fn has_remainder(&self) -> bool {
-        self.in_flight.values().any(|(_, bound)| matches!(bound, Bound::Remainder))
+    /// The position before the oldest message of a remainder that is in flight.
+    pub(super) fn remainder_bound(&self) -> Option<Position> {
+        let bounds = self.in_flight.values().filter_map(|(_, bound)| match bound {
+            Bound::Remainder(before) => Some(*before),
+            _ => None,
+        });
+        bounds.min()
     }
 
     /// The position up to which no event has to be sent again; `None` without a ledger.
@@ -186,7 +191,7 @@ impl Window {
             Qos::ExactlyOnce => Step::Received,
         };
         let bound = match (&self.ledger, source) {
-            (_, Source::Remainder) => Bound::Remainder,
+            (_, Source::Remainder(before)) => Bound::Remainder(before),
             (None, _) => Bound::None,
             (Some(ledger), Source::Event(..)) => Bound::Position(ledger.handled),
             (Some(_), Source::Retained { renewed, .. }) => Bound::Retained(renewed),

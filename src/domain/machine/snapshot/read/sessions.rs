@@ -214,9 +214,10 @@ impl Reader {
     pub(super) fn remainder(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let since = Index(body.u64()?);
         let after = Position { index: Index(body.u64()?), ordinal: body.u32()? };
-        let (of_front, name) = (body.u64()?, body.text()?.into());
-        match self.machine.sessions.remainders_mut().add(Remainder { name, since, after, of_front })
-        {
+        let (of_front, passes) = (body.u64()?, body.u32()?);
+        let (name, principal) = (body.text()?.into(), body.text()?.into());
+        let remainder = Remainder { name, since, after, of_front, principal, passes };
+        match self.machine.sessions.remainders_mut().add(remainder) {
             true => Ok(()),
             false => Err(body.illegal("remainder")),
         }

@@ -227,12 +227,14 @@ pub(super) fn put_subscription(
 }
 
 pub(super) fn put_remainder(record: &mut BytesMut, remainder: &Remainder) {
-    let Remainder { name, since, after, of_front } = remainder;
+    let Remainder { name, since, after, of_front, principal, passes } = remainder;
     record.put_u64_le(since.0);
     record.put_u64_le(after.index.0);
     record.put_u32_le(after.ordinal);
     record.put_u64_le(*of_front);
+    record.put_u32_le(*passes);
     put_text(record, name);
+    put_text(record, principal);
 }
 
 pub(super) fn put_security(record: &mut BytesMut, security: &VersionedStore) {
