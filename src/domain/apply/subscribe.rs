@@ -17,7 +17,7 @@ use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::selector::Selector;
 use crate::domain::session::messaging::receipts::Receipts;
-use crate::domain::session::messaging::{Subscription, SubscriptionOptions, ended_name};
+use crate::domain::session::messaging::{Subscription, SubscriptionOptions, ended_name, scope_of};
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::tree::TopicTree;
 
@@ -137,9 +137,9 @@ impl Subscribe {
                 })
             }
         };
-        let (scope, selector) = match (&next, &former) {
-            (Some(next), _) => (next.scope(), next.selector.clone()),
-            (None, Some(former)) => (former.scope(), Selector::everything()),
+        let selector = match (&next, &former) {
+            (Some(next), _) => next.selector.clone(),
+            (None, Some(_)) => Selector::everything(),
             (None, None) => return Ok(Outcome::Unchanged),
         };
         let is_shared =
@@ -156,8 +156,9 @@ impl Subscribe {
             }
             messaging.put(name, next);
         })?;
-        if let Some(change) =
-            sessions.select(session, &scope, selects, selector).map_err(rejection)?
+        if (selects || !after.uses_scope(name))
+            && let Some(change) =
+                sessions.select(session, &scope_of(name), selects, selector).map_err(rejection)?
         {
             effects.push(Effect::selections(session, change));
         }
@@ -257,6 +258,31 @@ mod tests {
         fixture.cluster(close(newest));
         fixture.cluster(close(absent));
         assert_eq!(fixture.machine.sessions().remainders().iter().count(), 0);
+    }
+
+    #[test]
+    fn equal_subscriptions_have_equal_selections_which_end_with_the_last_of_their_name() {
+        let mut fixture = Fixture::newest();
+        let selections =
+            |fixture: &Fixture, id| fixture.machine.session(id).unwrap().selections().clone();
+        let end = |name: &str, keeps_ended| {
+            Command::Subscribe(Subscribe { name: name.to_owned(), wanted: None, keeps_ended })
+        };
+        fixture.send(TWO, shared("g"));
+        fixture.send_all(ONE, [shared("g"), end("g", true), shared("g"), end("g", false)]);
+        assert_eq!(selections(&fixture, ONE), selections(&fixture, TWO));
+        let kept = fixture
+            .machine
+            .sessions()
+            .messaging(ONE)
+            .unwrap()
+            .subscriptions()
+            .next()
+            .unwrap()
+            .0
+            .clone();
+        fixture.send(ONE, end(&kept, false));
+        assert!(selections(&fixture, ONE).is_empty());
     }
 
     #[test]

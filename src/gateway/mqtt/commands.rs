@@ -117,7 +117,7 @@ impl<P> Commands<P> {
         let entry = self.entries.pop_front_if(is_next)?;
         self.bytes -= entry.action.bytes();
         if self.entries.is_empty() {
-            self.entries.shrink_to(4);
+            self.entries.shrink_to_fit();
         }
         Some(entry)
     }

@@ -103,6 +103,10 @@ impl Connection {
     pub(super) async fn run(&mut self, mut inbox: Box<Inbox>) -> bool {
         self.session.begin(&mut self.responses);
         let (exit, end) = loop {
+            // A socket that is always ready would keep the worker for many turns.
+            if self.socket.take_turn_end() {
+                tokio::task::yield_now().await;
+            }
             if let Err(end) = self.work() {
                 break self.ended(end);
             }
@@ -247,7 +251,7 @@ impl Connection {
             self.timers.delivered_at = now;
         }
         if self.pause == Pause::HasGap {
-            self.conversation.abandon_session();
+            // Its receipts stay before the gap: the node of its next connection may have the messages.
             let text = "the client is too far behind: the log no longer has its messages";
             self.leave(Exit::by_node(Reason::QUOTA_EXCEEDED, text));
         }

@@ -29,6 +29,8 @@ pub(super) struct Socket {
     needs_flush: bool,
     /// Nothing more can be read.
     has_ended: bool,
+    /// Read and written since the end of the last turn.
+    turn_bytes: usize,
 }
 
 /// The result of waiting on the socket.
@@ -43,11 +45,16 @@ pub(super) enum Progress {
 impl Socket {
     pub(super) fn new(stream: Box<dyn Stream>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Self { stream, input, output, needs_flush: false, has_ended: false }
+        Self { stream, input, output, needs_flush: false, has_ended: false, turn_bytes: 0 }
     }
 
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
+    }
+
+    /// Whether so much was read and written that other connections take their turn now.
+    pub(super) fn take_turn_end(&mut self) -> bool {
+        self.turn_bytes >= READ_BYTES && std::mem::take(&mut self.turn_bytes) > 0
     }
 
     pub(super) fn is_written(&self) -> bool {
@@ -83,7 +90,10 @@ impl Socket {
         while !self.output.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output)) {
                 Ok(0) | Err(_) => self.output.clear(),
-                Ok(bytes) => self.output.advance(bytes),
+                Ok(bytes) => {
+                    self.output.advance(bytes);
+                    self.turn_bytes += bytes;
+                }
             }
         }
         let _next_read_fails = ready!(Pin::new(&mut self.stream).poll_flush(context));
@@ -96,6 +106,7 @@ impl Socket {
         let mut read = ReadBuf::new(&mut space);
         let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut read));
         self.has_ended = result.is_err() || read.filled().is_empty();
+        self.turn_bytes += read.filled().len();
         self.input.extend_from_slice(read.filled());
         Poll::Ready(())
     }

@@ -144,7 +144,12 @@ impl RequestWindow {
 
     /// What was remembered, when the answer has come.
     pub(in crate::gateway) fn take_note(&mut self, request: u64) -> Option<Note> {
-        self.notes.remove(&request)
+        let note = self.notes.remove(&request)?;
+        if self.notes.is_empty() {
+            // An empty map keeps its last node.
+            self.notes = BTreeMap::new();
+        }
+        Some(note)
     }
 }
 

@@ -97,6 +97,18 @@ class Subscriptions(Case):
         again = self.lasting(present=True).drain()
         self.assertEqual([(it.packet_id, it.qos) for it in again], [(it.packet_id, it.qos) for it in others])
 
+    def test_few_ended_subscriptions_are_kept(self) -> None:
+        client, names = self.lasting(), [f"{self.topic}/{number}" for number in range(257)]
+        client.send(p.subscribe(*((name, 1) for name in names)))
+        client.expect(p.SUBACK)
+        for name in names[-2:]:
+            client.publish(name)
+            client.message()
+        client.unsubscribe(*names[:-1])
+        client.unsubscribe(names[-1])
+        client.drop()
+        self.assertEqual([found.topic for found in self.lasting(present=True).drain()], [names[-2]])
+
 
 class Filters(Case):
     def assert_matches(self, names: list[str], filters: dict[str, list[str]]) -> None:

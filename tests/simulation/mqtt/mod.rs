@@ -47,11 +47,12 @@ async fn tick(world: &mut World, fleet: &Fleet) {
     }
 }
 
-async fn live(mut world: World, defect: Option<Defect>) -> Journal {
+async fn live(mut world: World, is_purged: bool, defect: Option<Defect>) -> Journal {
     let mut dice = Dice::new(world.random.next());
     world.start_all();
     let bootstrap = Instant::now() + world.plan.pace.bootstrap();
-    let (journal, dialed) = Default::default();
+    let (journal, dialed) =
+        (Journal { is_purged, ..Journal::default() }.into(), Default::default());
     let busy_until = bootstrap + STORM;
     let fleet = Fleet { journal, dialed, nodes: world.plan.nodes.into(), busy_until, defect };
     let other = if defect == Some(Defect::SharesAlone) { "h" } else { "g" };
@@ -92,9 +93,8 @@ async fn live(mut world: World, defect: Option<Defect>) -> Journal {
 
 fn run(seed: u64, defect: Option<Defect>) -> Journal {
     // MQTT needs the newest feature level.
-    turn(seed, Shape { older_level: None, ..shape_of(seed) }, async |world| {
-        live(world, defect).await
-    })
+    let shape = Shape { older_level: None, ..shape_of(seed) };
+    turn(seed, shape, async |world| live(world, shape.small_retention, defect).await)
 }
 
 #[test]

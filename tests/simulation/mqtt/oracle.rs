@@ -24,6 +24,8 @@ pub(super) struct Journal {
     pub(super) subscribed: BTreeMap<u8, Instant>,
     /// Sessions with a subscription that a node could not continue.
     pub(super) sessions_lost: usize,
+    /// The logs are so short that a remainder may be purged.
+    pub(super) is_purged: bool,
     /// What devices have noticed themselves.
     pub(super) faults: Vec<String>,
 }
@@ -53,7 +55,8 @@ impl Journal {
     pub(super) fn judge_workers(&self, workers: [u8; 2]) -> Vec<String> {
         let seen: BTreeSet<_> =
             workers.iter().filter_map(|it| self.received.get(it)).flatten().collect();
-        let lost = self.due(&workers[..1]).filter(|payload| !seen.contains(payload));
+        let lost =
+            self.due(&workers[..1]).filter(|payload| !self.is_purged && !seen.contains(payload));
         lost.map(|payload| format!("lost: {payload} never came to {workers:?}")).collect()
     }
 

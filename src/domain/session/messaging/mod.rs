@@ -8,7 +8,7 @@ pub(in crate::domain) mod shares;
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 
 use self::receipts::Receipts;
 use crate::domain::hash::{ItemKind, ItemSum, digest, item};
@@ -49,7 +49,8 @@ pub struct Subscription {
 /// The subscriptions and the unfinished messages of one session.
 #[derive(Debug, Clone, Default)]
 pub struct Messaging {
-    subscriptions: OrdMap<Arc<str>, Subscription>,
+    /// Sorted by name. Most sessions have few, and the smallest map would take a kilobyte.
+    subscriptions: Arc<Vec<(Arc<str>, Subscription)>>,
     /// Numbers of messages from the client that have been published, and that it may send again.
     unreleased: OrdSet<u16>,
     receipts: Arc<Receipts>,
@@ -81,14 +82,16 @@ pub fn given_name(name: &str) -> &str {
     name.split_once('\0').map_or(name, |(given, _)| given)
 }
 
+/// The scope of the subscriptions that were given a name. It is the same in all sessions, so that these form one group in the
+/// fan-out.
+pub(in crate::domain) fn scope_of(name: &str) -> String {
+    format!("subscription-{:x}", digest(given_name(name).as_bytes()))
+}
+
 impl Subscription {
     /// Its three marks as they are stored.
     pub(in crate::domain) fn flags(&self) -> u8 {
         self.options.flags() | u8::from(self.is_ended) << 2
-    }
-
-    pub(in crate::domain) fn scope(&self) -> String {
-        format!("subscription-{}", self.since)
     }
 
     fn item(&self, name: &str) -> u64 {
@@ -106,12 +109,22 @@ fn unreleased_item(number: u16) -> u64 {
 impl Messaging {
     /// By their names.
     pub fn subscriptions(&self) -> impl Iterator<Item = (&Arc<str>, &Subscription)> {
-        self.subscriptions.iter()
+        self.subscriptions.iter().map(|(name, one)| (name, one))
     }
 
     #[must_use]
     pub fn subscription(&self, name: &str) -> Option<&Subscription> {
-        self.subscriptions.get(name)
+        self.subscriptions.get(self.place_of(name)).filter(|it| &*it.0 == name).map(|it| &it.1)
+    }
+
+    fn place_of(&self, name: &str) -> usize {
+        self.subscriptions.partition_point(|(other, _)| &**other < name)
+    }
+
+    /// Whether a subscription, ended or not, has the scope of this name.
+    pub(in crate::domain) fn uses_scope(&self, name: &str) -> bool {
+        let first = self.subscriptions.get(self.place_of(given_name(name)));
+        first.is_some_and(|(other, _)| given_name(other) == given_name(name))
     }
 
     /// In rising order.
@@ -127,7 +140,7 @@ impl Messaging {
     /// The position after which messages wait for the client; `None` if no subscription lets them.
     #[must_use]
     pub fn queued_after(&self) -> Option<Position> {
-        let has_queue = self.subscriptions.values().any(|one| one.options.is_queued);
+        let has_queue = self.subscriptions().any(|(_, one)| one.options.is_queued);
         has_queue.then_some(self.receipts.position)
     }
 
@@ -138,14 +151,17 @@ impl Messaging {
     /// Replaces a subscription; `None` ends it.
     pub(in crate::domain) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
         let bytes = SUBSCRIPTION_BYTES + name.len();
-        if let Some(former) = self.subscriptions.remove(name) {
-            self.sum.remove(former.item(name));
+        let (place, exists) = (self.place_of(name), self.subscription(name).is_some());
+        let subscriptions = Arc::make_mut(&mut self.subscriptions);
+        if exists {
+            self.sum.remove(subscriptions.remove(place).1.item(name));
             self.subscription_bytes -= bytes;
         }
         if let Some(subscription) = subscription {
             self.sum.add(subscription.item(name));
             self.subscription_bytes += bytes;
-            self.subscriptions.insert(name.into(), subscription);
+            subscriptions.reserve_exact(1);
+            subscriptions.insert(place, (name.into(), subscription));
         }
     }
 

@@ -132,11 +132,6 @@ impl Conversation {
         if reason == Reason::SUCCESS { Exit::GOODBYE } else { Exit::LOST }
     }
 
-    /// Messages are missing, so the client must not find its session again.
-    pub(in crate::gateway::mqtt) fn abandon_session(&mut self) {
-        self.set_timeout(0);
-    }
-
     /// Records which messages the client has acknowledged. `is_last`: this connection sends no more.
     pub(in crate::gateway::mqtt) fn record_receipts(&mut self, is_last: bool) {
         let Some(receipts) = self.outgoing.take_receipts() else { return };

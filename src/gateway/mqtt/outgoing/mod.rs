@@ -188,6 +188,7 @@ impl Outgoing {
         let Some(ledger) = &window.ledger else { return false };
         let has_begun = window.in_flight() > 0 || ledger.handled < ledger.repeats_until;
         self.subscriptions.options(filter).is_some_and(|it| it.qos != Qos::AtMostOnce)
+            && self.subscriptions.may_keep()
             && (has_begun || names::is_shared(filter))
     }
 
@@ -307,6 +308,7 @@ impl Outgoing {
                 return Pause::Yields;
             }
             let Some(mut chunk) = self.records.pop_front() else {
+                self.records = VecDeque::new();
                 self.sender.window.handled(Position::START);
                 return Pause::NeedsEvents;
             };
@@ -389,6 +391,7 @@ impl Outgoing {
         else {
             return;
         };
+        self.beginnings.waiting.shrink_to(2 * self.beginnings.waiting.len());
         let (view, until) = (self.context.replication.view(), position.index.max(first.renewed));
         self.beginnings.current =
             Some(Box::new(Retained::new(first, &self.interest, view, until.entry())));

@@ -16,6 +16,8 @@ use crate::gateway::mqtt::names;
 /// Copies of one message that the shared subscriptions of a client get with QoS 2; further ones have QoS 1. All stay
 /// recorded until the last is complete.
 const EXACT_COPIES_MAX: usize = 32;
+/// Ended subscriptions that are kept for their messages.
+const KEPT_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy)]
 struct Subscription {
@@ -112,6 +114,10 @@ impl Subscriptions {
 
     pub(super) fn has_kept(&self) -> bool {
         !self.kept.is_empty()
+    }
+
+    pub(super) fn may_keep(&self) -> bool {
+        self.kept.len() < KEPT_MAX
     }
 
     pub(super) fn has_shared(&self) -> bool {

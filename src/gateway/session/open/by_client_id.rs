@@ -28,6 +28,9 @@ use crate::protocol::handshake::{Hello, Verdict};
 
 /// The fixed property that names the protocol of such a client. It resumes no session of another one.
 const PROTOCOL: &str = "$Protocol";
+/// The fixed property of a session that replaces one which its client wanted to resume. It is not resumed before the client
+/// has used it: the answer that the former one is gone may have been lost, and the client would not subscribe again.
+pub(super) const MISSED: &str = "$MissedMessages";
 /// Before the identifiers of anonymous clients, so that these do not take those that principals use.
 const ANONYMOUS: &str = "anonymous:";
 /// How long the former connection has to record its end. A client that reconnects at once would otherwise get acknowledged
@@ -55,7 +58,7 @@ pub(in crate::gateway) struct Identified {
     pub(in crate::gateway) took_over: bool,
 }
 
-/// The will of a former session that ends here is published before this returns.
+/// The will of a former session that its client lets end here is published before this returns.
 ///
 /// # Errors
 /// [`OpenRefused`]; after [`ErrorCode::ClientIdBusy`] another attempt may succeed.
@@ -86,7 +89,9 @@ pub(in crate::gateway) async fn open(
             let opened = attach(context, client, hello, front, None, claimed)?;
             return Ok(Identified { opened, resumed_at: Some(at), took_over });
         }
-        if has_will(context, former.id()) {
+        if identity.resumes && former.reconnect_timeout_ms() > 0 {
+            admitted.given.insert(MISSED.to_owned(), "true".to_owned());
+        } else if has_will(context, former.id()) {
             // Its replacement would delete the will.
             let close = CloseSession { session: former.id(), reason: CloseReason::Replaced };
             let _has_ended_anyway =
@@ -137,8 +142,12 @@ async fn is_resumable(
     }
     let has_messages = || {
         let view = context.replication.view();
-        let after = view.sessions().messaging(former.id()).and_then(Messaging::queued_after);
-        after.is_none_or(|after| context.replication.remembers(after))
+        match view.sessions().messaging(former.id()) {
+            Some(used) => {
+                used.queued_after().is_none_or(|after| context.replication.remembers(after))
+            }
+            None => !former.properties().contains_key(MISSED),
+        }
     };
     if has_messages() {
         return Ok(true);

@@ -189,6 +189,7 @@ async fn open_new(
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
     let is_identified = open.properties.contains_key(CLIENT_ID);
+    let records_loss = open.properties.contains_key(by_client_id::MISSED);
     let mut proposed = propose(context, &command, deadline).await;
     if let Err(OpenRefused { code: ErrorCode::TooManySessions, .. }) = &proposed
         && open.reconnect_timeout_ms > 0
@@ -208,9 +209,11 @@ async fn open_new(
         start_in_the_past(context, from, has_feature(hello, CONTINUES), deadline).await
     };
     let started = starting.await;
-    // The client does not learn of the session, and so could not resume it.
-    let (start, verdict) =
-        started.inspect_err(|_| detach::close(context, session, CloseReason::ByClient))?;
+    // The client does not learn of the session, and so could not resume it. Its next attempt has to learn of a loss.
+    let (start, verdict) = started.inspect_err(|_| match records_loss {
+        true => detach::detach(context, session, epoch),
+        false => detach::close(context, session, CloseReason::ByClient),
+    })?;
     Ok(Claimed { session, epoch, secret, start, verdict, lineage, selected_by_others: 0 })
 }
 
