@@ -83,10 +83,10 @@ pub(super) async fn open(
         ServerPacket::Refused(reason).put(&mut socket.output, version, &refusal.text, bytes_max);
         refusal
     };
-    let Some(version) = version_of(first, &body).map_err(broken)? else {
+    let version = version_of(first, &body).map_err(broken)?.map_err(|nearest| {
         let refusal = OpenRefused::new(ErrorCode::Version, "the versions are 3.1.1 and 5");
-        return Err(refuse(Version::Three, Reason::UNSUPPORTED_VERSION, refusal, usize::MAX));
-    };
+        refuse(nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
+    })?;
     let connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
         Err(violation) if version == Version::Five => {

@@ -25,10 +25,10 @@ class Connections(Case):
     def test_other_versions_are_refused(self) -> None:
         # Each of the two standards has its own CONNACK for this; older clients know only the first.
         old, new = p.packet(0x20, b"\0\x01"), p.packet(0x20, b"\0\x84\0")
-        for version, answers in ((3, [old]), (6, [old, new]), (99, [old, new])):
+        for version, answer in ((3, old), (6, new), (99, new)):
             client = self.open()
             client.send(connect_with(2, p.text(""), version=version))
-            self.assertIn(b"".join(iter(client.receive, b"")), answers)
+            self.assertEqual(b"".join(iter(client.receive, b"")), answer)
 
     def test_illegal_connect_flags_are_refused(self) -> None:
         # The reserved one; a will's QoS or Retain without a will; a will with QoS 3.

@@ -82,15 +82,18 @@ pub(in crate::gateway::mqtt) fn take_packet(
 
 const CONNECT: u8 = 0x10;
 
-/// The version that the first packet of a connection asks for; `None`: another version of MQTT.
+/// The version that the first packet of a connection asks for; for an unknown version of MQTT the nearest one, as `Err`.
 pub(in crate::gateway::mqtt) fn version_of(
     first: u8,
     body: &[u8],
-) -> Result<Option<Version>, Violation> {
+) -> Result<Result<Version, Version>, Violation> {
     match (first, body) {
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 4, ..]) => Ok(Some(Version::Three)),
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 5, ..]) => Ok(Some(Version::Five)),
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', _, ..] | [0, 6, b'M', b'Q', b'I', ..]) => Ok(None),
+        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 4, ..]) => Ok(Ok(Version::Three)),
+        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 5, ..]) => Ok(Ok(Version::Five)),
+        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 6..=127, ..]) => Ok(Err(Version::Five)),
+        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', _, ..] | [0, 6, b'M', b'Q', b'I', ..]) => {
+            Ok(Err(Version::Three))
+        }
         _ => Err(Violation::of_protocol("the first packet is no CONNECT of MQTT")),
     }
 }
@@ -279,7 +282,7 @@ mod tests {
     fn a_connect_has_its_fields_in_the_order_of_the_standard() {
         let bytes =
             b"\x10\x1e\0\x04MQTT\x05\xee\0\x3c\x03\x21\0\x0a\0\x01c\0\0\x01t\0\x01m\0\x01u\0\x01p";
-        assert_eq!(version_of(bytes[0], &bytes[2..]), Ok(Some(Version::Five)));
+        assert_eq!(version_of(bytes[0], &bytes[2..]), Ok(Ok(Version::Five)));
         let Ok(ClientPacket::Connect(connect)) = decode(Version::Five, bytes) else { panic!() };
         assert_eq!((connect.is_clean, connect.keep_alive_s, &*connect.client_id), (true, 60, "c"));
         assert_eq!(connect.properties.number(id::RECEIVE_MAXIMUM), Some(10));
