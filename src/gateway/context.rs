@@ -13,6 +13,7 @@ use crate::config::settings::{LimitSettings, MqttSettings};
 use crate::domain::machine::Machine;
 use crate::domain::session::record::Session;
 use crate::gateway::delivery::interest::Interest;
+use crate::gateway::delivery::journal_cursor::branch_index::BranchIndex;
 use crate::gateway::delivery::log_delivery::LogDelivery;
 use crate::gateway::delivery::scheduling_delay::SchedulingDelay;
 use crate::gateway::log::Log;
@@ -127,6 +128,8 @@ pub(super) struct GatewayContext {
     cluster_delivery: Arc<LogDelivery>,
     /// `None` if all topics are replicated.
     node_delivery: Option<Arc<LogDelivery>>,
+    /// Of the cluster's log, from the first session on that needs it.
+    pub(super) branch_index: OnceLock<Arc<BranchIndex>>,
     /// Spawns every task of the gateway.
     pub(super) supervisor: Supervisor,
     pub(super) clock: Clock,
@@ -184,6 +187,7 @@ impl GatewayContext {
             replication,
             cluster_delivery,
             node_delivery,
+            branch_index: OnceLock::new(),
             supervisor: parent.group("gateway"),
             clock,
             registry,

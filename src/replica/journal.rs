@@ -116,13 +116,14 @@ struct Ring {
     /// Events of this entry and of all below it are not in the ring.
     gone: u64,
     applied: u64,
+    resets: u64,
 }
 
 impl Journal {
     /// An empty ring of a node whose state has applied entry `applied`.
     #[must_use]
     pub fn new(applied: u64, bytes_max: usize) -> Self {
-        let ring = Ring { blocks: VecDeque::new(), bytes: 0, gone: applied, applied };
+        let ring = Ring { blocks: VecDeque::new(), bytes: 0, gone: applied, applied, resets: 0 };
         Self {
             ring: Arc::new(Mutex::new(ring)),
             applied: Arc::new(watch::Sender::new(applied)),
@@ -195,9 +196,15 @@ impl Journal {
     pub(crate) fn reset(&self, entry: u64) {
         {
             let mut ring = self.lock();
-            *ring = Ring { blocks: VecDeque::new(), bytes: 0, gone: entry, applied: entry };
+            let resets = ring.resets + 1;
+            *ring = Ring { blocks: VecDeque::new(), bytes: 0, gone: entry, applied: entry, resets };
         }
         self.applied.send_replace(entry);
+    }
+
+    /// How often that has happened. The events before may have been those of a wrong state.
+    pub(crate) fn resets(&self) -> u64 {
+        self.lock().resets
     }
 
     fn lock(&self) -> MutexGuard<'_, Ring> {

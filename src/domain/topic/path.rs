@@ -37,6 +37,14 @@ pub enum PathError {
 }
 
 impl TopicPath {
+    /// The empty text for the whole tree, the paths above this one, and itself.
+    #[cfg(feature = "machine")]
+    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let text = self.as_str();
+        let above = text.match_indices('/').filter_map(|(end, _)| text.get(..end));
+        [""].into_iter().chain(above).chain([text])
+    }
+
     /// The only way to a path.
     ///
     /// # Errors

@@ -220,6 +220,17 @@ impl EventSource {
 
     /// Carries out one order to read the journal.
     async fn read(&mut self, order: &ReadOrder) {
+        let later = self.quiet_until(order).map(|after| {
+            let mut later = order.clone();
+            later.after = after;
+            later
+        });
+        if let Some(ReadOrder { after, until, .. }) = later
+            && (!self.outbox.lock().advance(order, after, None) || after == until)
+        {
+            return;
+        }
+        let order = later.as_ref().unwrap_or(order);
         // What had been applied before the read is certainly part of it.
         let applied = *self.applied.borrow_and_update();
         match self.journal.after(order.after, BLOCKS_PER_READ).await {
@@ -253,6 +264,19 @@ impl EventSource {
             Read::CaughtUp => self.caught_up(order, applied).await,
             Read::Gone { .. } => self.subscriber.start_over(ResetReason::Purged),
         }
+    }
+
+    /// A position up to which nothing has to be read for a client that receives only values.
+    fn quiet_until(&mut self, order: &ReadOrder) -> Option<Position> {
+        let index = self.context.branch_index.get()?;
+        if !self.encoding().is_stateless() || self.subscriber.delivery().log() != Log::Cluster {
+            return None;
+        }
+        let until =
+            index.quiet_until(order.interest.prefixes().iter().map(|it| &**it), order.after)?;
+        // The place of a revocation is found only by reading.
+        let is_open = self.prepare_revocation(order, &self.context.replication.view());
+        (is_open && !self.cursor.revocation.is_pending()).then_some(until.min(order.until))
     }
 
     /// Compares the session's access at the cursor with that ahead. False: the session has ended, and receives nothing more.

@@ -100,10 +100,7 @@ impl Shares {
         position: Position,
         mut readiness: impl FnMut(&Member) -> Readiness,
     ) -> Vec<Index> {
-        let text = path.as_str();
-        let above = text.match_indices('/').filter_map(|(end, _)| text.get(..end));
-        let groups = [""].into_iter().chain(above).chain([text]);
-        let groups = groups.filter_map(|prefix| self.by_prefix.get(prefix));
+        let groups = path.prefixes().filter_map(|prefix| self.by_prefix.get(prefix));
         let groups = groups.flat_map(|groups| groups.iter());
         let selecting = groups.filter(|group| group.selector.matches(path));
         selecting.filter_map(|group| group.choose(position, &mut readiness)).collect()

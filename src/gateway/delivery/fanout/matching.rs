@@ -172,7 +172,7 @@ impl ByPrefix {
 
     /// The groups at each prefix of a path.
     fn at<'a>(&'a self, path: &'a TopicPath) -> impl Iterator<Item = &'a Vec<GroupId>> {
-        prefixes_of(path).filter_map(move |prefix| self.0.get(prefix))
+        path.prefixes().filter_map(move |prefix| self.0.get(prefix))
     }
 }
 
@@ -196,14 +196,6 @@ impl Sets {
         self.numbers.insert(Arc::clone(&groups), number);
         (number, groups)
     }
-}
-
-/// The empty text, then the path's ancestors, then the path itself.
-fn prefixes_of(path: &TopicPath) -> impl Iterator<Item = &str> {
-    let text = path.as_str();
-    let ends = text.match_indices('/').map(|(at, _)| at);
-    let ends = std::iter::once(0).chain(ends).chain(std::iter::once(text.len()));
-    ends.filter_map(|end| text.get(..end))
 }
 
 #[cfg(test)]
@@ -239,7 +231,7 @@ mod tests {
     #[test]
     fn prefixes_are_the_path_and_its_ancestors() {
         let path = TopicPath::parse("a/bc/d").unwrap();
-        assert_eq!(prefixes_of(&path).collect::<Vec<_>>(), ["", "a", "a/bc", "a/bc/d"]);
+        assert_eq!(path.prefixes().collect::<Vec<_>>(), ["", "a", "a/bc", "a/bc/d"]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Filters blocks of the journal for a session that catches up: its interest, without values that a newer
 //! one follows where the topic's conflation policy allows that.
 
+pub(in crate::gateway) mod branch_index;
 mod conflation;
 pub(in crate::gateway) mod past_edits;
 pub(in crate::gateway) mod revocation;

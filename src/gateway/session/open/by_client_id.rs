@@ -19,6 +19,7 @@ use crate::domain::session::messaging::Messaging;
 use crate::domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
 use crate::domain::session::record::{Host, Session};
 use crate::gateway::context::GatewayContext;
+use crate::gateway::delivery::journal_cursor::branch_index::BranchIndex;
 use crate::gateway::delivery::subscriber::StartMode;
 use crate::gateway::session::credentials::secret::Secret;
 use crate::gateway::session::detach;
@@ -76,6 +77,10 @@ pub(in crate::gateway) async fn open(
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
     let mut admitted = admit(context, client, hello).await?;
+    if hello.reconnect_timeout_ms > Some(0) {
+        let start = || BranchIndex::start(context.replication.journal(), &context.supervisor);
+        context.branch_index.get_or_init(start);
+    }
     let prefix = if admitted.principal.is_empty() { ANONYMOUS } else { "" };
     let client_id = identity.client_id.map(|id| format!("{prefix}{id}"));
     let former = match &client_id {
