@@ -27,6 +27,8 @@ pub struct PublishMessage {
     pub options: UpdateOptions,
     /// The client's number of a message that is published once, however often it is sent before its release.
     pub number: Option<u16>,
+    /// It is the will of the session, which it deletes. Nothing is published if the leader has done that before.
+    pub is_will: bool,
 }
 
 #[derive(Archive, Serialize)]
@@ -35,36 +37,44 @@ struct PublishMessageV1 {
     value: ValueV1,
     options: OptionsV1,
     number: Option<u16>,
+    is_will: bool,
 }
 
 impl StoredCommand for PublishMessage {
     fn write(&self) -> Packed {
-        let Self { update: SetByPath { path, value }, options, number } = self;
+        let Self { update: SetByPath { path, value }, options, number, is_will } = self;
         let (value, options) = (ValueV1::of(value), OptionsV1::of(options));
         pack(
             1,
-            &PublishMessageV1 { path: path.as_str().to_owned(), value, options, number: *number },
+            &PublishMessageV1 {
+                path: path.as_str().to_owned(),
+                value,
+                options,
+                number: *number,
+                is_will: *is_will,
+            },
         )
     }
 
     fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let ArchivedPublishMessageV1 { path, value, options, number } = access(bytes)?;
+        let ArchivedPublishMessageV1 { path, value, options, number, is_will } = access(bytes)?;
         Ok(Self {
             update: SetByPath { path: TopicPath::parse(path)?, value: value.read(bytes)? },
             options: options.read()?,
             number: number.as_ref().map(|number| number.to_native()),
+            is_will: *is_will,
         })
     }
 
     fn sample() -> Self {
         let update = SetByPath { path: samples::path(), value: samples::value() };
-        Self { update, options: samples::options(), number: Some(7) }
+        Self { update, options: samples::options(), number: Some(7), is_will: false }
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
         let update = SetByPath { path: choices.path(), value: choices.value() };
         let number = choices.below(4).checked_sub(1).map(u16::from);
-        Self { update, options: choices.options(), number }
+        Self { update, options: choices.options(), number, is_will: choices.one_in(4) }
     }
 }
 
@@ -93,10 +103,10 @@ impl PublishMessage {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        let (Self { update, options, number }, session) = (self, context.origin.session);
+        let (Self { update, options, number, is_will }, session) = (self, context.origin.session);
         let is_known =
             |number| sessions.messaging(session).is_some_and(|it| it.is_unreleased(number));
-        if number.is_some_and(is_known) {
+        if number.is_some_and(is_known) || *is_will && sessions.wills().get(session).is_none() {
             return Ok(Outcome::Unchanged);
         }
         let after =
@@ -110,6 +120,10 @@ impl PublishMessage {
         }
         if let Some(after) = after {
             sessions.set_messaging(session, after, None);
+        }
+        if *is_will {
+            // Deleting frees memory, so there is always room for it.
+            let _deleted = sessions.set_will(session, None);
         }
         Ok(Outcome::Done)
     }
@@ -126,7 +140,7 @@ mod tests {
     fn message(transient: bool, number: Option<u16>) -> Command {
         let update = SetByPath { path: path("t"), value: string("x") };
         let options = UpdateOptions { transient, ..samples::options() };
-        Command::PublishMessage(PublishMessage { update, options, number })
+        Command::PublishMessage(PublishMessage { update, options, number, is_will: false })
     }
 
     #[test]
@@ -138,6 +152,18 @@ mod tests {
             [Effect::TopicAdded(_), Effect::Value { transient: true, .. }, Effect::TopicRemoved(_)]
         ));
         assert_eq!(fixture.paths(), [""; 0]);
+    }
+
+    #[test]
+    fn a_will_is_published_only_while_its_session_has_it() {
+        let mut fixture = Fixture::newest();
+        fixture.send(ONE, Command::SetWill(StoredCommand::sample()));
+        let Command::PublishMessage(message) = message(true, None) else { panic!() };
+        let will = Command::PublishMessage(PublishMessage { is_will: true, ..message });
+        assert_eq!(
+            [will.clone(), will].map(|it| fixture.send(ONE, it).0),
+            [Outcome::Done, Outcome::Unchanged]
+        );
     }
 
     #[test]

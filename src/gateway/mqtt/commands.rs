@@ -136,7 +136,12 @@ mod tests {
             TypedValue { value_type: TopicType::Binary, bytes: Some(vec![0; bytes].into()) };
         let update = SetByPath { path: TopicPath::parse("a").unwrap(), value };
         let options = Default::default();
-        Action::of(Command::PublishMessage(PublishMessage { update, options, number: None }))
+        Action::of(Command::PublishMessage(PublishMessage {
+            update,
+            options,
+            number: None,
+            is_will: false,
+        }))
     }
 
     fn unsent(commands: &mut Commands<char>) -> Vec<u64> {

@@ -155,7 +155,7 @@ impl Incoming {
         self.plan(message, view, |path, value| {
             let options = options_of(message, &value, Some(now_ms), sender)?;
             let update = SetByPath { path, value };
-            Ok(Command::PublishMessage(PublishMessage { update, options, number }))
+            Ok(Command::PublishMessage(PublishMessage { update, options, number, is_will: false }))
         })
     }
 

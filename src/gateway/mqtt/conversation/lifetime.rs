@@ -58,18 +58,18 @@ impl Conversation {
         self.set_timeout(accepted.timeout_ms);
         let former = view.sessions().wills().get(self.incoming.session());
         if let Some(former) = former {
-            self.send(Command::SetWill(SetWill { will: None }));
-            // The connection that was taken over has ended without a goodbye. Its will is deleted first, so that it is
-            // published at most once.
+            // The connection that was taken over has ended without a goodbye.
             if let Will { path, value, delay_ms: 0, options } = Will::clone(&former.will) {
                 let update = SetByPath { path, value };
                 self.send(Command::PublishMessage(PublishMessage {
                     update,
                     options,
                     number: None,
+                    is_will: true,
                 }));
                 metrics::will_published();
             }
+            self.send(Command::SetWill(SetWill { will: None }));
         }
         match plan {
             Some(plan) => self.carry_out(plan, purpose),
