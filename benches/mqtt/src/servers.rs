@@ -103,6 +103,42 @@ impl Servers {
         Ok(servers)
     }
 
+    /// Three servers with a quorum queue for each lasting session. `folder` has `rabbitmq-server` and Erlang.
+    pub async fn rabbitmq(folder: &Path, base_port: u16) -> Result<Self> {
+        let mut servers = Self::new(Path::new("/bin/sh"), &[], base_port, 3)?;
+        // Otherwise the first server starts Erlang's name service, and leaves it running.
+        let names = (base_port + HEALTH).to_string();
+        let arguments = ["-address", "127.0.0.1", "-port", &names];
+        servers.processes.push(Some(Command::new(folder.join("epmd")).args(arguments).spawn()?));
+        servers.write("plugins", "[rabbitmq_mqtt].")?;
+        let member = |n| format!("cluster_formation.classic_config.nodes.{n} = n{n}@localhost\n");
+        let members: String = (0..3).map(member).collect();
+        let (folder, cookie) = (folder.canonicalize()?, fastrand::u64(..));
+        for node in 0..3 {
+            let [peers, mqtt] = [PEERS, MQTT].map(|port| servers.address(node, port));
+            let settings = format!(
+                "listeners.tcp = none\ndistribution.listener.interface = 127.0.0.1\n\
+                 default_user = device\ndefault_pass = {PASSWORD}\n\
+                 mqtt.listeners.tcp.1 = {mqtt}\nmqtt.durable_queue_type = quorum\n\
+                 cluster_formation.peer_discovery_backend = classic_config\n{members}"
+            );
+            servers.write(&format!("rabbit{node}.conf"), &settings)?;
+            // With input allowed, the script becomes the server instead of starting one.
+            let script = format!(
+                "PATH='{}':$PATH HOME=$PWD ERL_EPMD_PORT={names} ERL_FLAGS='-setcookie c{cookie}' \
+                 RABBITMQ_NODENAME=n{node}@localhost RABBITMQ_DIST_PORT={} RABBITMQ_LOGS=- \
+                 RABBITMQ_CONFIG_FILE=$PWD/rabbit{node}.conf RABBITMQ_MNESIA_BASE=$PWD \
+                 RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/plugins RABBITMQ_ALLOW_INPUT=true \
+                 exec rabbitmq-server -noinput",
+                folder.display(),
+                peers.port()
+            );
+            servers.add(node, &script)?;
+        }
+        servers.ready("device").await?;
+        Ok(servers)
+    }
+
     /// One server that keeps messages in memory. Like the others, it does not delay small packets.
     pub async fn mosquitto(program: &Path, base_port: u16) -> Result<Self> {
         let mut servers = Self::new(program, &["-c"], base_port, 1)?;

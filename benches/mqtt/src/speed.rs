@@ -28,6 +28,9 @@ pub struct Options {
     /// The program `nats-server`
     #[arg(long)]
     nats: Option<PathBuf>,
+    /// The folder of `rabbitmq-server` 4 and of Erlang; for the scenarios of publishing
+    #[arg(long)]
+    rabbitmq: Option<PathBuf>,
     /// Length of a measurement
     #[arg(long, default_value_t = 2)]
     seconds: u64,
@@ -61,6 +64,7 @@ enum Broker {
     Quorate,
     Nats(PathBuf),
     Mosquitto(PathBuf),
+    RabbitMq(PathBuf),
 }
 
 struct Figures {
@@ -76,6 +80,7 @@ pub async fn run(options: &Options) -> Result<()> {
     let mut brokers = vec![Broker::Quorate];
     brokers.extend(options.nats.clone().map(Broker::Nats));
     brokers.extend(options.mosquitto.clone().map(Broker::Mosquitto));
+    brokers.extend(options.rabbitmq.clone().map(Broker::RabbitMq));
     let mut scenarios = Vec::from([1, 64].map(|in_flight| Scenario::Publish { in_flight }));
     for &subscribers in &options.subscribers {
         scenarios.extend([0, 1].map(|qos| Scenario::FanOut { subscribers, qos }));
@@ -87,6 +92,10 @@ pub async fn run(options: &Options) -> Result<()> {
         options.rounds, options.seconds
     );
     for scenario in scenarios {
+        if matches!(scenario, Scenario::FanOut { .. }) {
+            // It stores nothing for these sessions, and is slow to start.
+            brokers.retain(|broker| !matches!(broker, Broker::RabbitMq(_)));
+        }
         let mut results: Vec<Result<Vec<Figures>>> = brokers.iter().map(|_| Ok(vec![])).collect();
         for round in 0..options.rounds {
             for (broker, result) in brokers.iter().zip(&mut results) {
@@ -120,6 +129,7 @@ async fn measure(
     let servers = match broker {
         Broker::Quorate => Servers::quorate(&options.setup, 3).await?,
         Broker::Nats(program) => Servers::nats(program, options.setup.base_port).await?,
+        Broker::RabbitMq(folder) => Servers::rabbitmq(folder, options.setup.base_port).await?,
         Broker::Mosquitto(program) => Servers::mosquitto(program, options.setup.base_port).await?,
     };
     let measurement = async {
@@ -288,6 +298,7 @@ fn report(scenario: Scenario, brokers: &[Broker], results: &[Result<Vec<Figures>
         let name = match broker {
             Broker::Quorate => "Quorate, 3 nodes, durable",
             Broker::Nats(_) => "NATS, 3 nodes",
+            Broker::RabbitMq(_) => "RabbitMQ, 3 nodes, quorum queue",
             Broker::Mosquitto(_) => "Mosquitto, 1 node, not durable",
         };
         let rounds = match result {

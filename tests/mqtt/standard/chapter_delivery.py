@@ -155,3 +155,12 @@ class Sending(Case):
             self.assertEqual(client.message().packet_id, message.packet_id)
             self.assert_waits(client)
             client.acknowledge(message)
+
+    def test_a_node_without_a_quorum_acknowledges_nothing_and_disconnects(self) -> None:
+        self.use_own_nodes(3)
+        client = self.lasting()
+        self.nodes.kill(1)
+        self.nodes.kill(2)
+        client.send(p.publish(self.topic, qos=1))
+        client.socket.settimeout(60)
+        self.assertEqual([found.kind for found in client.until_closed()], [p.DISCONNECT])
