@@ -24,7 +24,7 @@
 //! | listener | one per worker, and one per TCP port: see `web/mod.rs` and `mqtt/mod.rs` | the gateway |
 //! | fan-out | one per log and worker | the gateway |
 //! | local sessions | one, if there is a local log | the gateway |
-//! | branch index | one, from the first lasting session of MQTT on | the gateway |
+//! | branch index | one, from the first lasting session of MQTT on; another reads the past | the gateway |
 //! | orphan reaper | one | the gateway |
 //! | client: handshake, then connection | per connection | its connection |
 //! | event writer | per session with events | its connection |

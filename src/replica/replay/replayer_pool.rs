@@ -26,6 +26,9 @@ const NEAR_ENTRIES: u64 = 1_024;
 const GRACE: Duration = Duration::from_millis(250);
 /// A replayer that has not been used for this long is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// With more waiting readers than this, a replayer serves those on its way to the one that has waited longest. Otherwise
+/// devices that each need one page would cause a positioning each.
+const WAITING_MANY: usize = 16;
 /// Pages that are kept for readers that need them a little later.
 const PAGES_KEPT: usize = 4;
 
@@ -170,6 +173,15 @@ impl<M> ReplayerPool<M> {
 }
 
 impl<M> State<M> {
+    /// Among many readers, the first that a replayer passes from the entry `next` to `start`.
+    fn first_on_the_way(&self, next: u64, start: u64) -> Option<u64> {
+        let way = if next <= start { next..start } else { 0..start };
+        let many = (self.waiting.len() > WAITING_MANY).then_some(&self.waiting)?;
+        let passed =
+            many.iter().filter(|(_, one)| way.contains(&one.start) && !one.turn.is_closed());
+        passed.min_by_key(|(_, one)| one.start).map(|(ticket, _)| *ticket)
+    }
+
     /// The next reader and its replayer; without one a new one is created. `None`: no reader's turn
     /// yet.
     fn choose(&mut self, now: Instant) -> Option<(u64, Option<Idle<M>>)> {
@@ -191,7 +203,8 @@ impl<M> State<M> {
         let best = free.max_by_key(|(_, idle)| (idle.next <= start).then_some(idle.next));
         if let Some(place) = best.map(|(place, _)| place) {
             let idle = self.idle.swap_remove(place);
-            return Some((longest, Some(Idle { due: 0, ..idle })));
+            let ticket = self.first_on_the_way(idle.next, start).unwrap_or(longest);
+            return Some((ticket, Some(Idle { due: 0, ..idle })));
         }
         // The others wait until the continuing readers have had their share.
         let (place, ticket) = self.idle.iter().enumerate().find_map(|(place, idle)| {
@@ -331,6 +344,20 @@ mod tests {
             assert!(scenario.round(), "some reader's turn: {:?}", scenario.readers);
         }
         assert!(scenario.applied <= 3 * ways, "{} entries for {ways}", scenario.applied);
+    }
+
+    #[tokio::test]
+    async fn many_readers_of_one_page_each_share_the_positioning() {
+        const END: u64 = 1_000_000;
+        let mut scenario = Scenario::new(END, (0..500).rev().map(|reader| reader * 2_000));
+        while scenario.round() {
+            scenario.readers.retain(|(position, _)| position % 2_000 == 0);
+            scenario.now += GRACE;
+            scenario.pool.free_idle(scenario.now);
+        }
+        assert!(scenario.readers.is_empty());
+        // One by one they cost 250 times the log.
+        assert!(scenario.applied <= 25 * END, "{}", scenario.applied);
     }
 
     #[tokio::test]

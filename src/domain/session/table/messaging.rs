@@ -72,6 +72,11 @@ impl SessionTable {
         self.messaging.by_session.get(&id).map(Arc::as_ref)
     }
 
+    /// The positions after which messages wait for clients.
+    pub fn queue_positions(&self) -> impl Iterator<Item = Position> {
+        self.all_messaging().filter_map(|(_, messaging)| messaging.queued_after())
+    }
+
     /// By session.
     pub(in crate::domain) fn all_messaging(&self) -> impl Iterator<Item = (SessionId, &Messaging)> {
         self.messaging.by_session.iter().map(|(id, messaging)| (*id, &**messaging))

@@ -11,7 +11,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::domain::effect::Effect;
 use crate::domain::id::Position;
 use crate::entropy::HashMap;
-use crate::replica::{Journal, Read};
+use crate::replica::{Block, Journal, Read};
+use crate::replication::Replication;
 use crate::supervisor::Supervisor;
 
 /// Branches that are remembered, in 21 MB. At the limit the older half is forgotten.
@@ -42,8 +43,12 @@ struct Indexed {
 
 impl BranchIndex {
     /// Begins with the events in memory, and follows the journal until the group stops.
-    pub(in crate::gateway) fn start(journal: &Journal, supervisor: &Supervisor) -> Arc<Self> {
-        let index = Arc::new(Self { journal: journal.clone(), indexed: Mutex::default() });
+    pub(in crate::gateway) fn start(
+        replication: &Replication,
+        supervisor: &Supervisor,
+    ) -> Arc<Self> {
+        let index =
+            Arc::new(Self { journal: replication.journal().clone(), indexed: Mutex::default() });
         let followed = Arc::clone(&index);
         supervisor.spawn_until_stop("branch index", async move {
             loop {
@@ -53,7 +58,39 @@ impl BranchIndex {
                 tokio::time::sleep(INTERVAL).await;
             }
         });
+        let extending = Arc::clone(&index).extend_backwards(replication.clone());
+        supervisor.spawn_until_stop("branch index of the past", extending);
         index
+    }
+
+    /// Reads the log once for all sessions whose positions have left the memory.
+    async fn extend_backwards(self: Arc<Self>, replication: Replication) {
+        let Indexed { after: first, resets, .. } = *self.updated().0;
+        let view = replication.view();
+        let mut entries: Vec<u64> = view
+            .sessions()
+            .queue_positions()
+            .map(|it| it.index.entry().saturating_sub(1))
+            .collect();
+        drop(view);
+        entries.sort_unstable();
+        let purged =
+            entries.partition_point(|it| !replication.remembers(Position::end_of_entry(*it)));
+        let Some(&after) = entries.get(purged).filter(|oldest| **oldest < first) else { return };
+        let mut whole = Indexed { after, until: after, resets, ..Indexed::default() };
+        let (mut reader, mut events) = (replication.journal_reader(), 0);
+        loop {
+            match reader.after(Position::end_of_entry(whole.until), 1).await {
+                Read::Blocks(blocks) => events += whole.add_blocks(&blocks),
+                Read::CaughtUp => break,
+                Read::Gone { .. } => return,
+            }
+            if events >= EVENTS_PER_STEP {
+                events = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        *self.updated().0 = whole;
     }
 
     /// A later position up to which no value follows `after` in these branches, if one is known.
@@ -79,14 +116,7 @@ impl BranchIndex {
                     return (indexed, false);
                 }
                 Read::Gone { oldest } => (indexed.after, indexed.until) = (oldest, oldest),
-                Read::Blocks(blocks) => {
-                    for event in blocks.iter().flat_map(|block| &block.events) {
-                        (indexed.until, events) = (event.position.index.entry(), events + 1);
-                        if let Effect::Value { topic, .. } = &event.effect {
-                            topic.path.prefixes().for_each(|branch| indexed.add(branch));
-                        }
-                    }
-                }
+                Read::Blocks(blocks) => events += indexed.add_blocks(&blocks),
             }
         }
         (indexed, true)
@@ -94,6 +124,17 @@ impl BranchIndex {
 }
 
 impl Indexed {
+    /// Takes the next blocks; gives the number of their events.
+    fn add_blocks(&mut self, blocks: &[Arc<Block>]) -> usize {
+        for event in blocks.iter().flat_map(|block| &block.events) {
+            self.until = event.position.index.entry();
+            if let Effect::Value { topic, .. } = &event.effect {
+                topic.path.prefixes().for_each(|branch| self.add(branch));
+            }
+        }
+        blocks.iter().map(|block| block.events.len()).sum()
+    }
+
     /// The entry `until` has a value in this branch.
     fn add(&mut self, branch: &str) {
         if self.entries.len() >= INDEXED_BRANCHES_MAX {

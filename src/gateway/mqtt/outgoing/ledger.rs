@@ -141,6 +141,8 @@ impl Ledger {
             _ if !has_queue => None,
             0 => None,
             1..=BEHIND_ENTRIES => Some(IDLE_PAUSE),
+            // Otherwise a client with short connections falls further behind with each.
+            _ if position < self.resumed_at => Some(SETTLED_PAUSE),
             _ => Some(BEHIND_PAUSE),
         }
     }

@@ -78,7 +78,7 @@ pub(in crate::gateway) async fn open(
     }
     let mut admitted = admit(context, client, hello).await?;
     if hello.reconnect_timeout_ms > Some(0) {
-        let start = || BranchIndex::start(context.replication.journal(), &context.supervisor);
+        let start = || BranchIndex::start(&context.replication, &context.supervisor);
         context.branch_index.get_or_init(start);
     }
     let prefix = if admitted.principal.is_empty() { ANONYMOUS } else { "" };
