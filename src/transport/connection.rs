@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "server")]
-#[cfg(feature = "server")]
 use quinn::crypto::rustls::HandshakeData;
+#[cfg(feature = "server")]
 use rustls::pki_types::CertificateDer;
 #[cfg(feature = "server")]
 use tokio::io::{AsyncRead, AsyncWrite};
