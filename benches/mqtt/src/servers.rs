@@ -113,7 +113,8 @@ impl Servers {
         servers.write("plugins", "[rabbitmq_mqtt].")?;
         let member = |n| format!("cluster_formation.classic_config.nodes.{n} = n{n}@localhost\n");
         let members: String = (0..3).map(member).collect();
-        let (folder, cookie) = (folder.canonicalize()?, fastrand::u64(..));
+        let folder = folder.canonicalize()?;
+        servers.write(".erlang.cookie", &format!("c{}", fastrand::u64(..)))?;
         for node in 0..3 {
             let [peers, mqtt] = [PEERS, MQTT].map(|port| servers.address(node, port));
             let settings = format!(
@@ -125,7 +126,7 @@ impl Servers {
             servers.write(&format!("rabbit{node}.conf"), &settings)?;
             // With input allowed, the script becomes the server instead of starting one.
             let script = format!(
-                "PATH='{}':$PATH HOME=$PWD ERL_EPMD_PORT={names} ERL_FLAGS='-setcookie c{cookie}' \
+                "chmod 400 .erlang.cookie && PATH='{}':$PATH HOME=$PWD ERL_EPMD_PORT={names} \
                  RABBITMQ_NODENAME=n{node}@localhost RABBITMQ_DIST_PORT={} RABBITMQ_LOGS=- \
                  RABBITMQ_CONFIG_FILE=$PWD/rabbit{node}.conf RABBITMQ_MNESIA_BASE=$PWD \
                  RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/plugins RABBITMQ_ALLOW_INPUT=true \
