@@ -19,6 +19,7 @@ use crate::domain::node::address::{NodeAddress, WebAddress};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::node::name::NodeName;
 use crate::domain::topic::replicated::ReplicatedTopics;
+use crate::domain::topic::specification::TopicType;
 
 /// The settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,6 +147,12 @@ settings! { written;
             from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
         /// Clients do not learn that they lack a permission, and version 3.1.1 acknowledges refused messages.
         hide_refusals: bool = false;
+        /// Messages with QoS 1 or 2 that a client of version 5 may have unacknowledged.
+        receive_maximum: u32 = 64, from 1 => u16::MAX as u32;
+        /// What a message that is not retained does if its name has no topic.
+        missing_topic: MissingTopic = MissingTopic::Pass;
+        /// The type of the topics that messages add.
+        topic_type: Option<TopicType> = None, shown "by the message";
     }
 
     /// How the cluster is bootstrapped, its quorum and its timers.
@@ -307,6 +314,18 @@ pub enum OnQuorumLoss {
     Suspend,
     /// Drains, flushes and exits with 75.
     Shutdown,
+}
+
+/// What a message of MQTT that is not retained does if its name has no topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MissingTopic {
+    /// Subscribers receive it, and no topic is kept.
+    Pass,
+    /// It adds the topic, without a value.
+    Create,
+    /// It is refused.
+    Refuse,
 }
 
 /// Files with certificates.

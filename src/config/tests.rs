@@ -56,6 +56,9 @@ listen = "127.0.0.1:1883"
 tls_listen = "0.0.0.0:8883"
 keep_alive_max = "61s"
 hide_refusals = true
+receive_maximum = 20
+missing_topic = "create"
+topic_type = "json"
 [cluster]
 seeds = ["a:1", "b:1", "c:1", "d:1", "a:1"]
 expect = 4

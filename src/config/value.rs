@@ -8,11 +8,12 @@ use ipnet::IpNet;
 use toml::{Table, Value};
 
 use super::quantity::{bytes_text, duration_text, parse_bytes, parse_duration};
-use super::settings::{LogFormat, NodeRole, OnQuorumLoss, StartWhen};
+use super::settings::{LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen};
 use crate::domain::node::address::{NodeAddress, WebAddress};
 use crate::domain::node::name::NodeName;
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::replicated::ReplicatedTopics;
+use crate::domain::topic::specification::TopicType;
 
 /// Entries of one list.
 const LIST_MAX: usize = 64;
@@ -98,6 +99,18 @@ texts! {
         Self::Suspend => "suspend".to_owned(),
         Self::Shutdown => "shutdown".to_owned(),
     }, "suspend or shutdown", "choose one";
+    MissingTopic: |text| match text {
+        "pass" => Some(Self::Pass),
+        "create" => Some(Self::Create),
+        "refuse" => Some(Self::Refuse),
+        _ => None,
+    }, |choice| match choice {
+        Self::Pass => "pass",
+        Self::Create => "create",
+        Self::Refuse => "refuse",
+    }.to_owned(), "pass, create or refuse", "choose one";
+    TopicType: |text| text.parse().ok(), Self::to_string,
+        "json, string, binary, int64 or double", "choose one";
     LogFormat: |text| match text {
         "human" => Some(Self::Human),
         "json" => Some(Self::Json),

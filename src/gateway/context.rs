@@ -16,6 +16,7 @@ use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::journal_cursor::branch_index::BranchIndex;
 use crate::gateway::delivery::log_delivery::LogDelivery;
 use crate::gateway::delivery::scheduling_delay::SchedulingDelay;
+use crate::gateway::flapping::Flapping;
 use crate::gateway::log::Log;
 use crate::gateway::metrics::NodeFigures;
 use crate::gateway::permits::Permits;
@@ -152,6 +153,7 @@ pub(super) struct GatewayContext {
     pub(super) scheduling_delay: SchedulingDelay,
     /// Attempts with expired credentials or sessions, by address.
     expired: Mutex<AddressRateLimiters>,
+    pub(super) flapping: Flapping,
     pub(super) limits: GatewayLimits,
     pub(super) permits: Permits,
     /// Every node that a client may try.
@@ -201,6 +203,7 @@ impl GatewayContext {
             rights: RightsCache::default(),
             scheduling_delay: SchedulingDelay::default(),
             expired: Mutex::new(AddressRateLimiters::new(EXPIRED)),
+            flapping: Flapping::default(),
             permits: Permits::new(&limits),
             limits,
             nodes,

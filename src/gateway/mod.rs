@@ -36,6 +36,7 @@
 mod context;
 pub mod delivery;
 mod drain;
+mod flapping;
 mod log;
 mod metrics;
 mod mqtt;

@@ -4,10 +4,15 @@
 
 #[cfg(not(feature = "simulation"))]
 mod absent;
+mod planted;
 #[cfg(feature = "simulation")]
 mod simulated;
 
 #[cfg(not(feature = "simulation"))]
 pub use absent::{Host, attach};
+pub use planted::PlantedFault;
+pub(crate) use planted::is_planted;
+#[cfg(feature = "simulation")]
+pub use planted::plant;
 #[cfg(feature = "simulation")]
 pub use simulated::{Attached, Host, attach};

@@ -339,6 +339,11 @@ pub const ALL: &[Metric] = &[
         &[],
         "Connections that were ended by another one with their client identifier.",
     ),
+    counter(
+        "quorate_mqtt_hidden_topics_total",
+        &[],
+        "Updates that a subscriber did not get, as their path has a + or a #.",
+    ),
     // Connections
     counter("quorate_connections_accepted_total", &[EDGE], "Handshakes that succeeded."),
     counter("quorate_handshakes_failed_total", &[EDGE], "Handshakes that failed or took too long."),

@@ -419,6 +419,11 @@ pub fn mqtt_taken_over() {
     counter!("quorate_mqtt_takeovers_total").increment(1);
 }
 
+/// A value was not sent to a client of MQTT, as its path is no topic name.
+pub fn mqtt_topic_hidden() {
+    counter!("quorate_mqtt_hidden_topics_total").increment(1);
+}
+
 /// This node has had a will published.
 pub fn will_published() {
     counter!("quorate_wills_published_total").increment(1);

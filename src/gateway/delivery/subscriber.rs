@@ -219,16 +219,18 @@ impl Subscriber {
         let here = Position::end_of_entry(view.applied());
         queue.demote(slow_after(&view));
         let after = self.newest_interest(&view);
+        let before = Position::end_of_entry(index.entry().saturating_sub(1));
         if begin {
             let empty = Arc::default();
-            let before = Position::end_of_entry(index.entry().saturating_sub(1));
             let cursor = past.unwrap_or(before).min(here);
             let dropped = queue.restart(cursor, empty, slow_after(&view));
             debug_assert!(dropped.is_empty(), "a change before the beginning");
         }
         if self.is_stateless {
-            let announcement = InterestTransition::announcement(here, request);
-            let switched = queue.switch(view.applied(), after, announcement);
+            // No state is needed for initial values, so the first selection has all events after its command.
+            let at = if begin { before.min(here) } else { here };
+            let announcement = InterestTransition::announcement(at, request);
+            let switched = queue.switch(at.index.entry(), after, announcement);
             debug_assert!(switched, "the state is older than what was handed out");
         } else {
             follow(&mut queue, view, after, request, past, || self.next_bulk());

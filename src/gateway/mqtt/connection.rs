@@ -20,6 +20,7 @@ use crate::gateway::session::service::{End, Response, Session, SessionEvent};
 use crate::protocol::ErrorCode;
 use crate::protocol::server_message::{Acknowledged, Reply};
 use crate::telemetry::metrics::{self, PacketCounts};
+use crate::transport::ConnectionPermit;
 
 /// Bytes of answers that a client has not read, from which on no more of its packets are.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024;
@@ -99,8 +100,9 @@ impl Connection {
         (connection, opened.inbox)
     }
 
-    /// Serves the client until its connection ends; true if it broke the rules.
-    pub(super) async fn run(&mut self, mut inbox: Box<Inbox>) -> bool {
+    /// Serves the client until its connection ends.
+    pub(super) async fn run(&mut self, mut inbox: Box<Inbox>, permit: &ConnectionPermit) {
+        let since = self.context.clock.now();
         self.session.begin(&mut self.responses);
         let (exit, end) = loop {
             // A socket that is always ready would keep the worker for many turns.
@@ -142,7 +144,14 @@ impl Connection {
         };
         // What the log is sent names the epoch.
         drop(inbox);
-        Box::pin(self.finish(exit, end)).await
+        match (exit.cause, permit.network()) {
+            (Cause::Violation, _) => permit.penalize(),
+            (Cause::Lost, Some(address)) if self.conversation.has_will() => {
+                self.context.flapping.lost(address, since, self.context.clock.now());
+            }
+            _ => {}
+        }
+        Box::pin(self.finish(exit, end)).await;
     }
 
     /// The exit of a session that has ended. A client that has said goodbye before keeps its will unpublished.
@@ -362,8 +371,8 @@ impl Connection {
         None
     }
 
-    /// Informs the log and the client of the end; true if the client broke the rules.
-    async fn finish(&mut self, exit: Exit, end: Option<End>) -> bool {
+    /// Informs the log and the client of the end.
+    async fn finish(&mut self, exit: Exit, end: Option<End>) {
         self.events = None;
         metrics::mqtt_delivery(0, -(self.in_flight as f64));
         let closing = self.session.end(end.unwrap_or_else(|| self.conversation.end_of(&exit)));
@@ -385,7 +394,6 @@ impl Connection {
             () = self.socket.finish() => {}
             () = self.context.close_timeout() => {}
         }
-        cause == Cause::Violation
     }
 }
 

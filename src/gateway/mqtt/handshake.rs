@@ -11,7 +11,7 @@ use super::codec::{
     version_of,
 };
 use super::format::Format;
-use super::incoming::{ALIASES_MAX, RECEIVE_MAXIMUM};
+use super::incoming::ALIASES_MAX;
 use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::socket::Socket;
@@ -95,6 +95,10 @@ pub(super) async fn open(
         _ => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
     };
     let format = Format::of(version, &connect, context.limits.mqtt.hide_refusals);
+    let address = client.network.filter(|_| connect.will.is_some());
+    if let Some(pause) = address.and_then(|it| context.flapping.pause(it, context.clock.now())) {
+        tokio::time::sleep(pause).await;
+    }
     let accepted = accept(context, client, format, connect, deadline).await;
     accepted.map_err(|(reason, refusal)| refuse(version, reason, refusal, format.packet_bytes_max))
 }
@@ -221,11 +225,11 @@ impl Accepted {
     }
 
     /// The CONNACK that accepts the client.
-    pub(super) fn answer(&self) -> ServerPacket {
+    pub(super) fn answer(&self, receive_maximum: u32) -> ServerPacket {
         let expiry_s = (self.timeout_ms / 1_000) as u32;
         let keep_alive_s = u32::from(self.keep_alive_s);
         let numbers = [
-            Some((id::RECEIVE_MAXIMUM, RECEIVE_MAXIMUM.into())),
+            Some((id::RECEIVE_MAXIMUM, receive_maximum)),
             Some((id::TOPIC_ALIAS_MAXIMUM, ALIASES_MAX.into())),
             Some((id::MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX as u32)),
             (expiry_s != self.asked_expiry_s()).then_some((id::SESSION_EXPIRY, expiry_s)),

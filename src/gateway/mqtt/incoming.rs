@@ -7,6 +7,7 @@ use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
+use crate::config::settings::MissingTopic;
 use crate::domain::command::authorize::authorize;
 use crate::domain::command::{
     AddTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill,
@@ -22,9 +23,8 @@ use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
 use crate::gateway::context::GatewayContext;
 use crate::protocol::ErrorCode;
+use crate::simulated_host::{PlantedFault, is_planted};
 
-/// Messages with QoS 1 or 2 that a client of version 5 may have unacknowledged.
-pub(super) const RECEIVE_MAXIMUM: u16 = 64;
 /// Topic aliases that a client may use.
 pub(super) const ALIASES_MAX: u16 = 16;
 
@@ -76,6 +76,10 @@ impl Incoming {
         self.session
     }
 
+    pub(super) fn receive_maximum(&self) -> u32 {
+        self.context.limits.mqtt.receive_maximum
+    }
+
     /// Gives a message the name of its alias, and counts it. False: it has been received before \[MQTT-4.3.3-10\].
     pub(super) fn admit(
         &mut self,
@@ -107,8 +111,8 @@ impl Incoming {
             Qos::ExactlyOnce => return Ok(false),
         }
         let in_flight = self.unacknowledged + self.unreleased.len();
-        if version == Version::Five && in_flight > RECEIVE_MAXIMUM.into() {
-            let text = "more than 64 messages are unacknowledged";
+        if version == Version::Five && in_flight > self.receive_maximum() as usize {
+            let text = "more messages are unacknowledged than the Receive Maximum allows";
             return Err(Violation::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, text));
         }
         Ok(true)
@@ -150,8 +154,10 @@ impl Incoming {
         is_own: bool,
     ) -> Plan {
         let sender = is_own.then_some(self.session);
-        let number =
-            (self.is_lasting && message.qos == Qos::ExactlyOnce).then_some(message.packet_id);
+        let number = (self.is_lasting
+            && message.qos == Qos::ExactlyOnce
+            && !is_planted(PlantedFault::ForgetsReceived))
+        .then_some(message.packet_id);
         self.plan(message, view, |path, value| {
             let options = options_of(message, &value, Some(now_ms), sender)?;
             let update = SetByPath { path, value };
@@ -170,27 +176,37 @@ impl Incoming {
         })
     }
 
-    /// Only a retained message adds a topic: others may have names that are never used again.
+    /// By default only a retained message adds a topic: others may have names that are never used again.
     fn plan(
         &mut self,
         message: &Publish,
         view: &Machine,
         command: impl FnOnce(TopicPath, TypedValue) -> Result<Command, Refusal>,
     ) -> Plan {
+        let settings = self.context.limits.mqtt;
         let planned = path_for(message).and_then(|path| {
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
-            let topic_type = known.unwrap_or_else(|| message::type_for(message));
+            let topic_type =
+                known.or(settings.topic_type).unwrap_or_else(|| message::type_for(message));
             let value = message::value_of(topic_type, &message.payload);
-            let adds = known.is_none() && message.retain;
-            if adds || value.is_none() {
+            let missing = match known {
+                Some(_) => MissingTopic::Pass,
+                None if message.retain => MissingTopic::Create,
+                None => settings.missing_topic,
+            };
+            if missing != MissingTopic::Pass || value.is_none() {
                 self.check_permission(&path, view)?;
+            }
+            if missing == MissingTopic::Refuse {
+                let text = format!("there is no topic {path}, and mqtt.missing_topic is refuse");
+                return Err(Refusal::new(ErrorCode::InvalidPath, text));
             }
             let value = value.ok_or_else(|| {
                 let text = format!("the payload is no value of the type {topic_type} of {path}");
                 Refusal::new(ErrorCode::IncompatibleValue, text)
             })?;
-            let added = adds.then(|| path.clone());
+            let added = (missing == MissingTopic::Create).then(|| path.clone());
             let action = Action::of(command(path, value)?);
             let addition = added.map(|path| self.add(path, topic_type));
             Ok(Plan { addition, action })

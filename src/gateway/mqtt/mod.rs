@@ -139,9 +139,7 @@ pub(super) async fn serve(
     };
     permit.authenticated();
     metrics::sessions_hosted(context.registry.len());
-    if Box::pin(connection.run(inbox)).await {
-        permit.penalize();
-    }
+    Box::pin(connection.run(inbox, permit)).await;
     metrics::sessions_hosted(context.registry.len());
 }
 

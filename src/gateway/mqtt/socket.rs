@@ -11,6 +11,8 @@ use super::codec::{Violation, take_packet};
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
+/// What is read and dropped after the last packet of the node.
+const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
 /// What carries the bytes of a connection.
 pub(in crate::gateway) trait Stream:
@@ -112,12 +114,16 @@ impl Socket {
     }
 
     /// Writes the last packets, and waits until the client has closed: unread input would reset the connection, and the
-    /// client could lose them.
+    /// client could lose them. For a client that keeps sending it never completes.
     pub(super) async fn finish(&mut self) {
         poll_fn(|context| self.poll_write(context)).await;
         let _is_gone = self.stream.shutdown().await;
+        self.turn_bytes = 0;
         while !self.has_ended {
-            self.input.clear();
+            self.input = BytesMut::new();
+            if self.turn_bytes >= DISCARDED_BYTES_MAX {
+                return std::future::pending().await;
+            }
             poll_fn(|context| self.poll_read(context)).await;
         }
     }

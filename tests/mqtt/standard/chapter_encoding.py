@@ -131,3 +131,10 @@ class Answers(Case):
                     client.asked = {"packet_max": size}
                     client.send(p.connect(client_id, packet_max=size))
                     client.drop()
+
+    def test_little_is_read_after_a_dismissal(self) -> None:
+        client = self.client()
+        client.send(b"\x30\xff\xff\xff\x7f")
+        self.assertEqual(client.dismissal(), 0x95)
+        # More than the buffers of the sockets take.
+        self.assertRaises(ConnectionError, client.send, bytes(48 << 20))

@@ -3,6 +3,7 @@
 import itertools
 
 import mqtt_packets as p
+from mqtt_client import Client
 from mqtt_nodes import CLOSED, Case
 from mqtt_packets import MALFORMED, PROTOCOL_ERROR
 
@@ -190,3 +191,36 @@ class Filters(Case):
 
     def test_a_share_has_a_name_and_a_filter(self) -> None:
         self.assert_invalid("$share//a", "$share/g", "$share/g/", "$share/+/a", "$share/#", "$share/g#/a", "$share/")
+
+
+class RetainedBeginnings(Case):
+    def first_of_three(self) -> tuple[Client, p.Packet]:
+        """A subscriber whose other retained messages wait for its acknowledgement."""
+        sender = self.client()
+        for number in range(3):
+            sender.publish(f"{self.topic}/{number}", retain=True)
+        client = self.subscriber(f"{self.topic}/#", 1, receive_max=1)
+        return client, client.message()
+
+    def test_retained_messages_end_with_their_subscription(self) -> None:
+        client, first = self.first_of_three()
+        client.unsubscribe(f"{self.topic}/#")
+        client.acknowledge(first)
+        self.assertEqual(client.payloads(), [])
+
+    def test_retained_messages_end_with_the_permission(self) -> None:
+        self.use_own_nodes(1)
+        client, first = self.first_of_three()
+        self.nodes.apply(f'isolate path "{self.topic}"')
+        client.acknowledge(first)
+        self.assertEqual(client.payloads(), [])
+
+    def test_values_that_are_published_during_a_subscription_come_once(self) -> None:
+        sender = self.client()
+        for turn in range(10):
+            client, names = self.client(), [f"{self.topic}/{turn}/{number}" for number in range(8)]
+            client.send(p.subscribe(*((name, 0) for name in names)))
+            sender.send(*(p.publish(name, name, retain=True) for name in names))
+            sender.drain()
+            client.expect(p.SUBACK)
+            self.assertCountEqual(client.payloads(), names)

@@ -15,19 +15,6 @@ use crate::world::ADMIN_PASSWORD;
 /// Its own unfinished messages.
 const PENDING_MAX: usize = 8;
 
-/// A fault of the device, which the oracle has to find as if it were the cluster's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Defect {
-    /// It forgets the identifiers of messages with QoS 2 when its connection ends.
-    ForgetsIds,
-    /// It drops messages that may be copies.
-    DropsRepeated,
-    /// It has the same will on each connection.
-    RepeatsWill,
-    /// It is in a group by itself.
-    SharesAlone,
-}
-
 /// What all devices of a run share.
 pub(super) struct Fleet {
     pub(super) journal: RefCell<Journal>,
@@ -36,7 +23,6 @@ pub(super) struct Fleet {
     pub(super) nodes: u64,
     /// Until then devices publish, and lose their connections.
     pub(super) busy_until: Instant,
-    pub(super) defect: Option<Defect>,
 }
 
 pub(super) struct Device<'a> {
@@ -103,21 +89,16 @@ impl<'a> Device<'a> {
             self.fleet.dialed.borrow_mut().push((place, self.number, served));
             self.converse(&mut stream).await;
             _silent = self.dice.percent(30).then_some(stream);
-            if self.fleet.defect == Some(Defect::ForgetsIds) {
-                self.held.clear();
-            }
             sleep(Duration::from_millis(self.dice.below(600))).await;
         }
     }
 
     fn connect(&mut self) -> Vec<u8> {
         self.connections += 1;
-        let connection =
-            if self.fleet.defect == Some(Defect::RepeatsWill) { 0 } else { self.connections };
         let will = [
             &[5, 0x18, 0, 0, 0, self.dice.below(2) as u8][..],
             &text("m/will"),
-            &text(&format!("will-{}-{connection}", self.number)),
+            &text(&format!("will-{}-{}", self.number, self.connections)),
         ];
         let window = *self.dice.pick(&[1, 3, 100]).unwrap();
         let [high, low] = if self.number == WORKERS[1] { [0, 0] } else { 3_600_u16.to_be_bytes() };
@@ -222,7 +203,6 @@ impl<'a> Device<'a> {
                         .faults
                         .push(format!("identifier: {id} names {former} and {payload}")),
                     Some(_) => {}
-                    None if first & 8 != 0 && self.fleet.defect == Some(Defect::DropsRepeated) => {}
                     None => journal.received.entry(self.number).or_default().push(payload),
                 }
                 self.output

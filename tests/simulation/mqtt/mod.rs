@@ -12,9 +12,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
+use quorate::simulated_host::{PlantedFault, plant};
 use tokio::time::Instant;
 
-use self::device::{Defect, Device, Fleet};
+use self::device::{Device, Fleet};
 use self::oracle::Journal;
 use crate::dice::Dice;
 use crate::runs::{log_lines, number_from, shape_of};
@@ -47,16 +48,15 @@ async fn tick(world: &mut World, fleet: &Fleet) {
     }
 }
 
-async fn live(mut world: World, is_purged: bool, defect: Option<Defect>) -> Journal {
+async fn live(mut world: World, is_purged: bool) -> Journal {
     let mut dice = Dice::new(world.random.next());
     world.start_all();
     let bootstrap = Instant::now() + world.plan.pace.bootstrap();
     let (journal, dialed) =
         (Journal { is_purged, ..Journal::default() }.into(), Default::default());
     let busy_until = bootstrap + STORM;
-    let fleet = Fleet { journal, dialed, nodes: world.plan.nodes.into(), busy_until, defect };
-    let other = if defect == Some(Defect::SharesAlone) { "h" } else { "g" };
-    let filters = ["m/#".to_owned(), "$share/g/m/#".to_owned(), format!("$share/{other}/m/#")];
+    let fleet = Fleet { journal, dialed, nodes: world.plan.nodes.into(), busy_until };
+    let filters = ["m/#", "$share/g/m/#", "$share/g/m/#"].map(str::to_owned);
     let filters = filters.into_iter().map(Some).chain([None, None]);
     let filters = filters.chain(WORKERS.map(|_| Some("$share/w/m/#".to_owned())));
     let devices = (1..)
@@ -91,10 +91,11 @@ async fn live(mut world: World, is_purged: bool, defect: Option<Defect>) -> Jour
     fleet.journal.take()
 }
 
-fn run(seed: u64, defect: Option<Defect>) -> Journal {
+fn run(seed: u64, fault: Option<PlantedFault>) -> Journal {
+    plant(fault);
     // MQTT needs the newest feature level.
     let shape = Shape { older_level: None, ..shape_of(seed) };
-    turn(seed, shape, async |world| live(world, shape.small_retention, defect).await)
+    turn(seed, shape, async |world| live(world, shape.small_retention).await)
 }
 
 #[test]
@@ -123,14 +124,19 @@ fn seeds() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
 fn planted_faults_are_found() {
-    for (defect, kind) in [
-        (Defect::ForgetsIds, "twice"),
-        (Defect::DropsRepeated, "lost"),
-        (Defect::RepeatsWill, "will"),
-        (Defect::SharesAlone, "twice"),
+    for (planted, kind) in [
+        (PlantedFault::ForgetsReceived, "twice"),
+        (PlantedFault::ForgetsSent, "twice"),
+        (PlantedFault::ForgetsSent, "identifier"),
+        (PlantedFault::RecordsUnacknowledged, "lost"),
+        (PlantedFault::KeepsPublishedWill, "will"),
+        (PlantedFault::IgnoresDealing, "twice"),
     ] {
-        let finds =
-            |seed| faults_of(&run(seed, Some(defect))).iter().any(|fault| fault.starts_with(kind));
-        assert!((1..30).any(finds), "{defect:?}");
+        let finds = |seed: &u64| {
+            faults_of(&run(*seed, Some(planted))).iter().any(|fault| fault.starts_with(kind))
+        };
+        let found = (1..=100).find(finds);
+        println!("{planted:?}: {kind} found by seed {found:?}");
+        assert!(found.is_some(), "{planted:?}");
     }
 }

@@ -16,6 +16,7 @@ use crate::gateway::mqtt::incoming::Plan;
 use crate::gateway::mqtt::reasons::{self, Refusal};
 use crate::gateway::session::service::End;
 use crate::protocol::ErrorCode;
+use crate::simulated_host::{PlantedFault, is_planted};
 use crate::telemetry::metrics;
 
 /// How long a session lasts.
@@ -48,7 +49,7 @@ impl Lifetime {
 impl Conversation {
     /// Brings the session up to date with CONNECT, and answers that.
     pub(super) fn greet(&mut self, accepted: &Accepted, view: &Machine) {
-        let purpose = Purpose::Connect(Box::new(accepted.answer()));
+        let purpose = Purpose::Connect(Box::new(accepted.answer(self.incoming.receive_maximum())));
         let plan = accepted.connect.will.as_ref().map(|will| self.incoming.will(will, view));
         if let Some(Plan { action: refusal @ Action::Decided(Err(_)), .. }) = plan {
             // The session keeps its former will.
@@ -65,9 +66,12 @@ impl Conversation {
                     update,
                     options,
                     number: None,
-                    is_will: true,
+                    is_will: !is_planted(PlantedFault::KeepsPublishedWill),
                 }));
                 metrics::will_published();
+                if is_planted(PlantedFault::KeepsPublishedWill) {
+                    return self.in_turn(purpose);
+                }
             }
             self.send(Command::SetWill(SetWill { will: None }));
         }
@@ -75,6 +79,10 @@ impl Conversation {
             Some(plan) => self.carry_out(plan, purpose),
             None => self.in_turn(purpose),
         }
+    }
+
+    pub(in crate::gateway::mqtt) fn has_will(&self) -> bool {
+        self.lifetime.has_will
     }
 
     fn send(&mut self, command: Command) {

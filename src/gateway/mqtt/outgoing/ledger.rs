@@ -12,6 +12,7 @@ use bytes::BytesMut;
 use crate::domain::id::{Index, Position};
 use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 use crate::gateway::mqtt::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
+use crate::simulated_host::{PlantedFault, is_planted};
 
 /// Identifiers up to this one are functions of positions; the others are counted.
 pub(super) const POSITIONAL_IDS: u16 = 60_000;
@@ -82,7 +83,10 @@ impl Ledger {
             recording: None,
             ready: BytesMut::new(),
         };
-        for exchange in receipts.exchanges.iter().filter(|it| it.stage == Stage::Received) {
+        if is_planted(PlantedFault::ForgetsSent) {
+            new.exchanges.clear();
+        }
+        for exchange in new.exchanges.iter().filter(|it| it.stage == Stage::Received) {
             put_release(&mut new.ready, exchange.number);
         }
         new
@@ -149,6 +153,8 @@ impl Ledger {
 
     /// The receipts that are recorded now; all messages up to `position` are acknowledged.
     pub(super) fn take_receipts(&mut self, position: Position, retained: Index) -> Receipts {
+        let position =
+            if is_planted(PlantedFault::RecordsUnacknowledged) { self.handled } else { position };
         self.forget_until(position);
         self.recorded = (self.handled, 0);
         // Only the last record of a connection follows another one that is on its way.

@@ -36,6 +36,7 @@ use crate::domain::session::messaging::{Messaging, given_name};
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::interest::Interest;
+use crate::telemetry::metrics;
 
 /// How often a member of a group looks for the remainders of others.
 const REMAINDER_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +68,14 @@ struct Beginnings {
     current: Option<Box<Retained>>,
     /// The newest command that has made or renewed a subscription.
     newest: Index,
+}
+
+impl Beginnings {
+    /// The first command of this connection whose retained messages have not begun. A subscription from there on gets no
+    /// events yet, as their values would come again as retained messages.
+    fn first_unreached(&self) -> Option<Index> {
+        self.waiting.iter().find(|it| it.request.is_some()).map(|it| it.renewed)
+    }
 }
 
 #[derive(Debug)]
@@ -301,7 +310,13 @@ impl Outgoing {
                 if !self.sender.takes_any(output) {
                     return Pause::Waits;
                 }
-                if !retained.write(&mut self.sender, output, now_ms) {
+                let view = self.context.replication.view();
+                if let Some(session) = view.session(self.session) {
+                    retained.follow(&self.context.interest_of(&view, session));
+                }
+                if !self.subscriptions.has(&retained.subscription.filter)
+                    || !retained.write(&mut self.sender, output, now_ms)
+                {
                     self.beginnings.current = None;
                     self.sender.window.ledger.iter_mut().for_each(|ledger| ledger.settled());
                 }
@@ -368,7 +383,11 @@ impl Outgoing {
         });
         let path =
             seen.as_ref().map_or(Some(value.path), |seen| seen.as_ref().map(TopicPath::as_str));
-        let Some(name) = path.and_then(names::name_of) else { return true };
+        let Some(path) = path else { return true };
+        let Some(name) = names::name_of(path) else {
+            metrics::mqtt_topic_hidden();
+            return true;
+        };
         let ledger = self.sender.window.ledger.as_ref();
         let may_be_repeated = ledger.is_some_and(|it| position <= it.repeats_until);
         let is_own = value.sender == self.session;
@@ -380,7 +399,13 @@ impl Outgoing {
             let (addressed, source) = (wanted.address(&name, value), Source::Event(position, copy));
             self.sender.takes_more(output) && self.sender.send(output, addressed, source, now_ms)
         };
-        let own = self.subscriptions.wanted(&name, position.index, is_own, may_be_repeated);
+        let made_before = self.beginnings.first_unreached().unwrap_or(position.index);
+        let own = self.subscriptions.wanted(
+            &name,
+            (position.index, made_before),
+            is_own,
+            may_be_repeated,
+        );
         own.is_none_or(|wanted| send((0, wanted)))
             && (!value.is_dealt() || self.subscriptions.dealt(&name, value).into_iter().all(send))
     }
@@ -393,8 +418,7 @@ impl Outgoing {
         };
         self.beginnings.waiting.shrink_to(2 * self.beginnings.waiting.len());
         let (view, until) = (self.context.replication.view(), position.index.max(first.renewed));
-        self.beginnings.current =
-            Some(Box::new(Retained::new(first, &self.interest, view, until.entry())));
+        self.beginnings.current = Some(Box::new(Retained::new(first, &self.interest, view, until)));
     }
 
     /// They have QoS 0, and count as retained for a new subscription.

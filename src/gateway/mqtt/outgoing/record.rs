@@ -18,6 +18,7 @@ use crate::domain::id::{Index, Position, SessionId};
 use crate::gateway::delivery::item::{Encoding, Item};
 use crate::gateway::mqtt::codec::Qos;
 use crate::gateway::mqtt::message::{Envelope, payload_of};
+use crate::simulated_host::{PlantedFault, is_planted};
 
 pub(in crate::gateway::mqtt) const RECORDS: Encoding = Encoding::new(4, put).stateless();
 
@@ -132,7 +133,9 @@ impl<'a> ValueRecord<'a> {
     pub(super) fn copy_for(&self, since: Index) -> Option<u16> {
         (1..=u16::MAX)
             .zip(self.dealt)
-            .find(|(_, one)| **one == since.0.to_be_bytes())
+            .find(|(_, one)| {
+                **one == since.0.to_be_bytes() || is_planted(PlantedFault::IgnoresDealing)
+            })
             .map(|it| it.0)
     }
 }

@@ -32,10 +32,11 @@ pub(super) struct Beginning {
 #[derive(Debug)]
 pub(super) struct Retained {
     pub(super) subscription: Beginning,
+    selections: Arc<Selections>,
     interest: Interest,
     walk: TopicWalk,
-    /// Values of later entries come as events.
-    until_entry: u64,
+    /// Values of later commands come as events.
+    until: Index,
     _held: HeldState,
 }
 
@@ -45,16 +46,24 @@ impl Retained {
         subscription: Beginning,
         access: &Interest,
         view: Machine,
-        until_entry: u64,
+        until: Index,
     ) -> Self {
         let mut selections = Selections::default();
         let selector = names::selector_of(&subscription.filter);
         if let Some(selector) = selector.and_then(|text| Selector::parse(&text).ok()) {
             let _was_accepted_before = selections.add("", true, selector);
         }
-        let interest = access.with_selections(Arc::new(selections));
+        let selections = Arc::new(selections);
+        let interest = access.with_selections(Arc::clone(&selections));
         let (walk, _held) = (TopicWalk::new(view, interest.ranges()), HeldState::new());
-        Self { subscription, interest, walk, until_entry, _held }
+        Self { subscription, selections, interest, walk, until, _held }
+    }
+
+    /// Applies what the session may read now to the rest of the walk.
+    pub(super) fn follow(&mut self, access: &Interest) {
+        if !access.has_access_of(&self.interest) {
+            self.interest = access.with_selections(Arc::clone(&self.selections));
+        }
     }
 
     /// Appends the next page; false after the last. An empty value is no retained message \[MQTT-3.3.1-7\].
@@ -64,13 +73,13 @@ impl Retained {
         output: &mut BytesMut,
         now_ms: u64,
     ) -> bool {
-        let Self { subscription, interest, walk, until_entry, .. } = self;
+        let Self { subscription, interest, walk, until, .. } = self;
         let Beginning { renewed, filter, options, .. } = subscription;
         walk.page(|topic| {
             let value = topic.value().map(|value| &value[..]);
             let payload = payload_of(topic.topic_type(), value, topic.headers());
             if !payload.is_empty()
-                && topic.version().entry() <= *until_entry
+                && topic.version() <= *until
                 && let Some(path) = interest.path_of(topic.info())
                 && let Some(name) = names::name_of(path.as_str())
                 && names::matches(filter, &name)

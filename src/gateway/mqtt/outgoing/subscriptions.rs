@@ -191,12 +191,12 @@ impl Subscriptions {
         self.without_own > 0 && self.matching(name).any(|one| one.options.no_local)
     }
 
-    /// What those that are not shared want of the message of the command at `index`. `is_own`: this client has published
-    /// it. `may_be_repeated`: an earlier connection may have sent it.
+    /// What those that are not shared and were `made_before` a command want of the message at `index`. `is_own`: this client
+    /// has published it. `may_be_repeated`: an earlier connection may have sent it.
     pub(super) fn wanted(
         &self,
         name: &str,
-        index: Index,
+        (index, made_before): (Index, Index),
         is_own: bool,
         may_be_repeated: bool,
     ) -> Option<Wanted> {
@@ -204,7 +204,8 @@ impl Subscriptions {
             may_be_repeated && index < *end && names::matches(filter, name)
         });
         let all = self.matching(name).chain(kept.map(|(.., one)| one));
-        let all = all.filter(|one| one.since < index && !(is_own && one.options.no_local));
+        let all = all
+            .filter(|one| one.since < index.min(made_before) && !(is_own && one.options.no_local));
         let mut all = all.map(|one| one.options);
         let mut wanted = Wanted::by(all.next()?);
         for options in all {

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use quorate::config::settings::{MissingTopic, MqttSettings};
+use quorate::domain::topic::path::TopicPath;
+use quorate::domain::topic::specification::TopicType;
 use quorate::gateway::GatewayLimits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -102,4 +105,27 @@ async fn a_client_that_is_behind_has_a_limited_number_of_changes_ahead() {
         (kind, body) = device.next().await.unwrap();
     }
     assert_eq!((kind, body[0]), (0xe0, 0x97));
+}
+
+#[tokio::test]
+async fn settings_decide_on_missing_topics_their_type_and_the_window() {
+    for (missing_topic, reason) in
+        [(MissingTopic::Pass, 0), (MissingTopic::Create, 0), (MissingTopic::Refuse, 0x90)]
+    {
+        let topic_type = Some(TopicType::Int64);
+        let mqtt =
+            MqttSettings { missing_topic, topic_type, receive_maximum: 1, ..Default::default() };
+        let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+        let mut device = Device::connect(serve_mqtt(&node).await, FIVE).await;
+        assert_eq!(device.publish("a", "1", false).await, reason);
+        let view = node.replication.view();
+        let added = view.topic_at(&TopicPath::parse("a").unwrap()).map(|it| it.topic_type());
+        assert_eq!(added, topic_type.filter(|_| missing_topic == MissingTopic::Create));
+        assert_eq!(device.publish("b", "one", true).await, 0x99);
+        for packet_id in 1..=2 {
+            device.send(&device.message(5, packet_id, "b", &[], "1")).await;
+        }
+        assert_eq!(device.acknowledgement(0x50, 1).await, 0);
+        assert_eq!(device.disconnected().await, 0x93);
+    }
 }
