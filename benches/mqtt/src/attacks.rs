@@ -3,6 +3,7 @@
 //! The bad clients have a thread of their own, so that their work is not measured as latency.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -30,8 +31,11 @@ pub struct Options {
     #[command(flatten)]
     setup: Setup,
     /// Length of a measurement
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     seconds: u64,
+    /// Pairs of measurements, whose medians are shown
+    #[arg(long, default_value = "5")]
+    pairs: NonZeroUsize,
     /// Retained values that `#` matches
     #[arg(long, default_value_t = 100_000)]
     values: usize,
@@ -46,9 +50,15 @@ enum Attack {
     HugeLength,
     PropertyBombs,
     OneIdentifier,
-    NeverReleased,
+    NeverReleased {
+        is_version_5: bool,
+    },
+    /// For comparison: what any client may do.
+    FullSpeed,
     Wills,
-    Wildcard { values: usize },
+    Wildcard {
+        values: usize,
+    },
 }
 
 pub async fn run(options: &Options) -> Result<()> {
@@ -59,13 +69,25 @@ pub async fn run(options: &Options) -> Result<()> {
         (Attack::HugeLength, "remaining length of 256 MiB", 16, "packets"),
         (Attack::PropertyBombs, "property bombs", 16, "packets"),
         (Attack::OneIdentifier, "two clients, one identifier", 2, "takeovers"),
-        (Attack::NeverReleased, "QoS 2 never released", 16, "messages received"),
+        (
+            Attack::NeverReleased { is_version_5: true },
+            "QoS 2 never released, 5",
+            16,
+            "connections",
+        ),
+        (
+            Attack::NeverReleased { is_version_5: false },
+            "QoS 2 never released, 3.1.1",
+            16,
+            "messages",
+        ),
+        (Attack::FullSpeed, "QoS 1 at full speed", 16, "messages"),
         (Attack::Wills, "storm of wills", 32, "wills"),
         (Attack::Wildcard { values: options.values }, "# over retained values", 4, "values"),
     ];
     let mut servers = Servers::quorate(&options.setup, 1).await?;
     let (node, length) = (servers.nodes[0], Duration::from_secs(options.seconds));
-    println!("ms from PUBLISH to delivery   p50 without    with  p99 without    with   p99 ×");
+    println!("ms from PUBLISH to delivery   p99 without   p50 ×   p99 ×  node CPU %");
     for (attack, name, clients, unit) in attacks {
         if !name.contains(&options.only) {
             continue;
@@ -73,27 +95,23 @@ pub async fn run(options: &Options) -> Result<()> {
         if let Attack::Wildcard { values } = attack {
             retain(node, values).await?;
         }
-        let without = latencies_ms(node, length).await?;
-        let count = Arc::new(AtomicUsize::new(0));
-        let (stop, stopped) = oneshot::channel::<()>();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let counted = Arc::clone(&count);
-        let thread = std::thread::spawn(move || {
-            let tasks = LocalSet::new();
-            for client in 0..clients {
-                tasks.spawn_local(attack.repeat(node, client, Arc::clone(&counted)));
-            }
-            let _ = tasks.block_on(&runtime, stopped);
+        let (mut pairs, count) = (Vec::new(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..options.pairs.get() {
+            let (p50, p99) = latencies_ms(node, length).await?;
+            let (began, used_s) = (Instant::now(), servers.processor_s()?);
+            let with = attack.during(latencies_ms(node, length), node, clients, &count).await;
+            servers.check()?;
+            let share = (servers.processor_s()? - used_s) / began.elapsed().as_secs_f64();
+            let (p50_with, p99_with) = with.context(name)?;
+            pairs.push([p99, p50_with / p50, p99_with / p99, 100.0 * share]);
+        }
+        let [without, p50, p99, percent] = std::array::from_fn(|column| {
+            pairs.sort_by(|one, other| one[column].total_cmp(&other[column]));
+            pairs[pairs.len() / 2][column]
         });
-        let with = latencies_ms(node, length).await;
-        drop(stop);
-        thread.join().ok().context("the bad clients have panicked")?;
-        servers.check()?;
-        let ((p50, p99), (p50_with, p99_with)) = (without, with.context(name)?);
-        let (ratio, count) = (p99_with / p99, count.load(Relaxed));
+        let count = count.load(Relaxed);
         println!(
-            "{name:30}{p50:11.2}{p50_with:8.2}{p99:13.2}{p99_with:8.2}{ratio:8.2}  \
-             {clients} clients, {count} {unit}"
+            "{name:30}{without:11.2}{p50:8.2}{p99:8.2}{percent:12.0}  {clients} clients, {count} {unit}"
         );
     }
     Ok(())
@@ -150,6 +168,30 @@ async fn latencies_ms(node: SocketAddr, length: Duration) -> Result<(f64, f64)> 
 }
 
 impl Attack {
+    /// Runs for as long as a measurement does.
+    async fn during<T>(
+        self,
+        measurement: impl Future<Output = Result<T>>,
+        node: SocketAddr,
+        clients: usize,
+        count: &Arc<AtomicUsize>,
+    ) -> Result<T> {
+        let (stop, stopped) = oneshot::channel::<()>();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let count = Arc::clone(count);
+        let thread = std::thread::spawn(move || {
+            let tasks = LocalSet::new();
+            for client in 0..clients {
+                tasks.spawn_local(self.repeat(node, client, Arc::clone(&count)));
+            }
+            let _ = tasks.block_on(&runtime, stopped);
+        });
+        let measured = measurement.await;
+        drop(stop);
+        thread.join().ok().context("the bad clients have panicked")?;
+        measured
+    }
+
     async fn repeat(self, node: SocketAddr, client: usize, count: Arc<AtomicUsize>) {
         loop {
             // That the node ends a connection is its defence, and no failure of the load.
@@ -168,7 +210,9 @@ impl Attack {
             _ => false,
         };
         match self {
-            Self::PropertyBombs => connect.is_version_5 = true,
+            Self::PropertyBombs | Self::NeverReleased { is_version_5: true } => {
+                connect.is_version_5 = true
+            }
             Self::OneIdentifier => (connect.client_id, connect.is_lasting) = ("twin".into(), true),
             Self::Wills => connect.will = Some(format!("wills/{number}")),
             _ => {}
@@ -178,7 +222,10 @@ impl Attack {
             false => Client::connect(node, source, &connect).await?,
         };
         let first = if is_stranger { packet::CONNECT } else { packet::PUBLISH };
-        if !matches!(self, Self::NeverReleased | Self::Wildcard { .. }) {
+        if !matches!(
+            self,
+            Self::NeverReleased { is_version_5: false } | Self::FullSpeed | Self::Wildcard { .. }
+        ) {
             count.fetch_add(1, Relaxed);
         }
         match self {
@@ -205,9 +252,20 @@ impl Attack {
                 packet::put(&mut client.output, first, &[&head, &properties, &packet::text("")]);
             }
             Self::OneIdentifier => {}
-            Self::NeverReleased => {
+            Self::NeverReleased { is_version_5: true } => {
+                for id in 1..=1_000_u16 {
+                    let name = packet::text("unreleased");
+                    packet::put(
+                        &mut client.output,
+                        first | QOS_2,
+                        &[&name, &id.to_be_bytes(), &[0], &numbered(0)],
+                    );
+                }
+            }
+            Self::NeverReleased { .. } | Self::FullSpeed => {
+                let qos = if matches!(self, Self::FullSpeed) { QOS_1 } else { QOS_2 };
                 for id in 1..=u16::MAX {
-                    client.put_publish("unreleased", QOS_2, id, &numbered(0));
+                    client.put_publish("unreleased", qos, id, &numbered(0));
                     if id > 64 {
                         client.next().await?;
                         count.fetch_add(1, Relaxed);
