@@ -30,6 +30,8 @@ pub(crate) enum Lane {
     Join = 7,
     /// Calls that are passed on by their purpose, see [`Calls`](super::Calls).
     Call = 8,
+    /// Committed entries that a replica requests of its upstream.
+    Feed = 9,
 }
 
 impl Lane {
@@ -43,6 +45,7 @@ impl Lane {
             Self::Fetch,
             Self::Join,
             Self::Call,
+            Self::Feed,
         ]
         .into_iter()
         .find(|lane| *lane as u8 == number)
@@ -51,7 +54,9 @@ impl Lane {
     pub(crate) fn priority(self) -> Priority {
         match self {
             Self::Control => Priority::High,
-            Self::Append | Self::Forward | Self::Ask | Self::Join | Self::Call => Priority::Normal,
+            Self::Append | Self::Forward | Self::Ask | Self::Join | Self::Call | Self::Feed => {
+                Priority::Normal
+            }
             Self::Snapshot | Self::Fetch => Priority::Low,
         }
     }

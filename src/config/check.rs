@@ -41,6 +41,16 @@ fn check_members(cluster: &ClusterSettings) -> Result<(), ConfigError> {
             fix: "list the peer addresses of the cluster's other nodes",
         });
     }
+    if let Some(upstream) = cluster.upstream.as_ref().filter(|_| cluster.role != NodeRole::Replica)
+    {
+        let fix = "set cluster.role = \"replica\", or leave it out";
+        return Err(value(
+            "cluster.upstream",
+            upstream,
+            "a voter gets the log from the leader".to_owned(),
+            fix,
+        ));
+    }
     // Otherwise two halves of the seeds could bootstrap two clusters.
     if expect > 0 && expect as usize * 2 <= seeds {
         return Err(value(

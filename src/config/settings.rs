@@ -170,6 +170,8 @@ settings! { written;
         /// What the node becomes when it joins: voter, or replica, which serves clients and never
         /// votes.
         role: NodeRole = NodeRole::Voter;
+        /// The name of the member from which a replica gets the log.
+        upstream: Option<NodeName> = None, shown "the leader";
         /// Voters that must be connected for the cluster to serve.
         quorum: Option<u32> = None, shown "a majority",
             from Some(expect / 2 + 1) => Some(if expect == 0 { 7 } else { expect });

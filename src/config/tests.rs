@@ -71,6 +71,8 @@ quorum_timeout = "3s"
 node_lost_timeout = "5s"
 dead_member_timeout = "1h"
 multicast = "eu"
+role = "replica"
+upstream = "hub"
 feature_level = 1
 [replication]
 topics = { enabled = true, exclude = ["b", "a", "a/c"] }
@@ -302,6 +304,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\nseeds = ['a:1', 'b:1', 'c:1']", "cluster.expect is missing"),
         ("[cluster]\nexpect = 3", "cluster.seeds is missing"),
         ("[cluster]\nexpect = 0", "cluster.seeds is missing"),
+        ("[cluster]\nupstream = 'hub'", "cluster.upstream = hub: a voter gets"),
         ("[cluster]\nrole = 'leader'", "cluster.role = leader: voter or replica"),
         ("[cluster]\nexpect = 8\nseeds = ['a:1']", "cluster.expect = 8: from 0 to 7"),
         ("[cluster]\nexpect = -1", "cluster.expect = -1"),

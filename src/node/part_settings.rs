@@ -65,6 +65,7 @@ pub(super) fn replication(
             advertise: settings.peer.advertise.clone(),
             seeds: cluster.seeds.clone(),
             multicast: cluster.multicast.clone(),
+            upstream: cluster.upstream.clone(),
             identity: setup.identity.clone(),
             authority: setup.authority.clone(),
             versions: setup.peer_versions,

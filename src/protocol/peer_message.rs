@@ -93,6 +93,10 @@ pub struct Hello {
     pub quorum: Option<u64>,
     /// It leads, and fewer than its `quorum` are live: neither it nor the nodes that follow it serve.
     pub lacks_voters: bool,
+    /// The member from which it wants the log, in place of the leader.
+    pub upstream: Option<NodeName>,
+    /// It gets the log from there now.
+    pub is_fed: bool,
 }
 
 /// A committed entry that a member has flushed: every later run of its directory contains it.
@@ -176,6 +180,10 @@ struct Fields {
     quorum: Option<u64>,
     #[n(21)]
     lacks_voters: Option<bool>,
+    #[n(22)]
+    upstream: Option<NodeName>,
+    #[n(23)]
+    is_fed: Option<bool>,
 }
 
 impl Hello {
@@ -205,6 +213,8 @@ impl Hello {
             web_address: None,
             quorum: None,
             lacks_voters: false,
+            upstream: None,
+            is_fed: false,
         }
     }
 
@@ -277,6 +287,8 @@ impl Hello {
             web_address: self.web_address.clone(),
             quorum: self.quorum,
             lacks_voters: self.lacks_voters.then_some(true),
+            upstream: self.upstream.clone(),
+            is_fed: self.is_fed.then_some(true),
         };
         cbor::put(&mut body, &fields);
         body.freeze()
@@ -328,6 +340,8 @@ impl Hello {
             web_address: fields.web_address,
             quorum: fields.quorum,
             lacks_voters: fields.lacks_voters.unwrap_or_default(),
+            upstream: fields.upstream,
+            is_fed: fields.is_fed.unwrap_or_default(),
         })
     }
 }

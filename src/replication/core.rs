@@ -240,11 +240,14 @@ impl Core {
         let RosterEntry { id, name, role: membership, .. } = member;
         let is_own = id == self.member.id;
         let hello = if is_own { Some(self.peers.mesh().hello()) } else { self.peers.hello(id) };
+        let upstream = hello.as_ref().and_then(|hello| hello.upstream.clone());
         let hello = hello.filter(|_| report.is_some());
         NodeStatus {
             name,
             id,
             membership,
+            upstream,
+            is_fed: hello.as_ref().is_some_and(|hello| hello.is_fed),
             feature_level: view.configuration().run(id).feature_level,
             client_address: hello.as_ref().and_then(|hello| hello.client_address.clone()),
             http_address: hello.as_ref().and_then(|hello| hello.http_address.clone()),

@@ -18,6 +18,7 @@ mod bootstrap;
 mod consensus;
 mod core;
 mod error;
+mod feed;
 mod handle;
 mod members;
 mod proposing;

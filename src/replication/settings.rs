@@ -103,6 +103,8 @@ pub struct PeerSettings {
     pub seeds: Vec<NodeAddress>,
     /// Nodes that announce this name on the local network are dialled too.
     pub multicast: Option<String>,
+    /// The member from which a replica gets the log; `None`: the leader.
+    pub upstream: Option<NodeName>,
     /// The node's certificate and key.
     pub identity: Identity,
     /// The cluster's authority.

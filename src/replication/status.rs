@@ -205,6 +205,10 @@ pub struct NodeStatus {
     pub http_address: Option<NodeAddress>,
     /// Where browsers reach it, once its listener is open.
     pub web_address: Option<WebAddress>,
+    /// The member from which it wants the log, if it has been connected to this node.
+    pub upstream: Option<NodeName>,
+    /// It gets the log from there now.
+    pub is_fed: bool,
     /// Its report; `None` when it could not be reached.
     pub report: Option<NodeReport>,
     /// Its state hash at [`ClusterStatus::hash_index`].

@@ -149,6 +149,10 @@ events! {
     MEMBER_DEAD = "Q-218";
     /// This node was removed while it was silent; it starts again in the same process, to join anew.
     MEMBER_RETURNS = "Q-219";
+    /// This replica gets the log from its upstream.
+    FEED_BEGUN = "Q-220";
+    /// This replica gets the log from the leader, not from its upstream.
+    FEED_ENDED = "Q-221";
     /// The node is waiting; logged once until the reason changes.
     WAITING = "Q-230";
 

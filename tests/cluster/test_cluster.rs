@@ -162,6 +162,7 @@ impl TestCluster {
             peer: PeerSettings {
                 listen: self.address(node),
                 multicast: None,
+                upstream: None,
                 advertise: None,
                 seeds: match self.seeds.get(node) {
                     Some(seeds) => seeds.iter().map(seed).collect(),

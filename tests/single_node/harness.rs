@@ -172,6 +172,7 @@ impl Node {
             peer: PeerSettings {
                 listen: loopback(),
                 multicast: None,
+                upstream: None,
                 advertise: None,
                 seeds: Vec::new(),
                 identity: identity(),

@@ -1,6 +1,7 @@
 //! `quorate cluster`: the state of the cluster, and its members.
 
 pub(super) mod collectors;
+mod feed_tree;
 mod members;
 pub(super) mod metrics;
 pub(super) mod remotes;

@@ -192,7 +192,7 @@ fn render(status: &Value) -> String {
         None => String::new(),
     };
     format!(
-        "cluster {}  lineage {}  term {}  leader {}\nquorum {} of {}, {} live  feature level {}  hashes at {}\n{missing}{waits}{}",
+        "cluster {}  lineage {}  term {}  leader {}\nquorum {} of {}, {} live  feature level {}  hashes at {}\n{missing}{waits}{}{}",
         text(status, "cluster_id"),
         text(status, "lineage"),
         text(status, "term"),
@@ -202,7 +202,8 @@ fn render(status: &Value) -> String {
         text(quorum, "live"),
         feature_level(status),
         text(status, "hash_index"),
-        output::table(&heads, &rows)
+        output::table(&heads, &rows),
+        super::feed_tree::render(nodes)
     )
 }
 

@@ -384,7 +384,7 @@ fn record_of(entry: Entry) -> Record {
     Record { kind, index, term, payload: entry.payload().bytes().clone() }
 }
 
-fn entry_of(record: Record) -> io::Result<Entry> {
+pub(in crate::replication) fn entry_of(record: Record) -> io::Result<Entry> {
     let kind = match record.kind {
         RecordKind::Blank => Kind::Blank,
         RecordKind::Commands => Kind::Commands,

@@ -82,8 +82,8 @@ impl ConsensusLanes {
                 }
             }
             Lane::Forward => self.forwarded.serve(stream.peer, stream.receiver).await,
-            // Served by `JoinServer` and `Calls`.
-            Lane::Join | Lane::Call => {}
+            // Served by `JoinServer`, `Calls` and `FeedServer`.
+            Lane::Join | Lane::Call | Lane::Feed => {}
             Lane::Snapshot => {
                 let IncomingStream { sender, receiver, .. } = stream;
                 let received = receive_snapshot(&self.raft, &self.replica, sender, receiver).await;
@@ -263,7 +263,9 @@ fn accepted(result: &StreamAppendResult<Types>) -> bool {
 }
 
 /// The next append request, and whether it is a commit notice; `None` at the end of the lane or when it is malformed.
-async fn next_append(receiver: &mut FrameReceiver) -> Option<(AppendEntriesRequest<Types>, bool)> {
+pub(in crate::replication) async fn next_append(
+    receiver: &mut FrameReceiver,
+) -> Option<(AppendEntriesRequest<Types>, bool)> {
     let frame = receiver.next().await.ok()??;
     let is_notice = frame.kind == FRAME_NOTICE;
     if frame.kind != FRAME_APPEND && !is_notice {

@@ -123,6 +123,7 @@ impl Assembly {
         self.serve_members(&core, &voting, contact.clone(), &forwarded, streams);
         self.begin(&core.raft).await?;
         self.spawn_proposer(&core, &voting.pace, contact, forwarded);
+        Self::spawn_feed(&core);
         self.spawn_snapshotter(&core);
         self.spawn_scrubber(&core, restored.log_repairer.clone());
         self.spawn_lifecycle(&core, &voting, quarantine, is_diverged);

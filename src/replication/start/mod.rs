@@ -160,6 +160,7 @@ impl Replication {
         let (mut store, damage) = open_as_member(&directory, &name, &retention, &groups).await?;
         let mut hello = first_hello(&name, &directory, store.as_ref(), formation, &switches);
         (hello.version_min, hello.version_max) = peer.versions;
+        hello.upstream.clone_from(&peer.upstream);
         let returning = roster_to_return_to(&directory, &peer, &known);
         let mesh_settings = mesh_settings(peer, &directory, &known);
         let (mesh, mut streams) = Mesh::start(mesh_settings, hello, &groups.mesh)?;

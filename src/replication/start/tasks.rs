@@ -18,6 +18,8 @@ use crate::replication::bootstrap::data_dir::Directory;
 use crate::replication::bootstrap::directory_notes::{DirectoryNotes, publish};
 use crate::replication::consensus::pace::Pace;
 use crate::replication::core::Core;
+use crate::replication::feed::downstream::FeedClient;
+use crate::replication::feed::upstream::FeedServer;
 use crate::replication::members::committed::CommittedFile;
 use crate::replication::members::join::JoinServer;
 use crate::replication::members::lanes::ConsensusLanes;
@@ -55,6 +57,12 @@ impl Assembly {
         handlers.register(&mut lanes);
         JoinServer { replica: core.replica.clone(), peers: core.peers.clone() }
             .register(&mut lanes);
+        FeedServer {
+            raft: core.raft.clone(),
+            replica: core.replica.clone(),
+            state: self.state.subscribe(),
+        }
+        .register(&mut lanes);
         core.calls.register(&mut lanes);
         group.spawn("lanes", lanes.run(streams, group.stop_signal()));
     }
@@ -98,6 +106,20 @@ impl Assembly {
             clock: core.clock,
         };
         group.spawn("proposer", proposer.run(group.stop_signal()));
+    }
+
+    /// Starts to get the log from the node's upstream, if it has one.
+    pub(super) fn spawn_feed(core: &Core) {
+        let Some(upstream) = core.peers.mesh().hello().upstream else { return };
+        let group = &core.groups.consensus;
+        let client = FeedClient {
+            upstream,
+            raft: core.raft.clone(),
+            replica: core.replica.clone(),
+            peers: core.peers.clone(),
+            supervisor: group.clone(),
+        };
+        group.spawn("feed", client.run());
     }
 
     pub(super) fn spawn_snapshotter(&self, core: &Core) {

@@ -167,7 +167,7 @@ impl HostedCluster {
                 && nodes.iter().all(|node| {
                     node["state"] == "ready"
                         && node["state_hash"] == hash
-                        && node["membership"] == "voter"
+                        && matches!(node["membership"].as_str(), Some("voter" | "replica"))
                 });
             is_equal.then_some(())
         });

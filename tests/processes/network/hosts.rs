@@ -49,6 +49,12 @@ impl Namespace {
         format!("/proc/{}/ns/net", self.pid()).into()
     }
 
+    /// What its interface has sent so far, with all headers.
+    pub(crate) fn sent_bytes(&self) -> u64 {
+        let table = fs::read_to_string(format!("/proc/{}/net/dev", self.pid())).unwrap();
+        table.split_once("eth0:").unwrap().1.split_whitespace().nth(8).unwrap().parse().unwrap()
+    }
+
     /// A program that is to run in it.
     pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod cluster;
+mod edge;
 mod hosts;
 mod load;
 

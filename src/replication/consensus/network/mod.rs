@@ -41,6 +41,7 @@ use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::raft_codec::CodecError;
 use crate::replication::consensus::raft_types::{Snapshot, Types, Vote};
 use crate::replication::consensus::snapshot_transfer::send_snapshot;
+use crate::replication::feed::leader::without_fed_entries;
 use crate::replication::status::{NodeState, quarantined};
 use crate::supervisor::Supervisor;
 
@@ -185,7 +186,12 @@ impl RaftNetworkV2<Types> for PeerClient {
             let run = run().filter(|run| run_before == Some(*run));
             let version = run.and_then(|_| self.peers.version(NodeId(self.target)));
             let pipeline = Pipeline {
-                input: input.boxed(),
+                input: without_fed_entries(
+                    input.boxed(),
+                    &self.peers,
+                    NodeId(self.target),
+                    self.clock,
+                ),
                 sender,
                 receiver,
                 unanswered: Unanswered::new(version, self.reads.clone()),
@@ -427,12 +433,20 @@ impl Pipeline<'_> {
         }
         self.notices.overtake(self.clock.now());
         self.is_used = true;
-        self.sender.queue(FRAME_APPEND, &append_head_bytes(request))?;
-        for entry in &request.entries {
-            self.sender.queue_shared(FRAME_PAYLOAD, entry.payload().bytes().clone())?;
-        }
-        Ok(())
+        queue_append(&mut self.sender, request)
     }
+}
+
+/// Queues the frames of a request.
+pub(in crate::replication) fn queue_append(
+    sender: &mut FrameSender,
+    request: &AppendEntriesRequest<Types>,
+) -> Result<(), crate::peer::SendError> {
+    sender.queue(FRAME_APPEND, &append_head_bytes(request))?;
+    for entry in &request.entries {
+        sender.queue_shared(FRAME_PAYLOAD, entry.payload().bytes().clone())?;
+    }
+    Ok(())
 }
 
 /// Waits until `time`; for ever if it is `None`.

@@ -62,6 +62,8 @@ fn node_json(node: &NodeStatus) -> Value {
             "received_bytes": transfer.received_bytes,
             "file_bytes": transfer.file_bytes,
         })),
+        "upstream": node.upstream.as_ref().map(ToString::to_string),
+        "fed": node.is_fed,
     })
 }
 
@@ -94,6 +96,8 @@ mod tests {
             feature_level: FeatureLevel(2),
             client_address: NodeAddress::parse("127.0.0.1:7400").ok(),
             http_address: None,
+            upstream: None,
+            is_fed: false,
             web_address: WebAddress::parse("http://127.0.0.1:7403").ok(),
             state_hash: Some(0xff),
             report,
