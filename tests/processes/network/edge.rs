@@ -103,9 +103,9 @@ fn the_log_leaves_the_core_once() {
         let (before, config) = (cluster.hosts.host(1).sent_bytes(), cluster.client_of(1));
         let writing = cluster.hosts.host(1).spawn(move || async {
             let client = Client::connect(config).await.unwrap();
-            client.add_topic("large", Specification::plain(TopicType::Binary)).await.unwrap();
+            client.add_topic("large", Specification::plain(TopicType::String)).await.unwrap();
             for number in 0..200_u8 {
-                client.set("large", vec![number; VALUE_BYTES]).await.unwrap();
+                client.set("large", &*format!("{number:VALUE_BYTES$}")).await.unwrap();
             }
         });
         writing.join().unwrap();
