@@ -27,6 +27,7 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -289,6 +290,8 @@ def main() -> int:
     options.binary = os.path.abspath(options.binary)
     if os.geteuid():
         parser.error("file systems can be mounted by root only")
+    # Nodes are ended and disks unmounted on the way out.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     wrong = 0
     for size in options.sizes:
         for name in options.cases:
