@@ -1,0 +1,152 @@
+"""WebSockets to nodes, and the search for a node: connections in parallel, but one hello at a time."""
+
+import asyncio
+import random
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from ssl import SSLCertVerificationError, SSLContext
+from urllib.parse import urlsplit
+
+from websockets import ConnectionClosed, Subprotocol, WebSocketException
+from websockets.asyncio.client import ClientConnection, connect
+
+from ._values import MESSAGE_BYTES_MAX, Json, QuorateError, error_of
+
+ATTEMPT_S = 5  # For a connection, and for the answer to a hello.
+RECEIVED_BYTES_MAX = 64 << 20
+STAGGER_S = 0.3
+PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 1.0
+ADDRESSES_MAX = 64
+TRANSIENT = {106, 202, 209, 210, 216, 220, 223, *range(502, 510), 599}  # 202, 223: another connection has the session.
+ENDED = {201, 206, 222}
+
+
+def url_of(address: str) -> str:
+    parts = urlsplit(address)
+    if parts.username is not None:
+        raise ValueError(f"the address of {parts.hostname} contains credentials: give them as principal and password")
+    if parts.scheme not in ("http", "https", "ws", "wss") or not parts.hostname or parts.port == 0:
+        raise ValueError(f"{address!r} is no address of a node: write it like 'https://n1.example:7403'")
+    return f"{parts.scheme.replace('http', 'ws')}://{parts.netloc}{parts.path.rstrip('/')}/v1/ws"
+
+
+class Link:
+    def __init__(self, socket: ClientConnection) -> None:
+        self.received: deque[bytes] = deque()
+        self.silence = self.pinged = 0  # Ticks since the last message: now, and at the ping.
+        self.abort, self._socket = socket.transport.abort, socket
+        self._unsent: deque[bytes] = deque()
+        self._writer: asyncio.Task[None] | None = None
+
+    @classmethod
+    async def dial(cls, url: str, tls: SSLContext | None) -> "Link":
+        socket = await connect(
+            url,
+            host=urlsplit(url).hostname,  # With this, no redirect takes the credentials to another server.
+            proxy=None,
+            ssl=(tls or True) if url.startswith("wss:") else None,
+            subprotocols=[Subprotocol("quorate.json.1")],
+            open_timeout=ATTEMPT_S,
+            ping_interval=None,
+            max_size=RECEIVED_BYTES_MAX,
+        )
+        return cls(socket)
+
+    async def receive(self, timeout: float) -> bool:
+        """Whether `received` has lines in time. Cancelling it loses none."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while not self.received:
+                    self.received.extend((await self._socket.recv(decode=False)).splitlines())
+        return bool(self.received)
+
+    def send(self, line: bytes) -> None:
+        self._unsent.append(line)
+        if not self._writer or self._writer.done():
+            self._writer = asyncio.create_task(self._write())
+
+    async def _write(self) -> None:
+        with suppress(ConnectionClosed):
+            while self._unsent:
+                message = bytearray(self._unsent.popleft())
+                while self._unsent and len(message) + len(self._unsent[0]) < MESSAGE_BYTES_MAX:
+                    message += b"\n" + self._unsent.popleft()
+                await self._socket.send(message, text=True)
+
+
+class Search:
+    def __init__(self, urls: list[str], tls: SSLContext | None, greet: Callable[[Link], Awaitable[Json]]) -> None:
+        self.urls, self.tls, self._greet = list(dict.fromkeys(urls)), tls, greet
+        self.is_needed = asyncio.Event()
+        self.is_needed.set()
+        self.current = ""  # The address of the session's connection, while that is open.
+        self.welcome: Json = {}
+        self.secrets: list[str] = []  # That of the newest welcome, and the one that was sent for it.
+        self.failures: dict[str, Exception] = {}
+        self._turn = asyncio.Lock()
+
+    async def run(self) -> None:
+        """Ends with an error when no node will ever serve the session."""
+        attempts: dict[str, asyncio.Task[None]] = {}
+        pause = PAUSE_S_MIN
+        async with asyncio.TaskGroup() as group:
+            while await self.is_needed.wait():
+                urls = self.urls
+                for url in urls:
+                    is_free = url != self.current and (url not in attempts or attempts[url].done())
+                    # A welcome replaces the list, and so ends the round.
+                    if is_free and self.is_needed.is_set() and urls is self.urls:
+                        attempts[url] = group.create_task(self._attempt(url))
+                        await asyncio.wait([attempts[url]], timeout=STAGGER_S)
+                pause = min(2 * pause, PAUSE_S_MAX) if self.is_needed.is_set() else PAUSE_S_MIN
+                await asyncio.sleep(random.uniform(pause / 2, pause))
+
+    async def _attempt(self, url: str) -> None:
+        link = None
+        try:
+            link = await Link.dial(url, self.tls)
+            async with self._turn:
+                if not self.is_needed.is_set():
+                    return
+                line = await self._greet(link)
+            if "welcome" in line:
+                link = None
+                self._welcomed(url, line["welcome"])
+            else:
+                self._refused(url, line["refused"])
+                await asyncio.sleep(min(line["refused"].get("retry_ms", 0) / 1000, PAUSE_S_MAX))
+        except (OSError, EOFError, ValueError, WebSocketException) as error:
+            self.failures[url] = error
+            if not self.welcome and all(isinstance(self.failures.get(u), SSLCertVerificationError) for u in self.urls):
+                raise QuorateError(f"{url}: {error}: check the host, and give the cluster's ca.pem as tls") from error
+        finally:
+            if link:
+                link.abort()
+
+    def _welcomed(self, url: str, welcome: Json) -> None:
+        self.current, self.welcome, self.failures = url, welcome, {}
+        self.secrets = [welcome["secret"], *self.secrets[:1]]
+        self.is_needed.clear()
+        self._learn(welcome)
+        # When this node ends, all others get a part of its sessions.
+        self.urls = sorted(self.urls, key=lambda other: (other == url, random.random()))
+
+    def _refused(self, url: str, refusal: Json) -> None:
+        self._learn(refusal)
+        error = self.failures[url] = error_of(refusal)
+        if not self.welcome and error.code not in TRANSIENT:
+            raise error
+        # A node of another lineage may not know the session.
+        is_own = all(refusal.get(key) == self.welcome.get(key) for key in ("cluster", "lineage"))
+        if error.code in ENDED and (is_own or {getattr(self.failures.get(u), "code", 0) for u in self.urls} <= ENDED):
+            if error.code != 206 or len(self.secrets) < 2:
+                raise error
+            self.secrets, self.failures = self.secrets[1:], {}
+
+    def _learn(self, answer: Json) -> None:
+        for url in (url_of(node["address"]) for node in answer.get("nodes", ())):
+            # Credentials are sent without encryption only if the program has given such an address.
+            is_allowed = url.startswith("wss:") or any(known.startswith("ws:") for known in self.urls)
+            if is_allowed and url not in self.urls and len(self.urls) < ADDRESSES_MAX:
+                self.urls.append(url)

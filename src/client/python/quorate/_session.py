@@ -1,0 +1,238 @@
+"""One session, over all its connections: `docs/internals/protocol.md`, §5 and §8."""
+
+import asyncio
+import itertools
+import logging
+import math
+from collections.abc import Coroutine
+from ssl import SSLContext
+from time import monotonic
+from typing import Any
+
+from websockets import ConnectionClosed
+
+from ._connection import ATTEMPT_S, TRANSIENT, Link, Search
+from ._deliveries import Deliveries
+from ._queues import Inbox, Outbox, Request, dispatch
+from ._values import Event, Json, QuorateError, dump, error_of, load, position_of, text_of
+
+CLOSE_S = 2
+SEEN_S = 0.02
+READS_MAX = 64
+TICK_S = 0.25  # Silence is counted in steps: a program that has blocked its event loop has missed nothing.
+PATIENCE_TICKS_MIN, PATIENCE_TICKS_MAX = 4, 60
+
+
+class Session:
+    def __init__(self, urls: list[str], tls: SSLContext | None, hello: Json, buffer_bytes: int | None = None) -> None:
+        """With `buffer_bytes` it serves a subscription, and its only command is the selection."""
+        self.hello, self._buffer_bytes = hello, buffer_bytes
+        self.search = Search(urls, tls, self._greet)
+        self.outbox = Outbox()
+        self.events: Inbox[Event] = Inbox(self._report_soon)
+        self.handlers: dict[str, Inbox[Request]] = {}
+        # The end of the session sets both, so that nothing waits for ever.
+        self._is_connected, self._has_initial = asyncio.Event(), asyncio.Event()
+        self._end: Json = {}
+        self._deliveries = Deliveries(selects=buffer_bytes is not None)
+        self._reads: dict[int, asyncio.Future[Json]] = {}
+        self._read_numbers, self._read_permits = itertools.count(1), asyncio.Semaphore(READS_MAX)
+        self._patience, self._leave_at = PATIENCE_TICKS_MIN, math.inf
+        self._report: asyncio.TimerHandle | None = None
+        self._reader = self._searcher = self._spawn(self.search.run())
+
+    async def open(self, timeout: float, selector: str | None = None) -> None:
+        try:
+            await asyncio.wait_for(self._is_connected.wait(), timeout)
+        except TimeoutError:
+            reasons = "; ".join(f"{url}: {self.search.failures.get(url, 'no answer')}" for url in self.search.urls)
+            raise QuorateError(f"no session within {timeout} s: {reasons}") from None
+        if selector is not None:
+            await self.command({"select": {"scope": "", "selector": selector, "select": True}})
+            await self._has_initial.wait()
+        if self._end:
+            raise error_of(self._end["refused"])
+
+    async def command(self, command: Json) -> Json:
+        answer = self._end or await self.outbox.submit(command)
+        if "refused" in answer:
+            raise error_of(answer["refused"])
+        return answer
+
+    async def read(self, query: Json, timeout: float) -> Any:
+        try:
+            async with asyncio.timeout(timeout), self._read_permits:
+                while True:
+                    answer = await self._read_once({"deadline_ms": math.ceil(1000 * timeout), "query": query})
+                    if refusal := answer.get("refused"):
+                        if "retry_ms" not in refusal:
+                            raise error_of(refusal)
+                        await asyncio.sleep(refusal["retry_ms"] / 1000)
+                    elif answer:
+                        return answer.popitem()[1]
+                    elif "request" in query:
+                        raise QuorateError("the connection was lost; the request may have been received (603)", 603)
+        except TimeoutError:
+            code = 604 if "request" in query else 506
+            raise QuorateError(f"no answer within {timeout} s ({code})", code) from None
+
+    async def aclose(self) -> None:
+        try:
+            if not self._end and (unanswered := self.outbox.unanswered()):
+                await asyncio.wait(unanswered, timeout=CLOSE_S)
+            if self.outbox.link:
+                self.outbox.link.send(dump({"goodbye": True}))
+                self._searcher.cancel()
+                await asyncio.wait([self._reader], timeout=CLOSE_S)
+        finally:
+            self._finish(None)
+        await asyncio.wait([self._reader, self._searcher])
+
+    async def _read_once(self, read: Json) -> Json:
+        """The answer is empty if the connection ends first."""
+        while not (link := self.outbox.link):
+            if self._end:
+                return self._end
+            await self._is_connected.wait()
+        number = next(self._read_numbers)
+        link.send(dump({"r": number, "read": read}))
+        try:
+            return await self._reads.setdefault(number, asyncio.Future())
+        finally:
+            del self._reads[number]
+
+    async def _greet(self, link: Link) -> Json:
+        hello = self.hello
+        if before := self.search.welcome:
+            resume = {"session": before["session"], "secret": self.search.secrets[0], **self._deliveries.resume()}
+            hello = {**hello, "credentials": "anonymous", "resume": resume}
+            self._reader.cancel()  # What the hello says has to be true until the welcome.
+        try:
+            link.send(dump({"hello": hello}))
+            if not await link.receive(ATTEMPT_S) or self._end:
+                raise TimeoutError(f"no answer within {ATTEMPT_S} s")
+            line: Json = load(link.received.popleft())
+            if welcome := line.get("welcome"):
+                if welcome["last_request"] < self.outbox.first - 1:
+                    raise QuorateError("the cluster has lost acknowledged changes: connect again and check them")
+                logging.getLogger("quorate").info("session %s is on %s", welcome["session"], welcome["node"])
+                self._detach()
+                self._deliveries.welcome(welcome)
+                self.outbox.attach(link, welcome["limits"]["in_flight_max"])
+                self._is_connected.set()
+            return line
+        finally:
+            if self.outbox.link:
+                self._reader = self._spawn(self._serve(self.outbox.link))
+
+    async def _serve(self, link: Link) -> None:
+        idle = 1.25 * self.search.welcome["limits"]["beat_ms"] / 1000 / TICK_S
+        try:
+            while link is self.outbox.link:
+                link.silence += 1
+                if await link.receive(TICK_S):
+                    if link.pinged:
+                        self._patience = min(PATIENCE_TICKS_MIN * (link.silence - link.pinged), PATIENCE_TICKS_MAX)
+                    link.silence = link.pinged = 0
+                    self.search.is_needed.clear()
+                    while link.received:
+                        self._take(link, link.received.popleft())
+                elif link.silence >= idle + 3 * self._patience:
+                    self._lost({"code": 506})
+                elif not link.pinged and link.silence >= (2 if self._reads or self.outbox.unanswered() else idle):
+                    link.pinged = link.silence
+                    link.send(dump({"r": 0, "read": {"level": "stale", "query": "ping"}}))
+                elif 0 < link.pinged <= link.silence - self._patience and not self.search.is_needed.is_set():
+                    # The network may only be slow: the connection stays until another one has the session.
+                    self._patience = min(2 * self._patience, PATIENCE_TICKS_MAX)
+                    self.search.is_needed.set()
+                if monotonic() >= self._leave_at:
+                    self.search.is_needed.set()
+        except ConnectionClosed as closed:
+            self._lost({"code": closed.rcvd.code - 4000 if closed.rcvd and closed.rcvd.code > 4000 else 506})
+
+    def _take(self, link: Link, text: bytes) -> None:
+        match line := load(text):
+            case {"p": _} | {"item": _} | {"bulk_end": _}:
+                for event in self._deliveries.take(line):
+                    self._deliver(event, len(text) if event.kind == "value" else len(event.path) + 64)
+                self._report_soon()
+            case {"ok": [first, count, index]}:
+                entry, place = position_of(index)
+                for step in range(count):
+                    self._deliveries.answered(position := divmod((entry << 16) + place + step, 1 << 16))
+                    self.outbox.answer(first + step, {"index": text_of(position)})
+            case {"n": number, "index": index}:
+                self._deliveries.answered(position_of(index))
+                self.outbox.answer(number, line)
+            case {"r": number, "reply": reply} if number in self._reads and not self._reads[number].done():
+                self._deliveries.answered(position_of(reply["index"]))
+                self._reads[number].set_result(reply["answer"])
+            case {"call": call, "asked": {"request": asked}}:
+                dispatch(self.handlers, link, call, asked)
+            case {"throttled": {"first": first, "retry_ms": wait}}:
+                self.outbox.throttle(first, wait / 1000)
+            case {"suspended": {"code": code, "retry_ms": wait}}:
+                self._leave_at = monotonic() + (0 if code == 505 else wait / 1000)
+            case {"resumed": _}:
+                self._leave_at = math.inf
+                self.outbox.proceed()
+            case {"close": close}:
+                self._lost(close)
+
+    def _deliver(self, event: Event, size: int) -> None:
+        if self._buffer_bytes is None:
+            return
+        if self.events.size + size > self._buffer_bytes:
+            raise QuorateError(f"over {self._buffer_bytes} bytes of events wait: select less, or raise buffer_bytes")
+        self.events.put(event, size, self._deliveries.newest)
+        if event.kind == "initial":
+            self._has_initial.set()
+
+    def _report_soon(self) -> None:
+        self._report = self._report or asyncio.get_running_loop().call_later(SEEN_S, self._report_seen)
+
+    def _report_seen(self) -> None:
+        """A node sends 1 MiB of events beyond this. Before the initial values are complete, nobody takes any."""
+        self._report = None
+        seen = self.events.taken if self.events.size and self._has_initial.is_set() else self._deliveries.newest
+        if self.outbox.link and seen and not self._searcher.cancelling():
+            self.outbox.link.send(dump({"seen": text_of(seen)}))
+
+    def _lost(self, close: Json) -> None:
+        if close["code"] not in TRANSIENT:
+            return self._finish(error_of(close) if close["code"] else None)
+        self._deliveries.is_resetting |= close["code"] == 507  # A quarantined node may have sent wrong data.
+        self._detach()
+        self.search.is_needed.set()
+
+    def _detach(self) -> None:
+        if self.outbox.link:
+            self.outbox.link.abort()
+        self.outbox.link, self.search.current, self._leave_at = None, "", math.inf
+        self._is_connected.clear()
+        for answer in [*self._reads.values(), *(self.outbox.unanswered() if self._end else ())]:
+            if not answer.done():
+                answer.set_result(self._end)
+
+    def _finish(self, error: QuorateError | None) -> None:
+        reason = error or QuorateError("the client is closed: connect again")
+        self._end = self._end or {"refused": {"code": reason.code, "text": str(reason)}}
+        self._detach()
+        self._is_connected.set()
+        self._has_initial.set()
+        self._reader.cancel()
+        self._searcher.cancel()
+        self.events.end(error)
+        for inbox in self.handlers.values():
+            inbox.end(error)
+
+    def _spawn(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        def check(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()):
+                error = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
+                self._finish(error if isinstance(error, QuorateError) else QuorateError(f"bad answer: {error!r}", 103))
+
+        task = asyncio.create_task(work)
+        task.add_done_callback(check)
+        return task

@@ -1,0 +1,225 @@
+"""The client with real nodes."""
+
+import asyncio
+import math
+import signal
+import ssl
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any
+
+import quorate
+from dev_cluster import ClusterCase, next_value
+from quorate._session import Session
+
+VALUES: dict[quorate.TopicType, list[Any]] = {
+    "json": [{"a": [1, 2**70, "é\u2028\n"]}, None, "text", False],
+    "string": ["", "a\r\n\x85😀", None],
+    "binary": [b"", bytes(range(256)) * 4096],
+    "int64": [0, 2**63 - 1, -(2**63), None],
+    "double": [-0.0, 1e300, math.inf, -math.inf, math.nan, None],
+}
+
+
+class Calls(ClusterCase):
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        self.client = await self.enterAsyncContext(self.cluster.connect())
+
+    async def test_values_of_every_type_come_back(self) -> None:
+        async with self.client.subscribe(*VALUES) as events:
+            for kind, values in VALUES.items():
+                self.assertEqual([await self.client.add(kind, kind) for _ in range(2)], [True, False])
+                for value in values:
+                    version = await self.client.set(kind, value, type=kind)
+                    event, [topic] = await next_value(events), await self.client.fetch(kind)
+                    self.assertEqual(repr((event.value, topic.value, event.version)), repr((value, value, version)))
+                self.assertIsNone(await self.client.set(kind, values[-1], type=kind))
+                self.assertEqual(repr([row.value for row in await self.client.history(kind)]), repr(values))
+
+    async def test_a_number_with_too_many_digits_is_read(self) -> None:
+        await self.cluster.command("topics", "set", "digits", "7" * 5000, "--add", "json")
+        self.assertEqual((await self.client.fetch("digits"))[0].value, Decimal("7" * 5000))
+
+    async def test_bad_input_does_not_end_the_session(self) -> None:
+        wrong: list[Any] = [(math.nan, None), ({1}, None), ("\ud800", None), (2**63, "int64"), (1.5, "int64")]
+        wrong += [(1, "string"), ("a", "binary"), ("1", "double"), (1, "float")]
+        for value, kind in wrong:
+            with self.assertRaises((TypeError, ValueError)):
+                await self.client.set("bad", value, type=kind)
+        for code, call in [
+            (301, self.client.set("bad", 1)),
+            (303, self.client.set("a//b", 1)),
+            (308, self.client.set("bad", "x" * 1_100_000, add=True)),
+            (308, self.client.set("bad", "x" * 3_000_000, add=True)),
+            (110, self.client.set("bad", 1, if_version="yesterday")),
+            (304, self.client.add("bad", "json", {"NO": "1"})),
+            (309, self.client.fetch("?(")),
+            (309, self.client.subscribe("?(").__aenter__()),
+            (309, self.client.subscribe().__aenter__()),
+            (301, self.client.history("bad")),
+        ]:
+            with self.subTest(code), self.fails(code):
+                await call
+        assert self.client._session.outbox.link
+        self.client._session.outbox.link.abort()
+        self.assertTrue(await self.client.add("bad", "json", {"CONFLATION": "off"}))
+        with self.fails(302):
+            await self.client.set("bad", 1, add=True)
+
+    async def test_long_answers_are_read_page_by_page(self) -> None:
+        paths = [f"pages/{number:04}" for number in range(2500)]
+        await asyncio.gather(*(self.client.set(path, "x" * 900, add=True) for path in paths))
+        for limit in (None, 0, 2000):
+            self.assertEqual([topic.path for topic in await self.client.fetch("?pages/", limit=limit)], paths[:limit])
+        found = await asyncio.gather(*(self.client.fetch(path) for path in paths[:200]))
+        self.assertEqual([topic.path for [topic] in found], paths[:200])
+        with self.fails(0, "buffer_bytes"):
+            await self.client.subscribe("?pages/", buffer_bytes=100_000).__aenter__()
+        self.assertEqual([await self.client.remove("?pages/") for _ in range(2)], [2500, 0])
+
+        versions = await asyncio.gather(*(self.client.set("past", number, add=True) for number in range(2500)))
+        rows = await self.client.history("past")
+        self.assertEqual([(row.value, row.version) for row in rows], list(enumerate(versions)))
+        self.assertEqual(await self.client.history("past", newest_first=True, limit=1200), rows[::-1][:1200])
+        self.assertEqual(await self.client.history("past", start=versions[2490]), rows[2490:])
+        self.assertEqual(await self.client.history("past", start=rows[0].time, limit=1), rows[:1])
+        self.assertEqual(await self.client.history("past", start=rows[-1].time + timedelta(hours=1)), [])
+
+    async def test_a_slow_loop_keeps_little_and_misses_nothing(self) -> None:
+        await self.client.add("slow", "json", {"CONFLATION": "off"})
+        # It would fail if the node sent all 12 MB.
+        async with self.client.subscribe("slow", buffer_bytes=3 << 20) as events:
+            await asyncio.gather(*(self.client.set("slow", [number, "x" * 2000]) for number in range(6000)))
+            await asyncio.sleep(0.5)
+            for number in range(6000):
+                self.assertEqual((await next_value(events)).value[0], number)
+            with self.assertRaises(TimeoutError):
+                await asyncio.wait_for(anext(events), 0.05)
+            await self.client.set("slow", "after a cancelled wait")
+            self.assertEqual((await anext(events)).value, "after a cancelled wait")
+        self.assertEqual([event async for event in events], [])
+
+    async def test_connections_are_cut_around_the_initial_values(self) -> None:
+        paths = [f"cuts/{number}" for number in range(2000)]
+        await asyncio.gather(*(self.client.set(path, 0, add=True) for path in paths))
+        own = self.client._session
+        for step, lines in enumerate([-1, 0, 1, 2, 3, 1000, 2003], 1):
+            session = CutSession(own.search.urls, None, own.hello, 1 << 24)
+            session.lines = lines
+            if lines < 0:
+                # No node has the selection when the session moves.
+                await session.open(15)
+                session._lost({"code": 506})
+            writes = (self.client.set(path, step) for path in paths)
+            await asyncio.gather(session.open(15, "?cuts/"), *writes)
+            values: dict[str, int] = {}
+            missing = set(paths)
+            while missing:
+                event = await next_value(session.events)
+                self.assertGreater(event.value, values.get(event.path, -1), lines)
+                values[event.path] = event.value
+                if event.value == step:
+                    missing.remove(event.path)
+            self.assertGreater(session.search.welcome["epoch"], 1)
+            await session.aclose()
+
+    async def test_a_topic_dropped_for_slowness_returns_by_a_reset_after_a_move(self) -> None:
+        await self.client.add("dropped", "json", {"CONFLATION": "unsubscribe"})
+        own = self.client._session
+        session = Session(own.search.urls, None, own.hello, 3 << 20)
+        self.addAsyncCleanup(session.aclose)
+        await session.open(15, "dropped")
+        await asyncio.gather(*(self.client.set("dropped", [number, "x" * 2000]) for number in range(8000)))
+        async with asyncio.timeout(30):
+            while (await anext(session.events)).reason != "back_pressure":
+                pass
+            session._lost({"code": 506})
+            while (await anext(session.events)).kind != "reset":
+                pass
+            events = [await anext(session.events) for _ in range(3)]
+        self.assertEqual([event.kind for event in events], ["subscribed", "value", "initial"])
+        self.assertEqual((events[1].value[0], events[1].initial), (7999, True))
+        self.assertEqual(await self.client.set("dropped", 0), (await anext(session.events)).version)
+
+    async def test_requests(self) -> None:
+        async with self.cluster.connect(self.cluster.urls[1]) as server:
+            async with server.handle("ask") as requests:
+                asking = asyncio.create_task(self.client.request("ask/a", b"\xff"))
+                request = await anext(requests)
+                request.respond(2**60, type="int64")
+                self.assertEqual((request.path, request.value, await asking), ("ask/a", b"\xff", 2**60))
+                asking = asyncio.create_task(self.client.request("ask", 1))
+                (await anext(requests)).reject("not today")
+                with self.fails(605, "not today"):
+                    await asking
+                with self.fails(604):
+                    await self.client.request("ask", 1, timeout=0.1)
+                with self.fails(601):
+                    await server.handle("ask").__aenter__()
+            await server.add("after the handler")
+            with self.fails(602):
+                await server.request("ask", 1)
+
+    async def test_credentials(self) -> None:
+        with self.fails(402):
+            await self.cluster.connect(password="wrong").__aenter__()
+        with self.fails(403):
+            await self.cluster.connect(principal=None).__aenter__()
+        token = await self.cluster.command("security", "add-token", "admin")
+        async with self.cluster.connect(principal=None, token=token, properties={"$ClientId": "one"}) as client:
+            async with client.subscribe("token") as events:
+                self.assertEqual(await client.set("token", 1, add=True), (await next_value(events)).version)
+        with self.fails(0, "closed"):
+            await client.fetch("token")
+
+    async def test_the_end_of_a_session_reaches_loops_and_calls(self) -> None:
+        async with self.cluster.connect(properties={"team": "red"}) as client:
+            async with client.subscribe("none") as events, client.handle("red") as requests:
+                await self.cluster.command("sessions", "close", "--filter", "team is 'red'")
+                for call in (next_value(events), anext(requests), client.set("none", 1), client.fetch("none")):
+                    with self.fails(221):
+                        await call
+
+    async def test_when_a_node_is_silent_everything_moves(self) -> None:
+        async with self.client.subscribe("silent") as events, self.client.handle("silent") as requests:
+            node = self.client._session.search.welcome["node"]
+            self.cluster.signal(node, signal.SIGSTOP)
+            self.addCleanup(self.cluster.signal, node, signal.SIGCONT)
+            async with asyncio.timeout(30):
+                self.assertEqual(await self.client.set("silent", 1, add=True), (await next_value(events)).version)
+                asking = asyncio.create_task(self.client.request("silent", 1))
+                (await anext(requests)).respond(2)
+                self.assertEqual(await asking, 2)
+
+
+class CutSession(Session):
+    """Its connection ends after so many lines."""
+
+    lines = 0
+
+    def _take(self, link: Any, text: bytes) -> None:
+        self.lines -= 1
+        if self.lines == -1:
+            link.received.clear()
+            self._lost({"code": 506})
+        else:
+            super()._take(link, text)
+
+
+class Tls(ClusterCase):
+    async def test_the_authority_of_the_cluster_is_needed(self) -> None:
+        self.cluster.stop()
+        for file in self.cluster.dir.glob("n?/node.toml"):
+            file.write_text(file.read_text().replace("plain = true", ""))
+        self.cluster.start()
+        url, authority = self.cluster.urls[0].replace("http", "https"), self.cluster.dir / "ca.pem"
+        with self.fails(0, "ca.pem"):
+            await self.cluster.connect(url).__aenter__()
+        # The default from Python 3.13 on.
+        strict = ssl.create_default_context(cafile=authority)
+        strict.verify_flags |= ssl.VERIFY_X509_STRICT
+        async with self.cluster.connect(url, tls=authority) as writer, self.cluster.connect(url, tls=strict) as reader:
+            async with reader.subscribe("a") as events:
+                self.cluster.signal("n1", signal.SIGKILL)
+                self.assertEqual(await writer.set("a", 1, add=True), (await next_value(events)).version)

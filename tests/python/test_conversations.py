@@ -1,0 +1,115 @@
+"""The conversations of `docs/internals/protocol.md`, §11."""
+
+import asyncio
+from typing import Any
+
+from dev_cluster import ROOT
+from fake_node import STEP_S, URLS, FakeCase, Peer
+from quorate._connection import url_of
+from quorate._session import Session
+
+LEFT_OUT = {
+    # A WebSocket has one stream.
+    "bulk-before-its-announcement",
+    "initial-values-complete-in-order",
+    "value-before-its-topic",
+    # A subscription starts in the present, and its selection is the only command of its session.
+    "started-in-the-past",
+    "reset-of-nothing",
+    "unfinished-change-holds-the-position",
+}
+
+
+def position(text: str) -> str | None:
+    return None if text == "none" else text if "." in text else f"{text}.0"
+
+
+class Conversations(FakeCase):
+    async def converse(self, text: str) -> None:
+        self.session = Session([url_of(URLS["n1"])], None, {}, 1 << 20 if "program subscribes" in text else None)
+        self.addAsyncCleanup(self.session.aclose)
+        self.answers: list[asyncio.Future[Any]] = []
+        peers: dict[str, Peer] = {}
+        early: dict[str, Peer] = {}
+        for line in (line for line in text.splitlines() if line and not line.startswith("#")):
+            facts = dict(word.partition("=")[::2] for word in line.split())
+            match line.split():
+                case ["program", verb, *words]:
+                    await asyncio.wait_for(self.program(verb, words), STEP_S)
+                case [node, "<", "connects"]:
+                    early[node] = await self.accept(node)
+                    await asyncio.sleep(0.1)
+                    self.assertTrue(early[node].lines.empty())
+                case [node, "<", "hello", *_]:
+                    peers[node] = early.pop(node) if node in early else await self.accept(node)
+                    peers[node].is_silent = "connects quickly" in text
+                    resume = (await peers[node].next())["hello"].get("resume", {})
+                    self.assertEqual(resume.get("secret"), facts.get("secret"), line)
+                    self.assertEqual(resume.get("position"), position(facts.get("position", "none")), line)
+                    self.assertEqual(resume.get("initial_missing", False), "missing" in facts, line)
+                    self.assertGreaterEqual(float(resume.get("seen") or 0), int(facts.get("seen", 0)), line)
+                case [node, "<", "leaves"]:
+                    await asyncio.wait_for(peers[node].socket.wait_closed(), STEP_S)
+                case [node, "<", verb, number, *words]:
+                    self.assertEqual(await peers[node].next(), {"n": int(number), "command": {verb: words}}, line)
+                case [node, ">", "cut"]:
+                    peers[node].socket.transport.close()
+                case [node, ">", "welcome", verdict, *_]:
+                    await peers[node].welcome({verdict: {}}, int(facts.get("last", 0)))
+                case [_, ">", "bulk", *_]:
+                    pass
+                case [node, _, *words]:
+                    await peers[node].send(**line_of(words, facts))
+
+    async def program(self, verb: str, words: list[str]) -> None:
+        if verb in ("subscribes", "updates"):
+            self.answers.append(self.session.outbox.submit({"select" if words else "update": words}))
+        elif verb == "has":
+            for _ in range(int(words[0])):
+                self.assertIn("index", await self.answers.pop(0))
+        elif verb == "ends":
+            with self.fails(0, "lost acknowledged") if words == ["lost"] else self.fails(int(words[0])):
+                await anext(self.session.events)
+        elif verb == "receives":
+            for word in words:
+                event = await anext(self.session.events)
+                value = f"{event.path}{':' if event.initial else '='}{event.value}@{event.version.split('.')[0]}"
+                shown = {"subscribed": f"+{event.path}", "value": value, "initial": "current"}
+                self.assertEqual(shown.get(event.kind, event.kind), word)
+
+
+def line_of(words: list[str], facts: dict[str, str]) -> dict[str, Any]:
+    head = {"p": position(words[1]), "last": "more" not in facts}
+    match words:
+        case ["refused" | "close" as kind, code, *_]:
+            origin = {} if facts.get("lineage") == "none" else {"cluster": "1", "lineage": facts.get("lineage", "9")}
+            return {kind: {"code": int(code), **origin}}
+        case ["acknowledged", numbers]:
+            first, last = map(int, numbers.split(".."))
+            return {"ok": [first, last - first + 1, f"{first}.0"]}
+        case ["throttled", number]:
+            return {"throttled": {"first": int(number), "retry_ms": 5}}
+        case ["events" | "reset" | "progress" as kind, at, *_]:
+            return {"p": position(at), kind: {"lineage": "9", "reason": words[-1]}}
+        case ["subscribed", _, topic, path, *_]:
+            return {**head, "sub": {"t": topic, "path": path, "type": "json"}}
+        case ["value", _, topic, value, *_]:
+            return {**head, "t": topic, "v": value}
+        case ["initial", at, request, bulk]:
+            return {"p": position(at), "initial": {"request": int(request), "bulk": int(bulk)}}
+        case ["lagged", _, skipped]:
+            return {**head, "lagged": {"skipped": int(skipped)}}
+        case ["item", _, topic, path, value, version]:
+            return {"item": {"t": topic, "path": path, "type": "json"}, "v": value, "version": position(version)}
+        case ["end", _]:
+            return {"bulk_end": {}}
+    raise ValueError(f"no such step: {words}")
+
+
+for file in (ROOT / "tests/fixtures/protocol/conversations").iterdir():
+    if file.stem not in LEFT_OUT:
+
+        async def test(self: Conversations, text: str = file.read_text()) -> None:
+            await self.converse(text)
+
+        setattr(Conversations, f"test_{file.stem}", test)

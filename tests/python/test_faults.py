@@ -1,0 +1,113 @@
+"""Cancellation, limits and faults at chosen moments."""
+
+import asyncio
+import time
+
+import quorate
+from fake_node import URLS, FakeCase, Peer
+from quorate._connection import Search, url_of
+
+
+class Faults(FakeCase):
+    async def asyncSetUp(self) -> None:
+        await super().asyncSetUp()
+        connecting = self.enterAsyncContext(quorate.connect(URLS["n1"]))
+        self.client, self.peer = await asyncio.gather(connecting, self.greet("n1"))
+
+    async def greet(self, name: str) -> Peer:
+        peer = await self.accept(name)
+        self.assertIn("hello", await peer.next())
+        await peer.welcome()
+        return peer
+
+    async def expect(self, *commands: tuple[int, str]) -> None:
+        lines = [await self.peer.next() for _ in commands]
+        self.assertEqual(tuple((line["n"], line["command"]["set_topic"]["path"]) for line in lines), commands)
+
+    async def test_cancelled_changes_leave_no_gap_over_throttling_and_a_move(self) -> None:
+        calls = {path: asyncio.create_task(self.client.set(path, 1)) for path in "abcde"}
+        await self.expect((1, "a"), (2, "b"), (3, "c"))
+        for path in "bd":
+            calls.pop(path).cancel()
+        await self.peer.send(throttled={"first": 2, "retry_ms": 60_000})
+        await asyncio.sleep(0.1)
+        self.assertTrue(self.peer.lines.empty())
+        await self.peer.send(resumed=True)
+        await self.expect((2, "b"), (3, "c"))
+        await self.peer.send(suspended={"code": 503, "retry_ms": 10})
+        self.peer = await self.greet("n2")
+        await self.expect((1, "a"), (2, "b"), (3, "c"))
+        await self.peer.send(ok=[1, 3, "1.65535"])
+        await self.expect((4, "e"))
+        await self.peer.send(ok=[4, 1, "3.0"])
+        self.assertEqual(await asyncio.gather(*calls.values()), ["1.65535", "2.1", "3.0"])
+
+    async def test_reads_are_sent_again_but_requests_are_not(self) -> None:
+        asking = asyncio.create_task(self.client.request("a", 1))
+        fetching = asyncio.create_task(self.client.fetch("a"))
+        await self.peer.next()
+        await self.peer.socket.close()
+        peer = await self.greet("n2")
+        await peer.answer((await peer.next())["r"], {"refused": {"code": 503, "retry_ms": 5}})
+        await peer.answer((await peer.next())["r"], {"rows": {"rows": []}})
+        self.assertEqual(await fetching, [])
+        with self.fails(603):
+            await asking
+
+    async def test_the_old_connection_serves_after_a_failed_move(self) -> None:
+        setting = asyncio.create_task(self.client.set("a", 1))
+        await self.peer.send(suspended={"code": 503, "retry_ms": 0})
+        other = await self.accept("n2")
+        await other.next()
+        await self.peer.send(resumed=True)
+        await self.peer.send(ok=[1, 1, "1.0"])
+        await asyncio.sleep(0.1)
+        self.assertFalse(setting.done())
+        await other.send(refused={"code": 503})
+        self.assertEqual(await setting, "1.0")
+
+    async def test_a_blocked_event_loop_is_no_silent_node(self) -> None:
+        time.sleep(2)
+        await asyncio.sleep(0.3)
+        self.assertTrue(self.arrivals["n2"].empty())
+
+    async def test_waiting_requests_are_limited(self) -> None:
+        handling = asyncio.create_task((handler := self.client.handle("a")).__aenter__())
+        await self.peer.send(ok=[(await self.peer.next())["n"], 1, "1.0"])
+        await handling
+        request = {"path": "a", "handler": "a", "value": {"json": 1}, "sender": "1"}
+        for call in range(257):
+            await self.peer.send(call=call, asked={"request": request})
+        rejection = {"rejected": "256 requests wait for the handler"}
+        self.assertEqual(await self.peer.next(), {"call": 256, "answer": rejection})
+        await handler.__aexit__(None, None, None)
+        await self.peer.send(ok=[(await self.peer.next())["n"], 1, "2.0"])
+
+    async def test_an_unreadable_line_ends_the_session(self) -> None:
+        await self.peer.socket.send("{")
+        with self.fails(103):
+            await self.client.set("a", 1)
+
+    async def test_a_cancelled_subscription_closes_its_connection(self) -> None:
+        subscribing = asyncio.create_task(self.client.subscribe("a").__aenter__())
+        peer = await self.greet("n1")
+        await peer.next()
+        subscribing.cancel()
+        await peer.socket.wait_closed()
+        with self.assertRaises(asyncio.CancelledError):
+            await subscribing
+
+    async def test_a_failed_connect_says_why(self) -> None:
+        with self.fails(0, "127.0.0.1.*no answer"):
+            await quorate.connect(URLS["n2"], timeout=0.2).__aenter__()
+        for address in (URLS["n2"].removeprefix("http://"), URLS["n2"].replace("//", "//ann:secret@")):
+            with self.assertRaisesRegex(ValueError, "^(?!.*secret).*address"):
+                await quorate.connect(address).__aenter__()
+
+    async def test_a_client_with_tls_uses_no_plain_address(self) -> None:
+        with self.assertRaisesRegex(ValueError, "https://"):
+            await quorate.connect(URLS["n2"], tls="ca.pem").__aenter__()
+        secure = [url.replace("http", "https") for url in URLS.values()]
+        search = Search([url_of(secure[0])], None, self.client._session._greet)
+        search._learn({"nodes": [{"address": URLS["n2"]}, {"address": secure[1]}]})
+        self.assertEqual(search.urls, list(map(url_of, secure)))

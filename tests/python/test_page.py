@@ -1,0 +1,27 @@
+"""The examples of `docs/python.md` have correct types, and print what the page shows."""
+
+import re
+import subprocess
+import sys
+import textwrap
+
+from dev_cluster import ROOT, ClusterCase
+
+
+class Page(ClusterCase):
+    def test_examples(self) -> None:
+        page = (ROOT / "docs/python.md").read_text()
+        page = re.sub(r"http://127\.0\.0\.1:74(\d)3", lambda found: self.cluster.urls[int(found[1])], page)
+        frame, *examples = re.findall(r"```python\n(.*?)```", page, re.S)
+        outputs = re.findall(r"```text\n(.*?)```", page, re.S)
+        self.assertEqual(len(examples), 5)
+        folder = self.cluster.dir.parent
+        for number, (example, output) in enumerate(zip(examples, outputs, strict=True)):
+            file = folder / f"example_{number}.py"
+            file.write_text(frame.replace("    ...\n", textwrap.indent(example, "    ")))
+            ran = subprocess.run([sys.executable, file], cwd=folder, capture_output=True, text=True, timeout=60)
+            self.assertEqual((ran.stderr, ran.stdout, ran.returncode), ("", output, 0))
+        (folder / "mypy.ini").write_text(
+            "[mypy]\n[mypy-pandas]\nignore_missing_imports = true\nfollow_imports = skip\n"
+        )
+        subprocess.run([sys.executable, "-m", "mypy", "--strict", *folder.glob("*.py")], cwd=folder, check=True)
