@@ -11,8 +11,8 @@ use tokio::sync::mpsc;
 
 use super::end::End;
 use super::failure_detector::LastSeen;
+use crate::client::deliveries::event::Event;
 use crate::client::deliveries::{Flushed, SubscriptionState, Taken, Violation};
-use crate::client::event::Event;
 use crate::client::shared::Shared;
 use crate::domain::id::Position;
 use crate::protocol::delivery::{BulkMessage, BulkPurpose, EventMessage};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Announced, Replay, SubscriptionState, Taken, Violation};
-use crate::client::event::Event;
+use crate::client::deliveries::event::Event;
 use crate::domain::id::{Index, Lineage, Position};
 use crate::domain::topic::headers::Headers;
 use crate::protocol::delivery::{self, EventMessage, NewValue, NotifiedChange, UnsubscribeReason};

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::event_queue::Waiting;
-use crate::client::event::Event;
+use crate::client::deliveries::event::Event;
 use crate::domain::id::{Position, TopicId};
 use crate::domain::selector::Selector;
 use crate::domain::topic::path::TopicPath;

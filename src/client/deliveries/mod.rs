@@ -4,6 +4,7 @@
 //! Plain state without I/O. It takes decoded frames of the event stream and of bulk streams, drops
 //! duplicates, and queues batches of events for each local stream.
 
+pub(super) mod event;
 mod event_queue;
 mod event_stream;
 mod local_streams;
@@ -17,12 +18,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
+use event::{Event, Topic};
 use event_stream::Stream;
 use local_streams::LocalStreams;
 pub(super) use local_streams::{Flushed, StreamKind};
 use topic_table::{Known, KnownTopics};
 
-use super::event::{Event, Topic};
 use crate::domain::id::{Index, LOCAL, Lineage, Position, TopicId};
 use crate::domain::topic::headers::Headers;
 use crate::entropy::HashMap;

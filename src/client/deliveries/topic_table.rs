@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::event_queue::Waiting;
-use crate::client::event::{Event, Topic};
+use crate::client::deliveries::event::{Event, Topic};
 use crate::domain::id::{Index, Position, TopicId};
 use crate::domain::limits::VALUE_BYTES_MAX;
 use crate::domain::topic::headers::Headers;

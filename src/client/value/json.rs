@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 
 use crate::client::completion::Answered;
+use crate::client::deliveries::event::{Event, EventStream, Topic};
 use crate::client::error::RequestError;
-use crate::client::event::{Event, EventStream, Topic};
 use crate::client::reading::FetchedTopic;
 use crate::client::value::{Value, arguments};
 use crate::client::{Client, Response, TopicPath};

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::sync::{mpsc, watch};
 
-use super::connection::state::ConnectionState;
-use super::error::SessionEnded;
-use super::value::Value;
+use crate::client::connection::state::ConnectionState;
+use crate::client::error::SessionEnded;
+use crate::client::value::Value;
 use crate::domain::id::{Lineage, Position, TopicId};
 use crate::domain::topic::headers::Headers;
 use crate::domain::topic::path::TopicPath;
@@ -38,7 +38,7 @@ pub struct Topic {
 impl Topic {
     /// Whether the topic has `DONT_RETAIN_VALUE`. The client keeps no value for later subscribers
     /// either.
-    pub(super) fn passes_values_on(&self) -> bool {
+    pub(in crate::client) fn passes_values_on(&self) -> bool {
         self.properties.get("DONT_RETAIN_VALUE").is_some_and(|set| set == "true")
     }
 }
@@ -170,7 +170,7 @@ impl Event {
     }
 
     /// The size of the event's value and headers, in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::client) fn bytes(&self) -> usize {
         match self {
             Self::Value { value, headers, .. } => {
                 value.as_ref().map_or(0, Bytes::len) + headers.as_bytes().len()
@@ -214,16 +214,16 @@ impl Event {
 /// Dropping the stream ends the subscription.
 #[derive(Debug)]
 pub struct EventStream {
-    pub(super) batches: mpsc::Receiver<Vec<Event>>,
-    pub(super) batch: std::vec::IntoIter<Event>,
-    pub(super) states: watch::Receiver<ConnectionState>,
-    pub(super) guard: Guard,
+    pub(in crate::client) batches: mpsc::Receiver<Vec<Event>>,
+    pub(in crate::client) batch: std::vec::IntoIter<Event>,
+    pub(in crate::client) states: watch::Receiver<ConnectionState>,
+    pub(in crate::client) guard: Guard,
 }
 
 /// Ends a subscription when its stream is dropped.
-pub(super) struct Guard {
-    pub(super) subscription: u64,
-    pub(super) unsubscribe: Box<dyn Fn() + Send + Sync>,
+pub(in crate::client) struct Guard {
+    pub(in crate::client) subscription: u64,
+    pub(in crate::client) unsubscribe: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Drop for Guard {
