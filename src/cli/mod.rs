@@ -17,13 +17,21 @@ mod security;
 mod sessions;
 mod topics;
 
+use std::sync::LazyLock;
+
 use clap::{Parser, Subcommand};
 
 use crate::supervisor::ExitCode;
 
+/// The build of a release names its commit.
+static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("QUORATE_COMMIT") {
+    Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
+    None => env!("CARGO_PKG_VERSION").to_owned(),
+});
+
 /// A persistent, log-structured, clustered topic server.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, propagate_version = true, max_term_width = 100)]
+#[command(name = "quorate", version = VERSION.as_str(), propagate_version = true, max_term_width = 100)]
 #[command(after_help = "Examples:
   quorate demo                                 the main job on a scratch cluster
   quorate dev --dir data                       three nodes on loopback until Ctrl-C
@@ -93,6 +101,8 @@ enum Subcommands {
     Config(nodes::configuration::Arguments),
     /// Print shell completions.
     Completions(completions::Arguments),
+    /// Write a man page for each command.
+    Man(completions::ManArguments),
 }
 
 /// Parses the command line, runs the subcommand and gives the process's exit code.
@@ -139,6 +149,7 @@ pub fn main() -> std::process::ExitCode {
         Subcommands::Cert(arguments) => certificate::run(arguments),
         Subcommands::Config(arguments) => nodes::configuration::run(arguments),
         Subcommands::Completions(arguments) => completions::run(&arguments),
+        Subcommands::Man(arguments) => completions::write_man_pages(&arguments),
     };
     match result {
         Ok(code) => code.0.into(),

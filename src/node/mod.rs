@@ -59,6 +59,7 @@ pub use crate::replica::Retention;
 use crate::replication::Replication;
 use crate::supervisor::Supervisor;
 use crate::telemetry::event;
+use crate::telemetry::health::Health;
 
 /// How long a task has to end after its signal.
 const TASK_PATIENCE: Duration = Duration::from_secs(2);
@@ -77,6 +78,7 @@ pub struct Node {
     /// `None` on a simulated machine, and if the default port was taken.
     web_address: Option<WebAddress>,
     generated_password: Option<String>,
+    health: Health,
 }
 
 /// The addresses at which a node listens.
@@ -143,6 +145,11 @@ impl Node {
     #[must_use]
     pub fn generated_password(&self) -> Option<&str> {
         self.generated_password.as_deref()
+    }
+
+    /// What its probes answer.
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
     }
 
     /// What serves its clients.

@@ -125,7 +125,7 @@ pub(super) async fn build(
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);
-    spawn_health(supervisor, &replication, health, waiting, kept_out, clock);
+    spawn_health(supervisor, &replication, health.clone(), waiting, kept_out, clock);
     if settings.cluster.on_quorum_loss == OnQuorumLoss::Shutdown {
         spawn_quorum_duty(supervisor, &replication);
     }
@@ -164,6 +164,7 @@ pub(super) async fn build(
         listen_addresses,
         web_address,
         generated_password,
+        health,
     })
 }
 

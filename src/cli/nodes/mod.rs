@@ -9,3 +9,4 @@ pub(super) mod local_cluster;
 mod log_lines;
 pub(super) mod run;
 pub(super) mod scratch;
+mod systemd;

@@ -20,6 +20,7 @@ use crate::supervisor::{Exit, ExitCode, Supervisor};
 use crate::telemetry::{event, logging, prometheus::Recorder};
 
 use super::log_lines::LogLines;
+use super::systemd;
 
 /// How long the process waits at its end until the last log lines are written.
 const LOG_PATIENCE: Duration = Duration::from_secs(1);
@@ -159,10 +160,12 @@ async fn serve(
             () = end_of_stdin(), if stop_with_stdin => {}
             () = pass_over_hangups() => {}
         }
+        systemd::report_stop();
     });
     let mut ports_due = None;
     loop {
         let drain = drain_signal();
+        systemd::report_start();
         let starting = start(&settings, recorder.as_ref(), ports_due);
         let started = tokio::select! {
             started = starting => started,
@@ -177,7 +180,11 @@ async fn serve(
         })?;
         announce(&node);
         node.drain_when(drain);
-        let exit = node.run_until_stopped(&mut stop).await;
+        let health = node.health().watch();
+        let exit = tokio::select! {
+            exit = node.run_until_stopped(&mut stop) => exit,
+            never = systemd::report_health(health) => match never {},
+        };
         if exit.code != ExitCode::REMOVED {
             return Ok(exit);
         }
