@@ -57,6 +57,7 @@ use crate::gateway::Gateway;
 use crate::local::LocalLog;
 pub use crate::replica::Retention;
 use crate::replication::Replication;
+pub(crate) use crate::replication::hash_password;
 use crate::supervisor::Supervisor;
 use crate::telemetry::event;
 

@@ -195,6 +195,14 @@ fn the_examples_of_the_configuration_print_what_the_page_shows() {
     assert!(Reader::new().follow(&page("docs/configuration.md")) >= 1);
 }
 
+#[test]
+fn the_import_of_diffusion_prints_what_the_page_shows() {
+    let mut reader = Reader::new();
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/diffusion/5");
+    symlink(files, reader.dir.path().join("etc")).unwrap();
+    assert_eq!(reader.follow(&page("docs/coming-from.md")), 1);
+}
+
 /// Follows a page beside a new cluster; gives the number of its commands.
 fn follow_beside_a_cluster(page: &str) -> usize {
     let mut reader = Reader::new();

@@ -40,6 +40,8 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
+    /// Make node.toml and rules.txt of the configuration of a Diffusion server, and list what differs.
+    Import(super::import::Arguments),
     #[command(flatten)]
     Replicated(revisions::Subcommands),
 }
@@ -70,6 +72,7 @@ pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             }
             output::line("good");
         }
+        Subcommands::Import(arguments) => return super::import::run(&arguments),
         Subcommands::Replicated(command) => return runtime::block_on(revisions::run(command))?,
     }
     Ok(ExitCode::DONE)

@@ -5,6 +5,7 @@ pub(super) mod configuration;
 pub(super) mod control;
 pub(super) mod demo;
 pub(super) mod dev;
+mod import;
 pub(super) mod local_cluster;
 mod log_lines;
 pub(super) mod run;
