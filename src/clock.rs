@@ -66,6 +66,13 @@ impl Default for Clock {
     }
 }
 
+/// The system's wall time in nanoseconds: spans are shorter than milliseconds.
+#[cfg(feature = "otlp")]
+#[expect(clippy::disallowed_methods, reason = "this is the clock")]
+pub(crate) fn system_wall_ns() -> u128 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
+}
+
 /// The whole milliseconds of `duration`, at most `u64::MAX`.
 #[must_use]
 pub fn milliseconds(duration: Duration) -> u64 {

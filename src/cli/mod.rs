@@ -67,6 +67,8 @@ enum Subcommands {
     Cluster(cluster::Arguments),
     /// Show the metrics of all nodes beside each other.
     Metrics(cluster::metrics::Arguments),
+    /// Write status, settings, metrics and log lines of all nodes into an archive, without secrets and values.
+    Bundle(cluster::bundle::Arguments),
     /// Put, list and remove metric collectors, which count sessions and topics in groups.
     Collectors(cluster::collectors::Arguments),
     /// Copy topics of other clusters, and show how far that is.
@@ -89,7 +91,7 @@ enum Subcommands {
     Bench(bench::Arguments),
     /// Make certificates: the authority, nodes, clients.
     Cert(certificate::Arguments),
-    /// Print or check a node's settings; show, compare and revert the cluster's security rules.
+    /// Print, check or import a node's settings; show, compare and revert the cluster's security rules.
     Config(nodes::configuration::Arguments),
     /// Print shell completions.
     Completions(completions::Arguments),
@@ -126,6 +128,7 @@ pub fn main() -> std::process::ExitCode {
         Subcommands::Request(arguments) => sessions::requests::run(arguments),
         Subcommands::Cluster(arguments) => cluster::run(arguments),
         Subcommands::Metrics(arguments) => cluster::metrics::run(arguments),
+        Subcommands::Bundle(arguments) => cluster::bundle::run(&arguments),
         Subcommands::Collectors(arguments) => cluster::collectors::run(arguments),
         Subcommands::Remotes(arguments) => cluster::remotes::run(arguments),
         Subcommands::Admin(arguments) => security::admin::run(arguments),

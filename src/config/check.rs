@@ -14,6 +14,10 @@ pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError>
         });
     }
     check_addresses(settings)?;
+    if let (Some(receiver), false) = (&settings.telemetry.otlp, cfg!(feature = "otlp")) {
+        let fix = "build it with `--features otlp`, or leave the setting out";
+        return Err(value("telemetry.otlp", receiver, "this program has no traces", fix));
+    }
     Ok(warnings(settings))
 }
 

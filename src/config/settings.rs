@@ -265,6 +265,10 @@ settings! { written;
         log_format: LogFormat = LogFormat::Human;
         /// Which lines are logged: a level, or directives such as info,quorate::peer=debug.
         log_filter: String = "info".to_owned();
+        /// Where traces are sent by OTLP over HTTP; needs a program with the feature `otlp`.
+        otlp: Option<hyper::Uri> = None, shown "off";
+        /// One in so many commands is traced; with 0 only those whose `traceparent` asks for it.
+        trace_one_in: u32 = 1_000;
     }
 }
 

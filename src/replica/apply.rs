@@ -68,6 +68,8 @@ impl Replica {
     fn apply_entry(&self, entry: Ordered) -> io::Result<usize> {
         let Ordered { id, content } = entry;
         let index = id.index;
+        #[cfg(feature = "otlp")]
+        let trace = crate::telemetry::traces::EntryTrace::begin(index);
         let applied = {
             let mut state = self.state.lock();
             let applied = match content {
@@ -88,6 +90,10 @@ impl Replica {
             state.applied(id);
             applied
         };
+        #[cfg(feature = "otlp")]
+        if let Some(trace) = &trace {
+            self.trace(trace, index, &applied.answers, &applied.events);
+        }
         if let Some(log_index) = &self.index {
             log_index.offer(index, &ineffective(applied.answers.len(), &applied.events));
         }

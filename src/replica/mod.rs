@@ -22,6 +22,8 @@ pub(crate) mod snapshot_and_purge_plan;
 pub(crate) mod snapshots;
 pub(crate) mod state;
 pub(crate) mod storage;
+#[cfg(feature = "otlp")]
+mod traces;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,6 +46,8 @@ impl Replica {
 
     /// Replaces the state by a snapshot of the catalogue, and lets the log continue from it.
     pub(crate) async fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
+        #[cfg(feature = "otlp")]
+        let _span = crate::telemetry::traces::operation("install snapshot");
         let reader = self.catalogue.reader(snapshot.id).map_err(io::Error::other)?;
         continue_from(&self.log, reader.head()).await?;
         let replica = self.clone();
@@ -138,6 +140,8 @@ impl Replica {
             let catalogue = Arc::clone(&self.catalogue);
             let (head, machine) = (head.clone(), machine.clone());
             let started = Clock::system().now();
+            #[cfg(feature = "otlp")]
+            let _span = crate::telemetry::traces::operation("write snapshot");
             let write = move || catalogue.write(head, machine.to_records());
             let written = self.supervisor.blocking("snapshot", write).await;
             match written.map_err(io::Error::other)? {

@@ -50,6 +50,8 @@ events! {
     PASSWORD_REQUESTED = "Q-028";
     /// The socket for `quorate node password` could not be opened; the node runs without it.
     PASSWORD_SOCKET_FAILED = "Q-029";
+    /// Spans of traces were dropped.
+    SPANS_LOST = "Q-040";
 
     /// The log was opened; the fields say what was found.
     LOG_OPENED = "Q-100";

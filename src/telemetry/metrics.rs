@@ -4,12 +4,12 @@
 //! labels. Without a recorder, as in an application that uses the client library alone, every call does
 //! nothing. `edge` is `client` or `peer`.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 use tokio::time::Instant;
+
+use super::prometheus::Recorder;
 
 /// The node's figures that are polled rather than counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,17 +175,18 @@ pub fn peer_link(peer: &str, round_trip: Option<Duration>, wall_ms: u64) {
     }
 }
 
-/// These nodes are members. Lag and round-trip time of those that have left since the last call become 0: a
-/// member that once was on the page stays there.
+/// These nodes are members: the series about others are left off the page.
 pub fn members<'a>(names: impl Iterator<Item = &'a str>) {
-    static BEFORE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let now: BTreeSet<String> = names.map(str::to_owned).collect();
-    let mut before = BEFORE.lock().unwrap_or_else(PoisonError::into_inner);
-    for left in before.difference(&now) {
-        follower_lag(left, 0);
-        peer_link(left, None, 0);
+    if let Some(recorder) = Recorder::installed() {
+        recorder.set_members(names.map(str::to_owned).collect());
     }
-    *before = now;
+}
+
+/// The other member that a line of the page is about.
+pub(super) fn member_of(line: &str) -> Option<&str> {
+    let (_, labels) = line.split_once('{')?;
+    let name = labels.strip_prefix("peer=\"").or_else(|| labels.strip_prefix("follower=\""))?;
+    name.split('"').next()
 }
 
 /// The disk of the node's directory has this much space for the node.

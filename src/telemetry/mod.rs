@@ -9,6 +9,8 @@ pub mod event;
 pub mod exposition;
 pub mod health;
 #[cfg(feature = "server")]
+pub mod history;
+#[cfg(feature = "server")]
 pub mod logging;
 #[cfg(feature = "server")]
 pub mod metric_list;
@@ -20,3 +22,5 @@ pub mod prometheus;
 pub mod recent_lines;
 #[cfg(feature = "server")]
 pub mod repeated;
+#[cfg(feature = "otlp")]
+pub(crate) mod traces;

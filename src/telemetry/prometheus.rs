@@ -1,7 +1,8 @@
 //! Keeps the metrics of the process until they are scraped: one recorder for each process. The console
 //! serves them over HTTP.
 
-use std::sync::OnceLock;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use metrics_process::Collector;
@@ -27,6 +28,8 @@ pub struct Recorder {
     handle: PrometheusHandle,
     /// Processor time, memory and files of this process, read when the metrics are.
     process: Collector,
+    /// The members of the cluster, once they are known. The library cannot remove the series of former ones.
+    members: Arc<Mutex<Option<BTreeSet<String>>>>,
 }
 
 /// Why there is no recorder.
@@ -56,7 +59,7 @@ impl Recorder {
         super::metrics::peers_connected(0);
         let process = Collector::default();
         process.describe();
-        Ok(INSTALLED.get_or_init(|| Self { handle, process }).clone())
+        Ok(INSTALLED.get_or_init(|| Self { handle, process, members: Arc::default() }).clone())
     }
 
     /// The recorder that the process has installed, if it has.
@@ -69,7 +72,16 @@ impl Recorder {
     #[must_use]
     pub fn render(&self) -> String {
         self.process.collect();
-        self.handle.render()
+        let page = self.handle.render();
+        let members = self.members.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(members) = members else { return page };
+        let is_current =
+            |line: &&str| super::metrics::member_of(line).is_none_or(|name| members.contains(name));
+        page.split_inclusive('\n').filter(is_current).collect()
+    }
+
+    pub(super) fn set_members(&self, names: BTreeSet<String>) {
+        *self.members.lock().unwrap_or_else(PoisonError::into_inner) = Some(names);
     }
 
     /// Merges the samples that histograms have gathered. Call it every few seconds: until then the
@@ -102,7 +114,8 @@ mod tests {
         metrics::with_local_recorder(&recorder, || {
             metric_list::register();
             report();
-            let recorder = Recorder { handle, process: Collector::default() };
+            let recorder =
+                Recorder { handle, process: Collector::default(), members: Arc::default() };
             recorder.process.describe();
             recorder.tidy();
             recorder.render()

@@ -1,5 +1,6 @@
 //! `quorate cluster`: the state of the cluster, and its members.
 
+pub(super) mod bundle;
 pub(super) mod collectors;
 mod members;
 pub(super) mod metrics;

@@ -8,5 +8,6 @@ pub(super) mod dev;
 mod import;
 pub(super) mod local_cluster;
 mod log_lines;
+mod recording;
 pub(super) mod run;
 pub(super) mod scratch;

@@ -90,6 +90,9 @@ pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let lines = log_to_stderr(&settings)?;
     log_start(&settings, arguments.config.as_deref());
     let recorder = Recorder::install().ok();
+    super::recording::keep_history()?;
+    #[cfg(feature = "otlp")]
+    super::recording::send_traces(&settings)?;
     // Files of the node and its libraries are accessible to its user only.
     rustix::process::umask(Mode::from_raw_mode(0o077));
     // Replication has both threads of this runtime, since clients have the workers. With one, freeing a large state or

@@ -13,7 +13,7 @@ use crate::client::reading::{Fetched, fetched};
 use crate::clock::Clock;
 use crate::domain::selector::Selector;
 use crate::protocol::handshake::SessionlessRead;
-use crate::protocol::read::metrics::{MetricsQuestion, NodeMetrics};
+use crate::protocol::read::metrics::{MetricsQuestion, NodeDetail, NodeMetrics};
 use crate::protocol::read::{Answer, Fetch, Level, Query, Read, ReadReply};
 use crate::protocol::{ClientMessage, VERSION};
 
@@ -70,6 +70,23 @@ impl SessionlessReader {
         question: MetricsQuestion,
     ) -> Result<Vec<NodeMetrics>, SessionlessReadError> {
         Ok(nodes(self.read(Query::Metrics(question)).await?)?)
+    }
+
+    /// Settings or log lines of all members, as [`Client::node_details`](crate::client::Client::node_details) returns them.
+    ///
+    /// # Errors
+    /// [`SessionlessReadError`].
+    pub async fn node_details(
+        &self,
+        detail: NodeDetail,
+    ) -> Result<Vec<NodeMetrics>, SessionlessReadError> {
+        Ok(nodes(self.read(Query::NodeDetails(detail)).await?)?)
+    }
+
+    /// The last hour of some metrics of all members, as CSV.
+    #[cfg(feature = "server")]
+    pub(crate) async fn metric_history(&self) -> Result<Vec<NodeMetrics>, SessionlessReadError> {
+        Ok(nodes(self.read(Query::MetricHistory).await?)?)
     }
 
     /// Reads one page of topics at the level `Stale`. If `more` is set in the result, further topics

@@ -17,7 +17,7 @@ use crate::protocol::read::metrics::{
     MetricsCall, MetricsQuestion, MissingMetrics, NodeDetail, NodeMetrics,
 };
 use crate::replication::{CallPurpose, PeerFault};
-use crate::telemetry::{exposition, recent_lines};
+use crate::telemetry::{exposition, history, recent_lines};
 
 /// The expression for the names of the metrics.
 const FILTER_BYTES_MAX: usize = 1024;
@@ -56,6 +56,18 @@ pub(in crate::gateway) async fn details(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let call = MetricsCall { detail: Some(detail), ..MetricsCall::default() };
+    ask_members(context, session, None, call, patience).await
+}
+
+/// The same with the history of every member's metrics.
+pub(in crate::gateway) async fn metric_history(
+    context: &Arc<GatewayContext>,
+    session: SessionId,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    // A member of an earlier version sees only the filter, which matches no metric.
+    let call =
+        MetricsCall { history: Some(true), filter: Some("-".to_owned()), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
@@ -142,6 +154,7 @@ pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
 async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
     let bytes_max = (call.bytes_max as usize).min(ANSWER_BYTES_MAX);
     let (text, is_cut) = match call.detail {
+        None if call.history == Some(true) => history::table(context.clock.now(), bytes_max),
         None => return own_metrics(context, call, bytes_max).await,
         Some(NodeDetail::Settings) => {
             let settings = context.settings.get().filter(|settings| settings.len() <= bytes_max);

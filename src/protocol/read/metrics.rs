@@ -190,6 +190,9 @@ pub struct MetricsCall {
     /// The detail to send instead of metrics.
     #[n(3)]
     pub detail: Option<NodeDetail>,
+    /// True: the history of the metrics is wanted instead.
+    #[n(4)]
+    pub history: Option<bool>,
 }
 
 #[cfg(test)]
@@ -199,7 +202,7 @@ mod tests {
     #[test]
     fn calls_between_nodes_keep_their_bytes_and_no_cut_is_read() {
         let filter = Some("a.*".to_owned());
-        let call = MetricsCall { filter, bytes_max: 9, wait_ms: 5, detail: None };
+        let call = MetricsCall { filter, bytes_max: 9, wait_ms: 5, detail: None, history: None };
         let asked = call.encode();
         assert_eq!(&asked[..], b"\xa3\0\x63a.*\x01\x09\x02\x05");
         assert_eq!(MetricsCall::decode(&asked), Ok(call.clone()));

@@ -189,6 +189,9 @@ pub enum Query {
     /// Settings or log lines of the members. Answered like [`Metrics`](Self::Metrics).
     #[n(53)]
     NodeDetails(#[n(0)] NodeDetail),
+    /// The last hour of some metrics of the members, as CSV. Answered like [`Metrics`](Self::Metrics).
+    #[n(54)]
+    MetricHistory,
     /// The branch mappings after the one of this branch, by branch.
     #[n(56)]
     BranchMappings(#[n(0)] Option<String>),

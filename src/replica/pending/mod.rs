@@ -154,6 +154,16 @@ impl Pending {
         &self.metrics
     }
 
+    /// When an unanswered command was submitted here.
+    #[cfg(feature = "otlp")]
+    pub(crate) fn submitted_at(&self, origin: &Origin) -> Option<Instant> {
+        let table = self.lock();
+        let unanswered = &table.sessions.get(&origin.session)?.unanswered;
+        let place =
+            unanswered.binary_search_by_key(&origin.request, |one| one.origin.request).ok()?;
+        Some(unanswered.get(place)?.at)
+    }
+
     /// Whether the node has permanently stopped accepting commands.
     pub(crate) fn is_stopped(&self) -> bool {
         self.lock().admission_state == AdmissionState::Stopped

@@ -266,6 +266,8 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let records: Vec<Record> = entries.into_iter().map(record_of).collect();
         let given = Clock::system().now();
+        #[cfg(feature = "otlp")]
+        crate::telemetry::traces::appending(records.iter().map(|record| record.index), given);
         let pace = self.pace.clone();
         let mut waiting = Some((records, callback));
         while let Some((records, callback)) = waiting.take() {
@@ -277,6 +279,8 @@ impl RaftLogStorage<Types> for LogStore {
                 let callback = inside.lock().ok().and_then(|mut slot| slot.take());
                 let took = Clock::system().since(given);
                 metrics::log_flushed(took);
+                #[cfg(feature = "otlp")]
+                crate::telemetry::traces::flushed(given);
                 if let Some(pace) = pace {
                     pace.flushed(given, took);
                 }

@@ -123,6 +123,8 @@ impl LogRepairer {
     }
 
     async fn repair(&self, plan: &RepairPlan) -> bool {
+        #[cfg(feature = "otlp")]
+        let _span = crate::telemetry::traces::operation("repair log");
         if let Some(chain_before) = plan.chain.filter(|_| plan.needed.is_empty()) {
             return self.put(plan, RepairEntries { chain_before, records: Vec::new() }).await;
         }

@@ -79,6 +79,8 @@ impl StateResync {
     /// Replaces the state, which was found wrong at `entry` or earlier, without a time limit. When
     /// this returns a majority holds the same state.
     pub(in crate::replication) async fn resync(&self, entry: u64) {
+        #[cfg(feature = "otlp")]
+        let _span = crate::telemetry::traces::operation("repair state");
         let (mut from, mut pause) = (entry, PAUSE_MIN);
         let (mut is_noted, mut logged) = (false, false);
         loop {

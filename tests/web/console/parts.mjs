@@ -122,6 +122,7 @@ const { log } = await import('../../../src/gateway/web/console/pages/log.mjs');
 const { network } = await import('../../../src/gateway/web/console/pages/network.mjs');
 const { settings } = await import('../../../src/gateway/web/console/pages/settings.mjs');
 const { topics: topicsPage } = await import('../../../src/gateway/web/console/pages/topics.mjs');
+const { recorded } = await import('../../../src/gateway/web/console/pages/metrics.mjs');
 const { samples } = await import('../../../src/gateway/web/console/parts/samples.mjs');
 const { tree } = await import('../../../src/gateway/web/console/parts/tree.mjs');
 
@@ -151,6 +152,15 @@ test('the console is small, above all its first page', () => {
     const sizes = [sum((content) => content.length), sum((content) => gzipSync(content, { level: 9 }).length)];
     assert.ok(sizes.every((size, at) => size <= BUDGETS[name][at]), `${name}: ${sizes}`);
   }
+});
+
+test('the history of a member becomes points of the charts', () => {
+  const text = 'age_ms,quorate_updates_applied_total,le +Inf,le 0.001\n30000,0,,\n20000,500,4,4\n10000,700,5,4\n';
+  const nodes = recorded([{ node: 'n1', text }, { node: 'n2', text: '' }]);
+  assert.deepEqual([...nodes.keys()], ['n1']);
+  const points = (metric) => nodes.get('n1').points[metric].map(([time, value]) => [Math.round((Date.now() - time) / 10000), Math.round(value)]);
+  assert.deepEqual(points('quorate_updates_applied_total'), [[2, 50], [1, 20]]);
+  assert.deepEqual(points('quorate_disk_flush_seconds'), [[2, 1], [1, 20000]]);
 });
 
 test('links have their figures, and acts on members show their effects before them', async () => {

@@ -216,6 +216,7 @@ declare namespace Answer {
     fetch: { rows: Row[]; more: boolean };
     history: Wire.History;
     metrics: Texts;
+    metric_history: Texts;
     node_details: Texts;
     remove_member: unknown;
     security_revisions: { revisions: Revision[] };

@@ -104,6 +104,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::Locks(_)
         | Query::Collectors
         | Query::Metrics(_)
+        | Query::MetricHistory
         | Query::NodeDetails(NodeDetail::Settings)
         | Query::Remotes(_) => globally(GlobalPermission::ViewServer),
         // They name principals and addresses of clients, as the audit trail does.

@@ -211,6 +211,7 @@ pub(in crate::gateway) async fn answer(
             | Query::History(_)
             | Query::TimeSeries(_)
             | Query::Metrics(_)
+            | Query::MetricHistory
             | Query::NodeDetails(_) => Arc::clone(&reader.fetches).acquire_owned().await.ok(),
             _ => None,
         };
@@ -407,6 +408,10 @@ async fn evaluate(
         Query::Metrics(question) => {
             drop(view);
             Box::pin(members::metrics(context, reader.session, question, patience)).await
+        }
+        Query::MetricHistory => {
+            drop(view);
+            Box::pin(members::metric_history(context, reader.session, patience)).await
         }
         Query::NodeDetails(detail) => {
             drop(view);

@@ -22,7 +22,7 @@ export function sessions({ read, command, me }) {
   const list = table('Sessions', [
     ['Session', (one) => one.info.session, { href: (one) => address('sessions', { ...parameters, id: one.info.session }) }],
     ['Principal', who],
-    ['Client', (one) => one.info.properties.$Client],
+    ['Client', ({ info: { properties } }) => [properties.$Client, properties.$ClientId].filter(Boolean).join(': ')],
     ['Node', (one) => one.info.node],
     ['State', (one) => (one.connected ? 'connected' : 'waits for its client'), { mark: (one) => one.connected && 'good' }],
     ['Selections', 'selections', { value: (one) => one.selections }],

@@ -23,6 +23,7 @@ function slowest(now, before) {
 
 /**
  * The charts: metric, title, form of a value, and how it follows from two readings if it is neither the metric nor its rate.
+ * `telemetry/history.rs` lists the same metrics.
  * @type {Figure[]}
  */
 export const FIGURES = [
@@ -60,7 +61,8 @@ export function samples(read, changed) {
       /** @type {[string, Reading][]} */
       const texts = nodes.filter((node) => !node.missing).map((node) => [node.node, parse(node.text)]);
       const newest = Math.max(...texts.map(([, now]) => now.quorate_log_committed_index));
-      for (const [name, now] of texts) add(name, Object.assign(now, { newest, time: Date.now() }));
+      for (const [name, now] of texts) add(found.nodes, name, Object.assign(now, { newest, time: Date.now() }));
+      for (const name of found.nodes.keys()) if (!nodes.some(({ node }) => node === name)) found.nodes.delete(name);
       found.problem = '';
     } catch (error) {
       found.problem = /** @type {Error} */ (error).message;
@@ -68,21 +70,21 @@ export function samples(read, changed) {
     changed();
   }
 
-  /** @param {string} name @param {Reading} now */
-  function add(name, now) {
-    const node = found.nodes.get(name) ?? { points: Object.fromEntries(FIGURES.map(([metric]) => [metric, []])) };
-    found.nodes.set(name, node);
-    if (node.now) for (const [metric, , , of] of FIGURES) {
-      const value = (of ? of(now, node.now) : figure(metric, now, node.now)) ?? NaN;
-      if (Number.isFinite(value)) node.points[metric].push([now.time, value]);
-      if (node.points[metric].length > POINTS_MAX) node.points[metric].shift();
-    }
-    node.now = now;
-  }
-
   look();
   setInterval(look, INTERVAL_MS);
   return found;
+}
+
+/** @param {Samples['nodes']} nodes @param {string} name @param {Reading} now */
+export function add(nodes, name, now) {
+  const node = nodes.get(name) ?? { points: Object.fromEntries(FIGURES.map(([metric]) => [metric, []])) };
+  nodes.set(name, node);
+  if (node.now) for (const [metric, , , of] of FIGURES) {
+    const value = (of ? of(now, node.now) : figure(metric, now, node.now)) ?? NaN;
+    if (Number.isFinite(value)) node.points[metric].push([now.time, value]);
+    if (node.points[metric].length > POINTS_MAX) node.points[metric].shift();
+  }
+  node.now = now;
 }
 
 /**

@@ -1,6 +1,10 @@
 //! The alerts and the dashboard of `docs/deploy/`: every metric that they name is on the page of a node. With
 //! `promtool` (Debian package `prometheus`) more is checked.
 
+mod bundle;
+mod figures;
+mod traces;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write as _;
@@ -12,11 +16,11 @@ use serde_json::{Value, json};
 use super::harness::{Cluster, say, wait};
 use super::lone_node::page_at;
 
-const ALERTS: &str = include_str!("../../docs/deploy/prometheus/alerts.yaml");
+const ALERTS: &str = include_str!("../../../docs/deploy/prometheus/alerts.yaml");
 const ALERTS_TEST: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/docs/deploy/prometheus/alerts_test.yaml");
-const DASHBOARD: &str = include_str!("../../docs/deploy/grafana/quorate-overview.json");
-const GUIDE: &str = include_str!("../../docs/monitoring.md");
+const DASHBOARD: &str = include_str!("../../../docs/deploy/grafana/quorate-overview.json");
+const GUIDE: &str = include_str!("../../../docs/monitoring.md");
 
 /// The metrics that a text names.
 fn metrics_of(text: &str) -> BTreeSet<&str> {
@@ -101,4 +105,24 @@ fn alerts_fire_when_they_should_and_the_dashboard_can_be_queried() {
     let group = json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     fs::write(&file, group.to_string()).unwrap();
     promtool(&["check", "rules", file.to_str().unwrap()], "");
+}
+
+/// What a command prints that succeeds.
+fn printed(cluster: &Cluster, line: &str) -> String {
+    let output = cluster.command(&[]).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}\n{}", cluster.logs());
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Restarts the nodes in turn, each with its section `telemetry`.
+fn set_telemetry(cluster: &mut Cluster, sections: [&str; 3]) {
+    for (node, section) in ["n1", "n2", "n3"].into_iter().zip(sections) {
+        let file = cluster.dir.join(node).join("node.toml");
+        let mut settings: toml::Table = fs::read_to_string(&file).unwrap().parse().unwrap();
+        settings.insert("telemetry".to_owned(), section.parse::<toml::Table>().unwrap().into());
+        fs::write(file, settings.to_string()).unwrap();
+        cluster.stop(node);
+        cluster.run_node(node);
+        cluster.converge();
+    }
 }

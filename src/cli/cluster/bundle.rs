@@ -1,0 +1,152 @@
+//! `quorate bundle`: what the nodes report of themselves, in one archive for a report of a problem.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::{Map, Value, json};
+
+use crate::cli::failure::Failure;
+use crate::cli::profile::{ProfileArguments, unseen};
+use crate::cli::{output, runtime};
+use crate::client::{MetricsQuestion, NodeDetail, NodeMetrics, SessionlessReadError};
+use crate::clock::{Clock, wall_time_text};
+use crate::domain::node::name::NodeName;
+use crate::supervisor::ExitCode;
+use crate::telemetry::{event, exposition};
+
+/// The fields of these events may quote what a client sent: a value, or a password in place of a name.
+const QUOTING_EVENTS: [&str; 4] = [
+    event::AUTHENTICATION_FAILED,
+    event::CLIENT_REFUSED,
+    event::MQTT_REFUSED,
+    event::REMOTE_VALUE_REFUSED,
+];
+/// Below these levels libraries log what they send and receive.
+const LEVELS: [&str; 3] = ["INFO", "WARN", "ERROR"];
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "It works without a quorum. If a part is missing, the rest is written, and the exit code is 1."
+)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    profile: ProfileArguments,
+    /// The archive, which must not exist.
+    #[arg(default_value = "quorate-bundle.tar.gz")]
+    file: PathBuf,
+    /// One JSON object: the `file`, and what is `missing`.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Default)]
+struct Bundle {
+    /// Paths and texts.
+    files: Vec<(String, String)>,
+    /// Files that are not there, each with the reason.
+    missing: Vec<String>,
+    /// Files that did not fit into an answer as a whole.
+    cut: Vec<String>,
+}
+
+pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let file = arguments.file.display().to_string();
+    if arguments.file.exists() {
+        return Err(Failure::usage(format!("{file} exists; remove it, or name another file")));
+    }
+    let bundle = runtime::block_on(Bundle::collect(&arguments.profile))??;
+    bundle.write(&arguments.file).with_context(|| format!("cannot write {file}"))?;
+    for part in &bundle.missing {
+        output::note(format!("missing: {part}"));
+    }
+    output::json_or_line(arguments.json, &json!({ "file": file, "missing": bundle.missing }), file);
+    Ok(if bundle.missing.is_empty() { ExitCode::DONE } else { ExitCode::FAILED })
+}
+
+impl Bundle {
+    async fn collect(profile: &ProfileArguments) -> anyhow::Result<Self> {
+        let reader = profile.onlooker()?;
+        let waits_for = || "a node that shows the cluster's status".to_owned();
+        let status = runtime::with_waiting_notes(waits_for, reader.cluster_status()).await;
+        let status = status.map_err(unseen).context("no node gave the cluster's status")?;
+        let status = ("status.json".to_owned(), indented(&String::from_utf8_lossy(&status)));
+        let mut bundle = Self { files: vec![status], ..Self::default() };
+        bundle.add("settings.json", reader.node_details(NodeDetail::Settings).await, indented);
+        bundle.add("metrics.txt", reader.metrics(MetricsQuestion::default()).await, |page| {
+            // Their labels are properties of sessions and paths of topics.
+            exposition::select(page, |name| !name.starts_with("quorate_collector_"), usize::MAX).0
+        });
+        bundle.add("history.csv", reader.metric_history().await, str::to_owned);
+        bundle.add("log.txt", reader.node_details(NodeDetail::LogLines(u32::MAX)).await, |log| {
+            log.lines().filter_map(redacted).map(|line| line + "\n").collect()
+        });
+        Ok(bundle)
+    }
+
+    /// Adds a file of this name for each node.
+    fn add(
+        &mut self,
+        name: &str,
+        nodes: Result<Vec<NodeMetrics>, SessionlessReadError>,
+        content: fn(&str) -> String,
+    ) {
+        let nodes = nodes.inspect_err(|error| self.missing.push(format!("*/{name}: {error}")));
+        for NodeMetrics { node, text, is_cut, missing } in nodes.unwrap_or_default() {
+            let path = format!("{node}/{name}");
+            self.cut.extend(is_cut.then(|| path.clone()));
+            match (NodeName::parse(&node), missing) {
+                (Err(error), _) => self.missing.push(error.to_string()),
+                (_, Some(missing)) => self.missing.push(format!("{path}: {}", missing.text)),
+                (_, None) => self.files.push((path, content(&text))),
+            }
+        }
+    }
+
+    fn write(&self, path: &Path) -> io::Result<()> {
+        let now_ms = Clock::system().wall_ms();
+        let about = json!({
+            "version": env!("CARGO_PKG_VERSION"),
+            "time": wall_time_text(now_ms),
+            "missing": self.missing,
+            "cut": self.cut,
+        });
+        let about = ("bundle.json".to_owned(), format!("{about:#}\n"));
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+        for (name, text) in std::iter::once(&about).chain(&self.files) {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(text.len() as u64);
+            header.set_mode(0o600);
+            header.set_mtime(now_ms / 1000);
+            archive.append_data(&mut header, format!("quorate-bundle/{name}"), text.as_bytes())?;
+        }
+        archive.into_inner()?.finish()?.sync_all()
+    }
+}
+
+fn indented(json: &str) -> String {
+    serde_json::from_str::<Value>(json).map_or_else(|_| json.to_owned(), |it| format!("{it:#}\n"))
+}
+
+/// What a bundle has of a log line, in either format.
+fn redacted(line: &str) -> Option<String> {
+    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else {
+        line.split_whitespace().nth(1).filter(|level| LEVELS.contains(level))?;
+        let shortened = QUOTING_EVENTS.iter().find_map(|code| {
+            let field = format!(" event=\"{code}\"");
+            line.split_once(&field).map(|(before, _)| format!("{before}{field}"))
+        });
+        return Some(shortened.unwrap_or_else(|| line.to_owned()));
+    };
+    fields.get("level")?.as_str().filter(|level| LEVELS.contains(level))?;
+    let code = fields.get("event").and_then(Value::as_str);
+    if code.is_some_and(|code| QUOTING_EVENTS.contains(&code)) {
+        fields.retain(|key, _| ["timestamp", "level", "message", "event"].contains(&key.as_str()));
+    }
+    Some(Value::Object(fields).to_string())
+}
