@@ -10,6 +10,7 @@ mod history;
 mod hostile;
 mod permissions;
 mod pressure;
+mod protocol;
 mod publish;
 mod resume;
 mod sessions;
