@@ -95,6 +95,8 @@ journal_bytes = "12MiB"
 [telemetry]
 log_format = "json"
 log_filter = "info,quorate::peer=debug"
+otlp = "http://127.0.0.1:4318/v1/traces"
+trace_one_in = 100
 "#;
 
 fn parse(text: &str) -> Result<NodeSettings, String> {
