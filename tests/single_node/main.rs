@@ -10,7 +10,6 @@ mod history;
 mod hostile;
 mod permissions;
 mod pressure;
-mod protocol;
 mod publish;
 mod resume;
 mod sessions;

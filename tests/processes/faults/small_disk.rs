@@ -1,4 +1,4 @@
-//! A node with default settings on a disk of 64 MiB. `tests/disks/small_disks.py` does the same with larger ones, and
+//! A node with default settings on a disk of 64 MiB. `tests/manual/disks/small_disks.py` does the same with larger ones, and
 //! with clusters.
 
 use std::collections::VecDeque;

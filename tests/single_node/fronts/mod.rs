@@ -6,6 +6,7 @@ mod mqtt;
 mod native_socket;
 mod operations;
 mod past_events;
+mod protocol;
 mod stale_credentials;
 mod web_attacks;
 mod web_events;

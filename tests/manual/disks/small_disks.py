@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Small disks under the real program, by hand: nodes with default settings never stop taking writes.
 
-    python3 tests/disks/small_disks.py [--sizes 64MiB 1GiB 3GiB] [--cases alone local one-of-three three]
+    python3 tests/manual/disks/small_disks.py [--sizes 64MiB 1GiB 3GiB] [--cases alone local one-of-three three]
 
 Each case writes ten times the size of the disk to nodes whose directories are on file systems in memory
 (needs root), to topics that take a sixteenth of it. Then another file fills the disk, the node is started

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The figures of docs/edge.md, by hand: three voters and a chain of three replicas on this machine.
 
-python3 tests/timing/feeds.py [--binary PROGRAM] [--port FIRST_OF_60]
+python3 tests/manual/timing/feeds.py [--binary PROGRAM] [--port FIRST_OF_60]
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Whether three nodes with default settings have a leader, and how soon another one, at any distance and on any disk.
 
-    tests/timing/matrix.py                                  all 30 cells, about 45 minutes
-    tests/timing/matrix.py --round-trip 70 --flush 60       one cell
-    tests/timing/matrix.py --round-trip 1 10 --flush 0 20   four cells
+    tests/manual/timing/matrix.py                                  all 30 cells, about 45 minutes
+    tests/manual/timing/matrix.py --round-trip 70 --flush 60       one cell
+    tests/manual/timing/matrix.py --round-trip 1 10 --flush 0 20   four cells
 
 A cell is a time to another node and back, and what each flush takes longer. The nodes bootstrap a cluster within 20 s. Then one of them
 leads for 20 s, while a value is written each 100 ms. Then the leader is killed, and a value is written within 5 s, or within 20 times

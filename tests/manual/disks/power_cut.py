@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Power cuts under the real program, by hand: nothing acknowledged or delivered may be missing.
 
-    python3 tests/disks/power_cut.py states [--states 300]    states of the disk after a power cut, made
+    python3 tests/manual/disks/power_cut.py states [--states 300]    states of the disk after a power cut, made
         from a trace of the system calls of `quorate run` (needs strace)
-    python3 tests/disks/power_cut.py crashes [--crashes 25]   the file system below a running node is shut
+    python3 tests/manual/disks/power_cut.py crashes [--crashes 25]   the file system below a running node is shut
         down without a flush, again and again (needs root, a loop device, ext4)
 
 Both run one node on loopback, write to it, and note what was acknowledged (`topics set`) and what
