@@ -205,6 +205,7 @@ class RetainedBeginnings(Case):
     def test_retained_messages_end_with_their_subscription(self) -> None:
         client, first = self.first_of_three()
         client.unsubscribe(f"{self.topic}/#")
+        client.subscribe(f"{self.topic}/#", 0x20)
         client.acknowledge(first)
         self.assertEqual(client.payloads(), [])
 

@@ -314,7 +314,8 @@ impl Outgoing {
                 if let Some(session) = view.session(self.session) {
                     retained.follow(&self.context.interest_of(&view, session));
                 }
-                if !self.subscriptions.has(&retained.subscription.filter)
+                let Beginning { filter, renewed, .. } = &retained.subscription;
+                if !self.subscriptions.lasts_since(filter, *renewed)
                     || !retained.write(&mut self.sender, output, now_ms)
                 {
                     self.beginnings.current = None;

@@ -108,8 +108,18 @@ impl Subscriptions {
     }
 
     pub(super) fn options(&self, filter: &str) -> Option<FilterOptions> {
-        let kinds = [&self.exact, &self.with_wildcards, &self.shared];
-        kinds.iter().find_map(|kind| kind.get(filter)).map(|one| one.options)
+        self.find(filter).map(|one| one.options)
+    }
+
+    /// Whether the subscription that the command at `index` has made or renewed still lasts.
+    pub(super) fn lasts_since(&self, filter: &str, index: Index) -> bool {
+        self.find(filter).is_some_and(|one| one.since <= index)
+    }
+
+    fn find(&self, filter: &str) -> Option<&Subscription> {
+        [&self.exact, &self.with_wildcards, &self.shared]
+            .into_iter()
+            .find_map(|kind| kind.get(filter))
     }
 
     pub(super) fn has_kept(&self) -> bool {
