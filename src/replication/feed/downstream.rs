@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 
-use super::FRAME_FIRST;
+use super::{FRAME_FIRST, LAG_MAX};
+use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::domain::id::NodeId;
 use crate::domain::node::members::MemberRole;
@@ -19,8 +20,8 @@ use crate::telemetry::event;
 
 /// Between two attempts, and between two checks of the members.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The longest wait for a request, without the way.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// After a feed that was too slow: while the leader sends the entries too, each comes twice.
+const SLOW_PAUSE: Duration = Duration::from_secs(30);
 
 /// Why a replica is not fed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +32,8 @@ enum Unfed {
     Cycle,
     #[error("the upstream is not ready, lacks the next entry, or is of an older version")]
     Refused,
+    #[error("the upstream or the link to it is too slow")]
+    Slow,
     #[error(transparent)]
     Peer(#[from] PeerFault),
 }
@@ -42,6 +45,7 @@ pub(in crate::replication) struct FeedClient {
     pub(in crate::replication) replica: Replica,
     pub(in crate::replication) peers: Peers,
     pub(in crate::replication) supervisor: Supervisor,
+    pub(in crate::replication) clock: Clock,
 }
 
 impl FeedClient {
@@ -61,7 +65,7 @@ impl FeedClient {
             }
             tokio::select! {
                 () = stop.stopped() => return,
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(if reason == Unfed::Slow { SLOW_PAUSE } else { PAUSE }) => {}
             }
         }
     }
@@ -95,7 +99,7 @@ impl FeedClient {
         let first = first.map_err(|_| PeerFault::Closed)?;
         let (mut sender, mut receiver) = self.peers.open(source, Lane::Feed).await?;
         sender.send(FRAME_FIRST, &first.to_le_bytes()).await.map_err(|_| PeerFault::Closed)?;
-        let patience = SILENCE_MAX + self.peers.round_trip(source) * 4;
+        let patience = LAG_MAX + self.peers.round_trip(source) * 4;
         let answer = tokio::time::timeout(patience, next_append(&mut receiver)).await;
         let (request, _) = answer.map_err(|_| PeerFault::Deadline)?.ok_or(Unfed::Refused)?;
         self.peers.mesh().change_hello(|hello| hello.is_fed = true);
@@ -114,7 +118,15 @@ impl FeedClient {
                 std::future::ready(!is_contradicted(&raft, &supervisor, request))
             });
         let mut answers = std::pin::pin!(self.raft.stream_append(requests.boxed()));
-        while let Some(Ok(Ok(_))) = answers.next().await {}
+        // What this node had applied at some time; the leader may have sent it.
+        let (mut goal, mut since) = (0, self.clock.now());
+        while let Some(Ok(Ok(Some(received)))) = answers.next().await {
+            if received.index() >= goal {
+                (goal, since) = (self.replica.journal.applied_now(), self.clock.now());
+            } else if self.clock.since(since) > LAG_MAX {
+                return Err(Unfed::Slow);
+            }
+        }
         Err(PeerFault::Closed.into())
     }
 }

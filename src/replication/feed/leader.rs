@@ -5,8 +5,10 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use openraft::raft::AppendEntriesRequest;
+use quorate_storage::Log;
 use tokio::time::Instant;
 
+use super::LAG_MAX;
 use crate::clock::Clock;
 use crate::cluster::Peers;
 use crate::domain::id::NodeId;
@@ -15,10 +17,8 @@ use crate::replication::members::peer_rpc;
 
 /// Between two questions how far the replica is.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a replica that lacks entries may apply none, without the way. Then the leader sends them.
-const STALL_MAX: Duration = Duration::from_secs(1);
-/// For how long it does; the replica notices a silent upstream within this time.
-const DIRECT_TIME: Duration = Duration::from_secs(3);
+/// For how long the leader sends the entries of a feed that lags; the replica ends such a feed within this time.
+const DIRECT_TIME: Duration = Duration::from_secs(5);
 
 type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
@@ -27,6 +27,7 @@ type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 pub(in crate::replication) fn without_fed_entries(
     requests: Requests,
     peers: &Peers,
+    log: &Log,
     member: NodeId,
     clock: Clock,
 ) -> Requests {
@@ -37,7 +38,9 @@ pub(in crate::replication) fn without_fed_entries(
         peers: peers.clone(),
         member,
         clock,
+        log: log.clone(),
         applied: None,
+        goal: None,
         direct_until: clock.now(),
     };
     futures::stream::unfold((requests, replica), |(mut requests, mut replica)| async move {
@@ -54,31 +57,34 @@ pub(in crate::replication) fn without_fed_entries(
 
 struct FedReplica {
     peers: Peers,
+    log: Log,
     member: NodeId,
     clock: Clock,
     /// By its newest report.
     applied: Option<u64>,
+    /// The leader's last entry at some time, until the replica has it.
+    goal: Option<(u64, Instant)>,
     direct_until: Instant,
 }
 
 impl FedReplica {
     /// Waits until it has applied an entry; false if the leader has to send that.
     async fn is_fed_until(&mut self, entry: u64) -> bool {
-        let mut progressed_at = self.clock.now();
         while self.applied < Some(entry) {
             let now = self.clock.now();
-            if now > progressed_at + STALL_MAX + self.peers.round_trip(self.member.0) * 4 {
+            self.goal.take_if(|(last, _)| self.applied >= Some(*last));
+            let last = self.log.next_index().saturating_sub(1);
+            let (_, since) = *self.goal.get_or_insert((last, now));
+            if now > since + LAG_MAX + self.peers.round_trip(self.member.0) * 4 {
                 self.direct_until = now + DIRECT_TIME;
             }
             if now < self.direct_until || !self.is_fed() {
+                self.goal = None;
                 return false;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            let report = peer_rpc::report(&self.peers, self.member.0, STALL_MAX).await;
-            let applied = report.ok().map(|report| report.applied_index);
-            if applied > self.applied {
-                (self.applied, progressed_at) = (applied, self.clock.now());
-            }
+            let report = peer_rpc::report(&self.peers, self.member.0, LAG_MAX).await;
+            self.applied = self.applied.max(report.ok().map(|report| report.applied_index));
         }
         true
     }

@@ -18,3 +18,5 @@ pub(super) mod leader;
 pub(super) mod upstream;
 
 const FRAME_FIRST: u8 = 1;
+/// How long after the leader a feed may bring an entry, without the way. With more, clients of the replica would time out.
+const LAG_MAX: std::time::Duration = std::time::Duration::from_secs(2);

@@ -17,7 +17,7 @@ use crate::replication::consensus::state_store::Raft;
 use crate::replication::status::NodeState;
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
-/// Of the entries of one request; few, so that the leader sees progress also behind a slow link.
+/// Of the entries of one request; few, so that it arrives in time also over a slow link.
 const REQUEST_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone)]

@@ -114,6 +114,7 @@ impl Assembly {
         let group = &core.groups.consensus;
         let client = FeedClient {
             upstream,
+            clock: core.clock,
             raft: core.raft.clone(),
             replica: core.replica.clone(),
             peers: core.peers.clone(),

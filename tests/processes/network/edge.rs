@@ -9,6 +9,8 @@ use super::cluster::HostedCluster;
 use super::load::Load;
 use crate::harness::{say, wait};
 
+const VALUE_BYTES: usize = 32 * 1024;
+
 /// Starts the voters, and after them a replica for each of the `upstreams`.
 fn tree(dir: &std::path::Path, voters: u8, upstreams: &[Option<u8>]) -> Option<HostedCluster> {
     let mut cluster = HostedCluster::start_first(dir, voters, voters + upstreams.len() as u8, "")?;
@@ -91,24 +93,48 @@ fn keeps_up(cluster: &HostedCluster, node: usize) {
     assert!(reached.is_some(), "n{node} is behind:\n{}", cluster.logs());
 }
 
+/// Writes 200 values from the host of the first node.
+fn write_large_values(cluster: &HostedCluster) {
+    let config = cluster.client_of(1);
+    let writing = cluster.hosts.host(1).spawn(move || async {
+        let client = Client::connect(config).await.unwrap();
+        client.add_topic("large", Specification::plain(TopicType::String)).await.unwrap();
+        for number in 0..200_u8 {
+            client.set("large", &*format!("{number:VALUE_BYTES$}")).await.unwrap();
+        }
+    });
+    writing.join().unwrap();
+}
+
+#[test]
+fn a_replica_leaves_an_upstream_that_is_too_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(cluster) = tree(dir.path(), 1, &[None, Some(2)]) else { return };
+    are_fed(&cluster, &["n3"]);
+    // The values would take 50 s over this link.
+    let narrow = "qdisc add dev eth0 root tbf rate 1mbit burst 16k latency 50ms".split(' ');
+    if !cluster.hosts.host(2).command("tc").args(narrow).status().is_ok_and(|it| it.success()) {
+        return say("skipped: the rate of a link cannot be limited here");
+    }
+    let logged_bytes = cluster.log(3).len();
+    write_large_values(&cluster);
+    let since = Instant::now();
+    keeps_up(&cluster, 3);
+    let has_left = || cluster.log(3)[logged_bytes..].contains("Q-221").then_some(());
+    assert!(wait(Duration::from_secs(30), has_left).is_some(), "{}", cluster.log(3));
+    assert!(since.elapsed() < Duration::from_secs(30), "{}", cluster.logs());
+}
+
 #[test]
 fn the_log_leaves_the_core_once() {
-    const VALUE_BYTES: usize = 32 * 1024;
     let dir = tempfile::tempdir().unwrap();
     let Some(cluster) = tree(dir.path(), 1, &[None, Some(2), Some(2), Some(3)]) else { return };
     are_fed(&cluster, &["n3", "n4", "n5"]);
     // On a busy machine the leader may step in for some seconds.
     let until = Instant::now() + Duration::from_secs(60);
     loop {
-        let (before, config) = (cluster.hosts.host(1).sent_bytes(), cluster.client_of(1));
-        let writing = cluster.hosts.host(1).spawn(move || async {
-            let client = Client::connect(config).await.unwrap();
-            client.add_topic("large", Specification::plain(TopicType::String)).await.unwrap();
-            for number in 0..200_u8 {
-                client.set("large", &*format!("{number:VALUE_BYTES$}")).await.unwrap();
-            }
-        });
-        writing.join().unwrap();
+        let before = cluster.hosts.host(1).sent_bytes();
+        write_large_values(&cluster);
         (3..=5).for_each(|node| keeps_up(&cluster, node));
         let copies =
             (cluster.hosts.host(1).sent_bytes() - before) as f64 / (200 * VALUE_BYTES) as f64;

@@ -105,6 +105,7 @@ pub(in crate::replication) struct PeerClient {
     clock: Clock,
     supervisor: Supervisor,
     state: watch::Receiver<NodeState>,
+    log: Log,
     agreement: LogAgreement,
     pace: Pace,
     campaign: Campaign,
@@ -121,6 +122,7 @@ impl Network {
             clock: self.clock,
             supervisor: self.supervisor.clone(),
             state: self.state.clone(),
+            log: self.log.clone(),
             agreement: LogAgreement::new(self.log.clone()),
             pace: self.pace.clone(),
             campaign: self.campaign.clone(),
@@ -189,6 +191,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 input: without_fed_entries(
                     input.boxed(),
                     &self.peers,
+                    &self.log,
                     NodeId(self.target),
                     self.clock,
                 ),
