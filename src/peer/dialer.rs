@@ -32,6 +32,8 @@ const REFUSED_PAUSE_MS: u64 = 500;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two checks whether a host name still leads to the node that was found there.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Result of an attempt.
 enum Attempt {
@@ -62,8 +64,8 @@ fn cause(error: &ConnectError) -> String {
     std::error::Error::source(error).map(|source| format!(": {source}")).unwrap_or_default()
 }
 
-/// Dials until the mesh stops or the address turns out to be this node's own. Pauses while the peer
-/// last found there is connected, by any connection.
+/// Dials until the mesh stops or an IP address turns out to be this node's own. Pauses while the peer
+/// last found there is connected, by any connection, unless a host name leads elsewhere by now.
 pub(super) async fn run(shared: Arc<Shared>, address: NodeAddress, hint: Option<NodeName>) {
     let mut stop = shared.supervisor.stop_signal();
     tokio::select! {
@@ -75,12 +77,21 @@ pub(super) async fn run(shared: Arc<Shared>, address: NodeAddress, hint: Option<
 async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<NodeName>) {
     let mut peer = hint;
     let mut complaint = None;
+    let mut socket = None;
     for round in 0_u64.. {
         if let Some(peer) = &peer {
-            shared.disconnected(peer).await;
+            tokio::select! {
+                biased;
+                () = shared.disconnected(peer) => {}
+                () = leads_elsewhere(address, socket) => {}
+            }
         }
         let mut pause_ms = pause_ms(&shared.name, peer.as_ref(), address, round);
-        let attempt = attempt(shared, address, round).await;
+        socket = resolve(address, shared.endpoint.local_address(), round).await;
+        let attempt = match socket {
+            Some(socket) => attempt(shared, address, socket).await,
+            None => Attempt::Failed(DialFailure::Unresolved),
+        };
         shared.dialed(address, !matches!(attempt, Attempt::Failed(_)));
         match attempt {
             Attempt::Reached(name) => {
@@ -88,7 +99,11 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
                 complaint = None;
                 // Pauses at the top of the loop.
             }
-            Attempt::Ourselves => return,
+            Attempt::Ourselves if address.socket().is_some() => return,
+            Attempt::Ourselves => {
+                peer = None;
+                leads_elsewhere(address, socket).await;
+            }
             Attempt::Refused(refusal) => {
                 complaint = None;
                 if !matches!(refusal, Refusal::Duplicate | Refusal::Superseded | Refusal::Stopping)
@@ -115,10 +130,23 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
     }
 }
 
-async fn attempt(shared: &Arc<Shared>, address: &NodeAddress, round: u64) -> Attempt {
-    let Some(socket) = resolve(address, shared.endpoint.local_address(), round).await else {
-        return Attempt::Failed(DialFailure::Unresolved);
+/// Completes when a host name no longer resolves to `dialed`. Where addresses are reused, as those of containers are, an
+/// outdated answer leads to another node than the one with that name, or to this one.
+async fn leads_elsewhere(address: &NodeAddress, dialed: Option<SocketAddr>) {
+    let Some(dialed) = dialed.filter(|_| address.socket().is_none()) else {
+        return std::future::pending().await;
     };
+    loop {
+        tokio::time::sleep(RESOLVE_INTERVAL).await;
+        if let Ok(mut found) = tokio::net::lookup_host((address.host(), address.port())).await
+            && found.all(|socket| socket != dialed)
+        {
+            return;
+        }
+    }
+}
+
+async fn attempt(shared: &Arc<Shared>, address: &NodeAddress, socket: SocketAddr) -> Attempt {
     let socket = shared.with_zone(socket);
     shared.resolved(address, socket);
     let dialed = shared.endpoint.connect(socket, ANY_NODE, &shared.dial_tls, DIAL_TIMEOUT).await;
