@@ -284,6 +284,12 @@ impl Mesh {
         self.shared.connection(peer).map(|connection| connection.rtt())
     }
 
+    /// The shortest round trip of the connection to a peer.
+    #[must_use]
+    pub fn min_rtt(&self, peer: &NodeName) -> Option<Duration> {
+        self.shared.connection(peer).map(|connection| connection.min_rtt())
+    }
+
     /// Opens a stream to a connected peer, which learns of it with the first flushed frame.
     ///
     /// # Errors

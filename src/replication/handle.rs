@@ -314,10 +314,10 @@ impl Replication {
         self.core.web_addresses()
     }
 
-    /// The time to another member and back; `None` if there is no connection to it.
+    /// The shortest time to another member and back; `None` if there is no connection to it.
     #[must_use]
-    pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
-        self.core.peers.mesh().rtt(self.core.peers.roster().name(node)?)
+    pub fn shortest_round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.core.peers.mesh().min_rtt(self.core.peers.roster().name(node)?)
     }
 
     /// Calls to parts of the other members that replication does not know, and from them.

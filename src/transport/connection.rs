@@ -250,6 +250,18 @@ impl Connection {
         }
     }
 
+    /// The shortest round trip so far, which does not grow with the load. Without QUIC, the estimate.
+    #[must_use]
+    pub fn min_rtt(&self) -> Duration {
+        match &self.inner {
+            Inner::Quic(connection) => connection.min_rtt(),
+            #[cfg(feature = "websocket")]
+            Inner::WebSocket(end) => end.rtt(),
+            #[cfg(feature = "simulation")]
+            Inner::Simulated(end) => end.rtt(),
+        }
+    }
+
     /// Network statistics of this connection.
     #[must_use]
     pub fn stats(&self) -> ConnectionStats {
