@@ -1,7 +1,8 @@
 //! Settings: as written in a file, and validated.
 //!
 //! Each setting is one row of the table in `settings.rs`: key, type, default, legal range and
-//! meaning. Flags of the command line override the file. An invalid value is refused with the key,
+//! meaning. Environment variables override the file, and flags of the command line both.
+//! An invalid value is refused with the key,
 //! the value, the limit and what to do; nothing is corrected silently. There are no secrets here:
 //! settings name the files that hold them, and those are read where they are used.
 
@@ -22,6 +23,8 @@ mod table;
 pub mod text_file;
 #[cfg(feature = "server")]
 mod value;
+#[cfg(feature = "server")]
+mod variables;
 
 #[cfg(all(test, feature = "server"))]
 mod tests;
@@ -31,3 +34,5 @@ pub use error::ConfigError;
 pub use password_file::read_password;
 #[cfg(feature = "server")]
 pub use settings::{NodeSettings, RunFlags};
+#[cfg(feature = "server")]
+pub use variables::variable_names;

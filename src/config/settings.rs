@@ -15,6 +15,7 @@ use super::seed_ranges;
 use super::table::{Row, Written, default_text, directory_of, settings, within};
 use super::text_file::read_text;
 use super::value::SettingValue;
+use super::variables::Variables;
 use crate::domain::node::address::{NodeAddress, WebAddress};
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::node::name::NodeName;
@@ -100,6 +101,9 @@ settings! { written;
         /// The longest UDP payload to and from clients. On a network with jumbo frames longer packets make deliveries
         /// cheaper, and connecting dearer.
         packet_bytes: u32 = 1_452, from 1_200 => 6_000;
+        /// After restarts and failures the node asks clients that came from other nodes to move on, until sessions are
+        /// spread evenly.
+        rebalance: bool = true;
     }
 
     /// Where a node listens for other nodes.
@@ -367,26 +371,38 @@ impl MqttSettings {
 }
 
 impl NodeSettings {
-    /// Reads the file, if there is one, applies the flags over it, and checks all of it.
+    /// Reads the file, if there is one, applies environment variables and flags over it, and checks all of it.
     ///
     /// # Errors
     /// [`ConfigError`], exit code 2.
     pub fn load(path: Option<&Path>, flags: &RunFlags) -> Result<Self, ConfigError> {
-        let Some(path) = path else { return Self::of(Written::default(), flags) };
-        let text = read_text(path)
-            .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        Self::parse(&text, path, flags)
+        let mut written = match path {
+            Some(path) => {
+                let text = read_text(path)
+                    .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+                Self::written(&text, path)?
+            }
+            None => Written::default(),
+        };
+        let variables = Variables::apply(std::env::vars_os(), &mut written)?;
+        let mut settings = Self::of(written, flags).map_err(|error| variables.explain(error))?;
+        settings.warnings.extend(variables.warnings);
+        Ok(settings)
     }
 
-    /// The same from the text of the file at `path`.
+    /// The same from the text of the file at `path`, without environment variables.
     ///
     /// # Errors
     /// [`ConfigError`], exit code 2.
     pub fn parse(text: &str, path: &Path, flags: &RunFlags) -> Result<Self, ConfigError> {
+        Self::of(Self::written(text, path)?, flags)
+    }
+
+    fn written(text: &str, path: &Path) -> Result<Written, ConfigError> {
         let table =
             toml::from_str(text).map_err(|error| ConfigError::syntax(path, text, &error))?;
         refuse_unknown(path, &table, &known_keys())?;
-        Self::of(Written { table, base: directory_of(path) }, flags)
+        Ok(Written { table, base: directory_of(path) })
     }
 
     fn of(mut written: Written, flags: &RunFlags) -> Result<Self, ConfigError> {

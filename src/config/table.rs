@@ -132,6 +132,11 @@ macro_rules! settings {
             }
         )+
 
+        /// Every key, and how the text of its environment variable is read.
+        pub(super) fn variable_readers() -> Vec<(&'static str, fn(&str) -> toml::Value)> {
+            vec![$($((concat!($prefix, stringify!($field)), <$type>::of_variable)),+),+]
+        }
+
         /// Every key, with its section.
         pub(super) fn known_keys() -> Vec<&'static str> {
             [$($section::KEYS),+].concat()

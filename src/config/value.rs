@@ -1,4 +1,4 @@
-//! How each type of setting is written in a file.
+//! How each type of setting is written in a file, and in an environment variable.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,6 +26,11 @@ pub(super) trait SettingValue: Sized {
 
     /// The value as it is written in a file; none when it is not set.
     fn show(&self) -> Option<Value>;
+
+    /// What a file would have for this text of an environment variable.
+    fn of_variable(text: &str) -> Value {
+        text.into()
+    }
 }
 
 /// A value that a setting of this type cannot have.
@@ -43,6 +48,11 @@ pub(super) fn plain(value: &impl SettingValue) -> String {
 
 fn unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// A value in the notation of TOML; anything else remains a text, which its setting then refuses.
+fn literal(text: &str) -> Value {
+    text.trim().parse().unwrap_or_else(|_| text.into())
 }
 
 fn invalid(value: &Value, legal: impl Into<String>, fix: &'static str) -> Invalid {
@@ -109,6 +119,10 @@ texts! {
 }
 
 impl SettingValue for u32 {
+    fn of_variable(text: &str) -> Value {
+        literal(text)
+    }
+
     fn read(value: &Value, _base: &Path) -> Result<Self, Invalid> {
         let Some(number) = value.as_integer() else {
             return Err(invalid(value, "a whole number", "write it without quotes"));
@@ -123,6 +137,10 @@ impl SettingValue for u32 {
 }
 
 impl SettingValue for bool {
+    fn of_variable(text: &str) -> Value {
+        literal(text)
+    }
+
     fn read(value: &Value, _base: &Path) -> Result<Self, Invalid> {
         value.as_bool().ok_or_else(|| invalid(value, "true or false", "write it without quotes"))
     }
@@ -133,6 +151,12 @@ impl SettingValue for bool {
 }
 
 impl SettingValue for PathBuf {
+    fn of_variable(text: &str) -> Value {
+        // Relative to the working directory, not to the file.
+        let absolute = std::path::absolute(text).ok();
+        absolute.as_deref().and_then(Path::to_str).unwrap_or(text).into()
+    }
+
     fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
         let path = value.as_str().map(|path| base.join(path));
         path.ok_or_else(|| invalid(value, "a path", "write it in quotes"))
@@ -144,6 +168,10 @@ impl SettingValue for PathBuf {
 }
 
 impl SettingValue for StartWhen {
+    fn of_variable(text: &str) -> Value {
+        Vec::<String>::of_variable(text)
+    }
+
     fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
         let mut conditions = Self { caught_up: false, quorum: false };
         for condition in Vec::<String>::read(value, base)? {
@@ -187,6 +215,10 @@ impl SettingValue for TopicPath {
 }
 
 impl SettingValue for ReplicatedTopics {
+    fn of_variable(text: &str) -> Value {
+        literal(text)
+    }
+
     fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
         const LEGAL: &str = "{ enabled, include = […] } or { enabled, exclude = […] }";
         let table = value.as_table().ok_or_else(|| invalid(value, LEGAL, "write a table"))?;
@@ -238,6 +270,10 @@ impl SettingValue for ReplicatedTopics {
 }
 
 impl<T: SettingValue> SettingValue for Option<T> {
+    fn of_variable(text: &str) -> Value {
+        T::of_variable(text)
+    }
+
     fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
         T::read(value, base).map(Some)
     }
@@ -249,6 +285,13 @@ impl<T: SettingValue> SettingValue for Option<T> {
 
 /// A list without doubles. An empty one counts as not set.
 impl<T: SettingValue + PartialEq> SettingValue for Vec<T> {
+    fn of_variable(text: &str) -> Value {
+        match literal(text) {
+            list @ Value::Array(_) => list,
+            _ => Value::Array(text.split(',').map(|entry| T::of_variable(entry.trim())).collect()),
+        }
+    }
+
     fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
         let entries = value.as_array().ok_or_else(|| invalid(value, "a list", "write [\"…\"]"))?;
         if entries.len() > LIST_MAX {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ pub struct GatewayLimits {
     pub configured: LimitSettings,
     /// The section `[mqtt]`.
     pub mqtt: MqttSettings,
+    /// The setting `client.rebalance`.
+    pub rebalance: bool,
     /// Handshakes under way, from the client's first message to the welcome; 1,024. No address has
     /// more than an eighth of those that are free.
     pub handshakes_max: usize,
@@ -74,6 +76,7 @@ impl Default for GatewayLimits {
         Self {
             configured: LimitSettings::default(),
             mqtt: MqttSettings::default(),
+            rebalance: true,
             handshakes_max: 1_024,
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(20),
@@ -147,6 +150,8 @@ pub(super) struct GatewayContext {
     pub(super) settings: OnceLock<String>,
     /// Set when the node is to be drained.
     pub(super) drain: watch::Sender<Option<DrainPlan>>,
+    /// Starts the task that spreads sessions over the members.
+    pub(super) rebalancing: Once,
     pub(super) rights: RightsCache,
     /// How long event sources wait to run.
     pub(super) scheduling_delay: SchedulingDelay,
@@ -198,6 +203,7 @@ impl GatewayContext {
             figures,
             settings: OnceLock::new(),
             drain: watch::Sender::new(None),
+            rebalancing: Once::new(),
             rights: RightsCache::default(),
             scheduling_delay: SchedulingDelay::default(),
             expired: Mutex::new(AddressRateLimiters::new(EXPIRED)),

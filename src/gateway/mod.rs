@@ -26,6 +26,7 @@
 //! | local sessions | one, if there is a local log | the gateway |
 //! | branch index | one, from the first lasting session of MQTT on; another reads the past | the gateway |
 //! | orphan reaper | one | the gateway |
+//! | rebalance | one, once a node with many sessions has taken one over | the gateway |
 //! | client: handshake, then connection | per connection | its connection |
 //! | event writer | per session with events | its connection |
 //! | bulk stream, read | as many as the limits allow | its work, or its connection |

@@ -139,7 +139,11 @@ pub(super) async fn build(
         spawn_password_requests(&replication, &settings.dir, supervisor, clock);
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
-    let limits = GatewayLimits { mqtt: settings.mqtt, ..settings.limits.into() };
+    let limits = GatewayLimits {
+        mqtt: settings.mqtt,
+        rebalance: settings.client.rebalance,
+        ..settings.limits.into()
+    };
     let start = || Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits);
     let mut gateway = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());

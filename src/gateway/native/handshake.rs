@@ -82,7 +82,7 @@ pub(in crate::gateway) async fn open(
             let encoding = encoding_for(hello.features.unwrap_or_default());
             let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
             let opened = tokio::select! {
-                opened = open::open(context, client, &hello, front, deadline) => opened,
+                opened = open::open_movable(context, client, &hello, front, deadline) => opened,
                 // Without a quorum the log gives no session; another node may.
                 () = stop.stopped() => Err(stopping()),
             };

@@ -1,6 +1,7 @@
 //! Outputs that are broken, full or never read: only what is written to them is lost.
 
 mod imports;
+mod variables;
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};

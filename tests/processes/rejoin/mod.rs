@@ -5,4 +5,5 @@ mod calls;
 mod chaos;
 mod leader_killed;
 mod outage;
+mod spread;
 mod stops;

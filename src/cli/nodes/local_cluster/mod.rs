@@ -182,7 +182,12 @@ impl LocalCluster {
         );
         // The ready file of a killed process does not apply to this one.
         let _was_not_there = fs::remove_file(place.ports());
-        let child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        // They would give all nodes the same name, directory or port.
+        for name in crate::config::variable_names() {
+            command.env_remove(name);
+        }
+        let child = command
             .arg0("quorate")
             .args(["run", "--stop-with-stdin", "--config"])
             .arg(place.configuration())

@@ -2,6 +2,9 @@
 //! [`Inbox`] out.
 
 pub(in crate::gateway) mod by_client_id;
+mod rebalance;
+
+pub(in crate::gateway) use rebalance::open_movable;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

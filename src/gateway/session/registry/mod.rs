@@ -1,5 +1,6 @@
 //! Which sessions are connected to this node.
 
+mod movable;
 mod registration;
 #[cfg(test)]
 mod tests;
@@ -9,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use registration::LockNews;
 pub(in crate::gateway) use registration::{Notice, Registration};
@@ -55,6 +57,8 @@ struct Entry {
     /// Notified when there is a call. Its address tells this entry from others of the same session.
     called: Arc<Notify>,
     tree: Option<KnownTree>,
+    /// When it arrived, if its client may be asked to move to a less busy node.
+    movable_since: Option<Instant>,
 }
 
 /// Where a session sees topics, by one version of the branch mappings and one state of its properties.
@@ -76,6 +80,14 @@ struct News {
     locks: u32,
     /// The client is to use another node.
     leave: bool,
+    /// The same for a moment only, because other nodes have fewer sessions.
+    rebalance: bool,
+}
+
+impl News {
+    fn is_leaving(&self) -> bool {
+        self.leave || self.rebalance
+    }
 }
 
 /// Why a connection is to end, and what becomes of the session.
@@ -132,7 +144,7 @@ impl Registry {
 
     /// The client of this session is being asked to use another node.
     pub(in crate::gateway) fn is_leaving(&self, session: SessionId) -> bool {
-        self.lock().get(&session).is_some_and(|entry| entry.news.borrow().leave)
+        self.lock().get(&session).is_some_and(|entry| entry.news.borrow().is_leaving())
     }
 
     /// Sessions connected here.
@@ -171,7 +183,14 @@ impl Registry {
         }
         let called = Arc::new(Notify::new());
         let (takes_calls, tree) = (false, None);
-        let entry = Entry { epoch, news: sender, takes_calls, called: Arc::clone(&called), tree };
+        let entry = Entry {
+            epoch,
+            news: sender,
+            takes_calls,
+            called: Arc::clone(&called),
+            tree,
+            movable_since: None,
+        };
         sessions.insert(session, entry);
         drop(sessions);
         let registry = Arc::clone(self);
@@ -214,13 +233,15 @@ impl Registry {
         call: SessionCall,
     ) -> Result<Asked<'_, SessionCall, CallAnswer>, CallOutcome> {
         // A connection that ends meanwhile ends the call too.
-        let sessions = self.lock();
+        let mut sessions = self.lock();
         // One that is about to leave may do so at any moment.
-        let entry = sessions.get(&session).filter(|entry| !entry.news.borrow().leave);
+        let entry = sessions.get_mut(&session).filter(|entry| !entry.news.borrow().is_leaving());
         let entry = entry.ok_or(CallOutcome::NotConnected)?;
         if !entry.takes_calls {
             return Err(CallOutcome::NotTaken);
         }
+        // A move would lose the calls that it works on.
+        entry.movable_since = None;
         let number = self.next_call.fetch_add(1, Ordering::Relaxed);
         let asked = self.calls.ask(session, CALLS, number, call).ok_or(CallOutcome::Busy)?;
         entry.called.notify_one();

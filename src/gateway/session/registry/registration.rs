@@ -16,7 +16,7 @@ pub(in crate::gateway) struct Registration {
     pub(super) called: Arc<Notify>,
     /// As it was when the session's record was read last.
     pub(super) record: u32,
-    /// The connection has been given [`Notice::Leave`].
+    /// Whether the client was to leave at the last [`Notice::Leave`].
     pub(super) leaves: bool,
 }
 
@@ -27,7 +27,7 @@ pub(in crate::gateway) enum Notice {
     Ended(Ending),
     /// The session's roles, delivery or selections may have changed: the newest state has them.
     RecordChanged,
-    /// The client is to use another node; this one still serves it.
+    /// The client is to use another node, or need not any longer; this one still serves it.
     Leave,
 }
 
@@ -54,14 +54,14 @@ impl Registration {
     /// Waits for the next notice. Cancel-safe.
     pub(in crate::gateway) async fn notice(&mut self) -> Notice {
         loop {
-            let News { ending, record, leave, .. } = *self.news.borrow_and_update();
+            let news @ News { ending, record, .. } = *self.news.borrow_and_update();
             if let Some(ending) = ending {
                 return Notice::Ended(ending);
             }
             if std::mem::replace(&mut self.record, record) != record {
                 return Notice::RecordChanged;
             }
-            if leave && !std::mem::replace(&mut self.leaves, true) {
+            if std::mem::replace(&mut self.leaves, news.is_leaving()) != news.is_leaving() {
                 return Notice::Leave;
             }
             if self.news.changed().await.is_err() {

@@ -33,6 +33,10 @@ impl Session {
         now: Instant,
         out: &mut Vec<Response>,
     ) {
+        if let Ok(Read { query: Query::Request(_) | Query::NextCredentials(_), .. }) = &read {
+            // Unlike other reads, these exchanges do not survive a move.
+            self.context.registry.pin(self.session);
+        }
         let places = match &read {
             Ok(Read { query: Query::Request(_), .. }) => &self.reads.requests,
             _ => &self.reads.all,

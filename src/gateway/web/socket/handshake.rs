@@ -41,7 +41,7 @@ pub(super) async fn open(
     let (hello, ticket) = hello_of(web, *hello, shown)?;
     let front = Front { encoding: JSON, message_bytes_max: MESSAGE_BYTES_MAX };
     let opened = tokio::select! {
-        opened = open::open(context, client.clone(), &hello, front, deadline) => opened,
+        opened = open::open_movable(context, client.clone(), &hello, front, deadline) => opened,
         // Without a quorum the log gives no session; another node may.
         () = stop.stopped() => Err(stopping()),
     };

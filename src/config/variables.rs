@@ -1,0 +1,75 @@
+//! Settings from environment variables: `QUORATE_CLUSTER_SEEDS` is `cluster.seeds`.
+
+use std::ffi::OsString;
+
+use super::error::ConfigError;
+use super::settings::{known_keys, variable_readers};
+use super::table::Written;
+
+const PREFIX: &str = "QUORATE_";
+/// An unknown name that differs from a setting's in more places is taken for that of another program: Kubernetes, for
+/// one, sets `QUORATE_PORT` for a service named `quorate`.
+const MISSPELLING_MAX: usize = 2;
+
+/// What the environment has contributed to the settings.
+#[derive(Debug, Default)]
+pub(super) struct Variables {
+    keys: Vec<&'static str>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Variables {
+    /// Writes the variables that are settings over those of the file. An empty one counts as not set.
+    pub(super) fn apply(
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+        written: &mut Written,
+    ) -> Result<Self, ConfigError> {
+        let (mut applied, readers) = (Self::default(), variable_readers());
+        for (name, text) in environment.into_iter().filter(|(_, text)| !text.is_empty()) {
+            let Some(name) = name.to_str().filter(|name| name.starts_with(PREFIX)) else {
+                continue;
+            };
+            let Some(&(key, read)) = readers.iter().find(|(key, _)| name_of(key) == name) else {
+                applied.warnings.extend(misspelling(name));
+                continue;
+            };
+            let value = read(text.to_str().ok_or_else(|| ConfigError::Value {
+                key,
+                value: format!("{} ({name})", text.to_string_lossy()),
+                limit: "a text in UTF-8".to_owned(),
+                fix: "correct the variable",
+            })?);
+            if let Some(of_file) = written.get(key).filter(|of_file| **of_file != value) {
+                applied.warnings.push(format!("{name} overrides {key} = {of_file} of the file"));
+            }
+            written.set(key, value);
+            applied.keys.push(key);
+        }
+        Ok(applied)
+    }
+
+    /// Names the variable in an error about its setting.
+    pub(super) fn explain(&self, mut error: ConfigError) -> ConfigError {
+        if let ConfigError::Value { key, value, .. } = &mut error
+            && self.keys.contains(key)
+        {
+            *value = format!("{value} ({} is set)", name_of(key));
+        }
+        error
+    }
+}
+
+/// The names of the environment variables that are settings of a node.
+pub fn variable_names() -> impl Iterator<Item = String> {
+    known_keys().into_iter().map(name_of)
+}
+
+fn name_of(key: &str) -> String {
+    format!("{PREFIX}{}", key.replace('.', "_").to_ascii_uppercase())
+}
+
+fn misspelling(name: &str) -> Option<String> {
+    let distances = variable_names().map(|known| (strsim::levenshtein(name, &known), known));
+    let (_, known) = distances.min().filter(|(distance, _)| *distance <= MISSPELLING_MAX)?;
+    Some(format!("{name} is no setting and has no effect; did you mean {known}?"))
+}

@@ -1,0 +1,69 @@
+//! Settings from environment variables.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::harness::BINARY;
+
+/// The exit code and all output of `quorate config`, in a directory that has `etc/node.toml`.
+fn config(arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String) {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("etc")).unwrap();
+    std::fs::write(dir.path().join("etc/node.toml"), "name = 'file'\nnode.workers = 3").unwrap();
+    let mut command = Command::new(BINARY);
+    command.arg("config").args(arguments).envs(variables.iter().copied()).current_dir(&dir);
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().unwrap(), text.replace(dir.path().to_str().unwrap(), "HERE"))
+}
+
+#[test]
+fn variables_of_every_type_override_the_file() {
+    for (name, text, pointer, expected) in [
+        ("QUORATE_NAME", "7", "/name", json!("7")),
+        ("QUORATE_NAME", "", "/name", json!("file")),
+        ("QUORATE_DIR", "data", "/dir", json!("HERE/data")),
+        ("QUORATE_NODE_WORKERS", "7", "/node/workers", json!(7)),
+        ("QUORATE_SECURITY_ANONYMOUS", "true", "/security/anonymous", json!(true)),
+        ("QUORATE_LOG_RETAIN_BYTES", "3GiB", "/log/retain_bytes", json!("3GiB")),
+        ("QUORATE_PEER_LISTEN", "[::1]:9", "/peer/listen", json!("[::1]:9")),
+        ("QUORATE_CLIENT_PROXIES", "::1, ::2", "/client/proxies", json!(["::1/128", "::2/128"])),
+        ("QUORATE_CLIENT_PROXIES", "[\"::1\"]", "/client/proxies", json!(["::1/128"])),
+        ("QUORATE_CLIENT_START_WHEN", "[]", "/client/start_when", json!([])),
+        (
+            "QUORATE_REPLICATION_TOPICS",
+            "{exclude=['a']}",
+            "/replication/topics/exclude",
+            json!(["a"]),
+        ),
+    ] {
+        let (code, all) =
+            config(&["print", "--json", "--config", "etc/node.toml"], &[(name, text)]);
+        assert_eq!(code, 0, "{all}");
+        let settings: Value = serde_json::from_str(&all).unwrap();
+        assert_eq!(settings.pointer(pointer), Some(&expected), "{name}");
+    }
+}
+
+#[test]
+fn every_variable_is_read() {
+    let defaults = config(&["print"], &[]);
+    for name in quorate::config::variable_names() {
+        assert_ne!(config(&["print"], &[(&name, "?")]), defaults, "{name}");
+    }
+}
+
+#[test]
+fn wrong_variables_are_named_and_foreign_ones_ignored() {
+    let check = |name, text| config(&["check", "etc/node.toml"], &[(name, text)]);
+    for (name, text, code, expected) in [
+        ("QUORATE_NODE_WORKERS", "0", 2, "node.workers = 0 (QUORATE_NODE_WORKERS is set): from 1"),
+        ("QUORATE_NODE_WORKER", "2", 0, "did you mean QUORATE_NODE_WORKERS?"),
+        ("QUORATE_NODE_WORKERS", "2", 0, "overrides node.workers = 3 of the file"),
+    ] {
+        let found = check(name, text);
+        assert!(found.0 == code && found.1.contains(expected), "{found:?}");
+    }
+    assert_eq!(check("QUORATE_WEB_PORT", "7403"), (0, "good\n".to_owned()));
+}
