@@ -1,0 +1,23 @@
+{{/* The settings of a node, before those of the values. */}}
+{{- define "quorate.settings" -}}
+{{- $name := .Release.Name }}
+{{- $domain := printf "%s-peers.$(POD_NAMESPACE).svc.%s" $name .Values.clusterDomain }}
+name: $(POD_NAME)
+# The top of the volume belongs to root, so the node could not make it private.
+dir: /var/lib/quorate/node
+client.listen: 0.0.0.0:7400
+client.advertise: $(POD_NAME).{{ $domain }}:7400
+peer.listen: 0.0.0.0:7401
+peer.advertise: $(POD_NAME).{{ $domain }}:7401
+http.listen: 0.0.0.0:7402
+web.listen: 0.0.0.0:7403
+web.advertise: https://$(POD_NAME).{{ $domain }}:7403
+cluster.seeds: {{ $name }}-0.{{ $domain }}:7401,{{ $name }}-1.{{ $domain }}:7401,{{ $name }}-2.{{ $domain }}:7401
+cluster.expect: {{ ternary 3 0 .Values.bootstrap }}
+tls.ca: /etc/quorate/ca.pem
+tls.certificate: /etc/quorate/$(POD_NAME).pem
+tls.key: /etc/quorate/$(POD_NAME).key
+{{- if .Values.bootstrap }}
+security.admin_password_file: /etc/quorate/admin.password
+{{- end }}
+{{- end }}

@@ -1,0 +1,17 @@
+# Every value of the chart differs from its default.
+replicas: 5
+bootstrap: false
+image: { repository: registry.example/quorate, tag: "1.2", pullSecrets: [registry] }
+secret: keys
+clusterDomain: example.internal
+minReadySeconds: 0
+storage: { size: 1Ti, className: fast }
+resources: { limits: { memory: 2Gi } }
+nodeSelector: { disk: ssd }
+tolerations: [{ key: dedicated, operator: Exists }]
+podAnnotations: { prometheus.io/port: "7402" }
+settings:
+  client.rebalance: false
+  limits.connections: 1000000
+  web.advertise: https://$(POD_NAME).example
+  web.origins: [https://a.example, https://b.example]

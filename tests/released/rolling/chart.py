@@ -1,0 +1,73 @@
+"""Checks the Helm chart and the manifests without a cluster: chart.py PROGRAM. Needs helm and kubernetes-validate."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import kubernetes_validate
+import yaml
+from manifests import DEPLOY, PLAIN, Manifests
+
+CHART = DEPLOY / "helm"
+# The oldest that the chart allows, and a recent one.
+KUBERNETES = ["1.26", "1.35"]
+
+
+def render(*arguments: str | Path) -> str:
+    command = ["helm", "template", "quorate", CHART, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def validate(text: str) -> int:
+    objects = list(yaml.safe_load_all(text))
+    for version in KUBERNETES:
+        for resource in objects:
+            kubernetes_validate.validate(resource, version, strict=True)
+    return len(objects)
+
+
+def check_settings(program: Path, text: str) -> None:
+    """The values arrive in the program, and every variable is a setting."""
+    environment = Manifests(text).environment("quorate-4")
+    found = json.loads(subprocess.check_output([program, "config", "print", "--json"], env=environment))
+    for name in environment:
+        if name.startswith("QUORATE_"):
+            section, _, key = name.removeprefix("QUORATE_").lower().partition("_")
+            assert section in found and (not key or key in found[section]), f"{name} is no setting"
+    assert found["cluster"]["expect"] == 0
+    assert found["client"]["rebalance"] is False
+    assert found["limits"]["connections"] == 1_000_000
+    assert found["web"]["advertise"] == "https://quorate-4.example"
+    assert found["web"]["origins"] == ["https://a.example", "https://b.example"]
+
+
+def check_refusals(text: str) -> None:
+    for right, wrong in [("readinessProbe", "readynessProbe"), ("replicas: 3", "replicas: three")]:
+        try:
+            validate(text.replace(right, wrong))
+        except kubernetes_validate.ValidationError:
+            continue
+        raise AssertionError(f"the schema accepts {wrong}")
+    for value in ["replicas=2", "replica=3", "settings.log.retain_age=1d"]:
+        try:
+            render("--set", value)
+        except subprocess.CalledProcessError:
+            continue
+        raise AssertionError(f"the chart accepts {value}")
+
+
+def main(program: Path) -> None:
+    subprocess.run(["helm", "lint", "--strict", "--quiet", CHART], check=True)
+    plain, changed = render(), render("--values", Path(__file__).with_name("all-values.yaml"))
+    assert Manifests(plain).objects == Manifests(PLAIN.read_text()).objects, f"helm template quorate {CHART} > {PLAIN}"
+    version = subprocess.check_output([program, "--version"], text=True).split()[1]
+    assert Manifests(plain).container["image"] == f"quorate:{version}", f"set appVersion of the chart to {version}"
+    count = validate(plain) + validate(changed)
+    check_settings(program, changed)
+    check_refusals(plain)
+    print(f"ok: {count} objects are valid for Kubernetes {' and '.join(KUBERNETES)}")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]).resolve())
