@@ -2,6 +2,7 @@
 
 mod diffusion;
 mod imports;
+mod variables;
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
