@@ -96,15 +96,14 @@ fn a_client_that_reaches_no_other_node_is_served_and_stays() {
     let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let hidden = format!("[client]\nadvertise = '{}'\n", silent.local_addr().unwrap());
-    for node in ["n2", "n3"] {
-        configure(&cluster, node, "[client]\n", &hidden);
-        restart(&mut cluster, node);
-    }
+    configure(&cluster, "n2", "[client]\n", &hidden);
+    restart(&mut cluster, "n2");
     let _others: Vec<_> = (0..30).map(|_| connect(&runtime, &cluster, 0)).collect();
     let client = connect(&runtime, &cluster, 2);
     cluster.stop("n3");
     runtime.block_on(client.add_topic("counter", TopicType::Json)).unwrap();
     let profile = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
+    configure(&cluster, "n3", "[client]\n", &hidden);
     configure(&cluster, "n3", &profile.addresses[2], "127.0.0.1:0");
     let (states, moved) = (client.states(), client.statistics().reconnects);
     let is_asked = || matches!(*states.borrow(), ConnectionState::Suspended { .. });
