@@ -19,7 +19,8 @@ pub(super) struct Variables {
 }
 
 impl Variables {
-    /// Writes the variables that are settings over those of the file. An empty one counts as not set.
+    /// Adds the variables for settings that the file lacks. An empty one counts as not set. The file has precedence, as a
+    /// script for a release that read no variables may have a `QUORATE_DIR` for another purpose.
     pub(super) fn apply(
         environment: impl IntoIterator<Item = (OsString, OsString)>,
         written: &mut Written,
@@ -40,7 +41,10 @@ impl Variables {
                 fix: "correct the variable",
             })?);
             if let Some(of_file) = written.get(key).filter(|of_file| **of_file != value) {
-                applied.warnings.push(format!("{name} overrides {key} = {of_file} of the file"));
+                applied
+                    .warnings
+                    .push(format!("{name} has no effect: the file has {key} = {of_file}"));
+                continue;
             }
             written.set(key, value);
             applied.keys.push(key);

@@ -10,7 +10,7 @@ use crate::harness::BINARY;
 fn config(arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("etc")).unwrap();
-    std::fs::write(dir.path().join("etc/node.toml"), "name = 'file'\nnode.workers = 3").unwrap();
+    std::fs::write(dir.path().join("etc/node.toml"), "limits.permits = 3000").unwrap();
     let mut command = Command::new(BINARY);
     command.arg("config").args(arguments).envs(variables.iter().copied()).current_dir(&dir);
     let output = command.output().unwrap();
@@ -19,10 +19,11 @@ fn config(arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String) {
 }
 
 #[test]
-fn variables_of_every_type_override_the_file() {
+fn variables_of_every_type_complete_the_file() {
     for (name, text, pointer, expected) in [
         ("QUORATE_NAME", "7", "/name", json!("7")),
-        ("QUORATE_NAME", "", "/name", json!("file")),
+        ("QUORATE_NAME", "", "/name", json!("n1")),
+        ("QUORATE_LIMITS_PERMITS", "2000", "/limits/permits", json!(3000)),
         ("QUORATE_DIR", "data", "/dir", json!("HERE/data")),
         ("QUORATE_NODE_WORKERS", "7", "/node/workers", json!(7)),
         ("QUORATE_SECURITY_ANONYMOUS", "true", "/security/anonymous", json!(true)),
@@ -60,7 +61,7 @@ fn wrong_variables_are_named_and_foreign_ones_ignored() {
     for (name, text, code, expected) in [
         ("QUORATE_NODE_WORKERS", "0", 2, "node.workers = 0 (QUORATE_NODE_WORKERS is set): from 1"),
         ("QUORATE_NODE_WORKER", "2", 0, "did you mean QUORATE_NODE_WORKERS?"),
-        ("QUORATE_NODE_WORKERS", "2", 0, "overrides node.workers = 3 of the file"),
+        ("QUORATE_LIMITS_PERMITS", "2000", 0, "no effect: the file has limits.permits = 3000"),
     ] {
         let found = check(name, text);
         assert!(found.0 == code && found.1.contains(expected), "{found:?}");
