@@ -396,7 +396,7 @@ impl MqttSettings {
 }
 
 impl NodeSettings {
-    /// Reads the file, if there is one, applies environment variables and flags over it, and checks all of it.
+    /// Reads the file, if there is one, adds environment variables and flags, and checks all of it.
     ///
     /// # Errors
     /// [`ConfigError`], exit code 2.
@@ -410,7 +410,11 @@ impl NodeSettings {
             None => Written::default(),
         };
         let variables = Variables::apply(std::env::vars_os(), &mut written)?;
+        let data = written.base.join("data");
         let mut settings = Self::of(written, flags).map_err(|error| variables.explain(error))?;
+        if flags.dir.is_none() {
+            variables.check_directory(&settings.dir, &data.join(settings.name.as_str()))?;
+        }
         settings.warnings.extend(variables.warnings);
         Ok(settings)
     }

@@ -1,6 +1,7 @@
 //! Settings from environment variables: `QUORATE_CLUSTER_SEEDS` is `cluster.seeds`.
 
 use std::ffi::OsString;
+use std::path::Path;
 
 use super::error::ConfigError;
 use super::settings::{known_keys, variable_readers};
@@ -50,6 +51,20 @@ impl Variables {
             applied.keys.push(key);
         }
         Ok(applied)
+    }
+
+    /// Refuses a `QUORATE_DIR` that leads away from existing data: the node would begin an empty cluster.
+    pub(super) fn check_directory(&self, dir: &Path, default: &Path) -> Result<(), ConfigError> {
+        let existing = default.canonicalize().ok().filter(|_| self.keys.contains(&"dir"));
+        if existing.is_none() || existing == dir.canonicalize().ok() {
+            return Ok(());
+        }
+        Err(self.explain(ConfigError::Value {
+            key: "dir",
+            value: dir.display().to_string(),
+            limit: format!("the default directory {} exists too", default.display()),
+            fix: "unset the variable, or name the right directory in the file or with --dir",
+        }))
     }
 
     /// Names the variable in an error about its setting.

@@ -1,6 +1,6 @@
 # Voters: 3 to 5. The first three are the seeds.
 replicas: 3
-# Nodes without data may create a cluster. Set it to false once the cluster exists.
+# Nodes without data may create a cluster, until the first `helm upgrade`.
 bootstrap: true
 
 image:

@@ -1,7 +1,7 @@
 //! `quorate bundle`: what the nodes report of themselves, in one archive for a report of a problem.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -116,8 +116,7 @@ impl Bundle {
             "cut": self.cut,
         });
         let about = ("bundle.json".to_owned(), format!("{about:#}\n"));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-        let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+        let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
         for (name, text) in std::iter::once(&about).chain(&self.files) {
             let mut header = tar::Header::new_gnu();
             header.set_size(text.len() as u64);
@@ -125,7 +124,11 @@ impl Bundle {
             header.set_mtime(now_ms / 1000);
             archive.append_data(&mut header, format!("quorate-bundle/{name}"), text.as_bytes())?;
         }
-        archive.into_inner()?.finish()?.sync_all()
+        let bytes = archive.into_inner()?.finish()?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
+        // A part of it would block the next attempt.
+        written.inspect_err(|_| _ = std::fs::remove_file(path))
     }
 }
 

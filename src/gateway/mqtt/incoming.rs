@@ -183,17 +183,17 @@ impl Incoming {
         view: &Machine,
         command: impl FnOnce(TopicPath, TypedValue) -> Result<Command, Refusal>,
     ) -> Plan {
-        let settings = self.context.limits.mqtt;
+        let mqtt = self.context.limits.mqtt;
         let planned = path_for(message).and_then(|path| {
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
             let topic_type =
-                known.or(settings.topic_type).unwrap_or_else(|| message::type_for(message));
+                known.or(mqtt.topic_type).unwrap_or_else(|| message::type_for(message));
             let value = message::value_of(topic_type, &message.payload);
             let missing = match known {
                 Some(_) => MissingTopic::Pass,
                 None if message.retain => MissingTopic::Create,
-                None => settings.missing_topic,
+                None => mqtt.missing_topic,
             };
             if missing != MissingTopic::Pass || value.is_none() {
                 self.check_permission(&path, view)?;

@@ -205,3 +205,17 @@ fn other_encodings_are_read_or_refused_by_cause() {
     let store = Server::of("6").with("Security.store", |text| latin(&text));
     store.is_refused("Security.store: line 9", "not UTF-8");
 }
+
+#[test]
+fn no_permission_is_gained_silently_and_no_password_is_cited() {
+    for (line, cause) in [
+        (r#"add principal "eve" "secret" ["QUORATE_ADMIN"]"#, "choose another name"),
+        (r#"add principal "bob" secret []"#, "in quotes"),
+    ] {
+        let file = "SystemAuthentication.store";
+        Server::of("6").with(file, |_| line).is_refused(file, cause);
+    }
+    let server = Server::of("6");
+    fs::remove_file(server.0.path().join("Security.store")).unwrap();
+    assert!(server.import().1.contains(&"the file is missing".to_owned()));
+}

@@ -68,3 +68,14 @@ fn wrong_variables_are_named_and_foreign_ones_ignored() {
     }
     assert_eq!(check("QUORATE_WEB_PORT", "7403"), (0, "good\n".to_owned()));
 }
+
+#[test]
+fn a_variable_does_not_lead_away_from_existing_data() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("data/n1")).unwrap();
+    for (text, code) in [("other", 2), ("data/n1", 0)] {
+        let mut command = Command::new(BINARY);
+        command.args(["config", "print"]).env("QUORATE_DIR", text).current_dir(&dir);
+        assert_eq!(command.output().unwrap().status.code(), Some(code), "{text}");
+    }
+}

@@ -63,6 +63,7 @@ def main(program: Path) -> None:
     assert Manifests(plain).objects == Manifests(PLAIN.read_text()).objects, f"helm template quorate {CHART} > {PLAIN}"
     version = subprocess.check_output([program, "--version"], text=True).split()[1]
     assert Manifests(plain).container["image"] == f"quorate:{version}", f"set appVersion of the chart to {version}"
+    assert render("--is-upgrade") == render("--set", "bootstrap=false") != plain
     count = validate(plain) + validate(changed)
     check_settings(program, changed)
     check_refusals(plain)

@@ -13,11 +13,11 @@ http.listen: 0.0.0.0:7402
 web.listen: 0.0.0.0:7403
 web.advertise: https://$(POD_NAME).{{ $domain }}:7403
 cluster.seeds: {{ $name }}-0.{{ $domain }}:7401,{{ $name }}-1.{{ $domain }}:7401,{{ $name }}-2.{{ $domain }}:7401
-cluster.expect: {{ ternary 3 0 .Values.bootstrap }}
+cluster.expect: {{ ternary 3 0 (and .Values.bootstrap .Release.IsInstall) }}
 tls.ca: /etc/quorate/ca.pem
 tls.certificate: /etc/quorate/$(POD_NAME).pem
 tls.key: /etc/quorate/$(POD_NAME).key
-{{- if .Values.bootstrap }}
+{{- if and .Values.bootstrap .Release.IsInstall }}
 security.admin_password_file: /etc/quorate/admin.password
 {{- end }}
 {{- end }}

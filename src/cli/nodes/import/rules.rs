@@ -31,7 +31,12 @@ pub(super) fn script(
     }
     let (mut rules, mut statements) = match roles {
         Some(_) => (SecurityStore::default(), without_default_roles()),
-        None => (SecurityStore::defaults(), Vec::new()),
+        None => {
+            let why =
+                "roles have the permissions of a new cluster, in which CLIENT reads every topic";
+            to.note(&Place::of("Security.store"), "the file is missing", why);
+            (SecurityStore::defaults(), Vec::new())
+        }
     };
     if let Some((mut names, place)) = handlers {
         if !names.iter().any(|name| name == SYSTEM_HANDLER) {
@@ -51,6 +56,13 @@ pub(super) fn script(
     let mut scripts = Vec::new();
     for source in roles.iter().chain(&principals) {
         let mut script = store::read(source, to)?;
+        let reserved = format!("{ADMIN_ROLE:?}");
+        if let Some(found) =
+            script.statements.iter().find(|it| it.statement.to_string().contains(&reserved))
+        {
+            let problem = format!("{reserved} is the role that admin gets: choose another name");
+            return Err(source.at(found.line, found.column).refuse(problem));
+        }
         hash_passwords(&mut script, source, to)?;
         rules = rules.changed(&script, ADMINISTRATOR).map_err(|error| refuse(source, &error))?;
         scripts.push((source, script));
@@ -107,7 +119,11 @@ fn hash_passwords(
         let Password::Plain(plain) = password else { continue };
         let place = source.at(*line, *column);
         if name == ADMINISTRATOR {
-            to.note(&place, "only the roles of \"admin\" are used", "a new cluster has it already");
+            to.note(
+                &place,
+                "only the roles of \"admin\" are used",
+                "a new cluster has it already, with another password and no lock",
+            );
             continue;
         }
         let is_hash = plain.to_ascii_uppercase().contains(FOREIGN_HASH);

@@ -103,7 +103,16 @@ fn statement(
             end >= error.column
         });
         let token = wrong.map_or(first, |(_, token)| token);
-        source.at(token.line, token.column).refuse(error.problem)
+        let place = source.at(token.line, token.column);
+        match words[..] {
+            // The problem may cite the password.
+            ["add", "principal", _, password, ..] | ["set", "password", _, password, ..]
+                if !password.is_empty() && !password.starts_with('"') =>
+            {
+                place.refuse("a name and a password are expected, each in quotes")
+            }
+            _ => place.refuse(error.problem),
+        }
     })?;
     let placed = |found| ScriptLine { line: first.line, column: first.column, ..found };
     Ok(parsed.statements.into_iter().next().map(placed))
