@@ -18,7 +18,6 @@ mod bootstrap;
 mod consensus;
 mod core;
 mod error;
-mod feed;
 mod handle;
 mod members;
 mod proposing;

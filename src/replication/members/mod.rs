@@ -2,6 +2,7 @@
 
 pub(super) mod committed;
 pub(super) mod directory_check;
+pub(super) mod feed;
 pub(super) mod join;
 pub(super) mod known;
 pub(super) mod lanes;

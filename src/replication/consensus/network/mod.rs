@@ -41,7 +41,7 @@ use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::raft_codec::CodecError;
 use crate::replication::consensus::raft_types::{Snapshot, Types, Vote};
 use crate::replication::consensus::snapshot_transfer::send_snapshot;
-use crate::replication::feed::leader::without_fed_entries;
+use crate::replication::members::feed::leader::without_fed_entries;
 use crate::replication::status::{NodeState, quarantined};
 use crate::supervisor::Supervisor;
 

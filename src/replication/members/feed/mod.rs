@@ -13,9 +13,9 @@
 //! upstream   the frames of an append lane, not answered; a request without entries is a heartbeat
 //! ```
 
-pub(super) mod downstream;
-pub(super) mod leader;
-pub(super) mod upstream;
+pub(in crate::replication) mod downstream;
+pub(in crate::replication) mod leader;
+pub(in crate::replication) mod upstream;
 
 const FRAME_FIRST: u8 = 1;
 /// How long after the leader a feed may bring an entry, without the way. With more, clients of the replica would time out.
