@@ -84,6 +84,7 @@ pub(crate) const DOMAIN_TYPES: &[&str] = &[
     "domain::topic::path",
     "domain::topic::replicated",
     "domain::topic::series::range",
+    "domain::topic::specification::TopicType",
     "domain::topic::update_options",
     "domain::limits",
 ];
