@@ -11,6 +11,7 @@ mod simulated;
 #[cfg(not(feature = "simulation"))]
 pub use absent::{Host, attach};
 pub use planted::PlantedFault;
+#[cfg(feature = "server")]
 pub(crate) use planted::is_planted;
 #[cfg(feature = "simulation")]
 pub use planted::plant;

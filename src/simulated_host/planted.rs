@@ -28,6 +28,7 @@ pub fn plant(fault: Option<PlantedFault>) {
 }
 
 /// Constantly false without the feature `simulation`.
+#[cfg(feature = "server")]
 pub(crate) fn is_planted(fault: PlantedFault) -> bool {
     #[cfg(feature = "simulation")]
     let planted = PLANTED.get();
