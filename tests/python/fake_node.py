@@ -21,6 +21,7 @@ class Peer:
         self.name, self.socket = name, socket
         self.lines: asyncio.Queue[Any] = asyncio.Queue()
         self.is_silent = False
+        self.longest_message = 0
 
     async def next(self) -> Any:
         return await asyncio.wait_for(self.lines.get(), STEP_S)
@@ -39,6 +40,7 @@ class Peer:
     async def read(self) -> None:
         with suppress(ConnectionClosed):
             async for message in self.socket:
+                self.longest_message = max(self.longest_message, len(message))
                 for line in map(json.loads, str(message).split("\n")):
                     if "goodbye" in line:
                         await self.send(close={"code": 0})

@@ -161,6 +161,43 @@ class Calls(ClusterCase):
             with self.fails(602):
                 await server.request("ask", 1)
 
+    async def test_waiting_requests_do_not_delay_a_fetch(self) -> None:
+        async with self.client.handle("busy") as requests:
+            asking = asyncio.gather(*(self.client.request("busy", number) for number in range(100)))
+            for _ in range(100):
+                request = await anext(requests)
+                await asyncio.wait_for(self.client.fetch("busy"), 5)
+                request.respond(request.value)
+            self.assertEqual(await asking, list(range(100)))
+
+    async def test_the_end_of_a_handler_rejects_waiting_requests(self) -> None:
+        async with self.client.handle("left") as requests:
+            asking = asyncio.create_task(self.client.request("left", 1))
+            while not self.client._session.handlers["left"].size:
+                await asyncio.sleep(0.01)
+        with self.fails(605, "ended"):
+            await asking
+        self.assertEqual([request async for request in requests], [])
+
+    async def test_only_one_writer_sets_the_first_value(self) -> None:
+        await self.client.add("first")
+        [topic] = await self.client.fetch("first")
+        await self.client.set("first", 1, if_version=topic.version)
+        with self.fails(306):
+            await self.client.set("first", 2, if_version=topic.version)
+
+    async def test_a_leading_slash_does_not_widen_the_selector_before(self) -> None:
+        async with self.client.subscribe("?slash/", "/other") as events:
+            for path in ("slash", "slash/a", "other"):
+                await self.client.set(path, 1, add=True)
+            self.assertEqual([(await next_value(events)).path for _ in range(2)], ["slash/a", "other"])
+
+    async def test_removals_among_long_paths_are_not_refused(self) -> None:
+        await asyncio.gather(*(self.client.add(f"long/{number:01000}") for number in range(21_000)))
+        for _ in range(150):
+            self.assertEqual(await self.client.remove("?long/.*/none"), 0)
+        self.assertEqual(await self.client.remove("?long/"), 21_000)
+
     async def test_credentials(self) -> None:
         with self.fails(402):
             await self.cluster.connect(password="wrong").__aenter__()

@@ -71,6 +71,13 @@ class Faults(FakeCase):
         await asyncio.sleep(0.3)
         self.assertTrue(self.arrivals["n2"].empty())
 
+    async def test_a_burst_is_sent_in_small_messages(self) -> None:
+        setting = asyncio.gather(*(self.client.set(path, "x" * 10_000) for path in "abc"))
+        await self.expect((1, "a"), (2, "b"), (3, "c"))
+        await self.peer.send(ok=[1, 3, "1.0"])
+        await setting
+        self.assertLess(self.peer.longest_message, 20_000)
+
     async def test_waiting_requests_are_limited(self) -> None:
         handling = asyncio.create_task((handler := self.client.handle("a")).__aenter__())
         await self.peer.send(ok=[(await self.peer.next())["n"], 1, "1.0"])
@@ -81,6 +88,7 @@ class Faults(FakeCase):
         rejection = {"rejected": "256 requests wait for the handler"}
         self.assertEqual(await self.peer.next(), {"call": 256, "answer": rejection})
         await handler.__aexit__(None, None, None)
+        self.assertEqual([(await self.peer.next())["call"] for _ in range(256)], list(range(256)))
         await self.peer.send(ok=[(await self.peer.next())["n"], 1, "2.0"])
 
     async def test_an_unreadable_line_ends_the_session(self) -> None:

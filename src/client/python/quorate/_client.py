@@ -14,6 +14,7 @@ from ._values import Event, Json, QuorateError, Revision, Topic, TopicType, deco
 
 FEATURES = 8 + 32  # Calls, and later values.
 BUFFER_BYTES = 256 << 20
+ANY = "any"  # Not None, which is the version of a topic without a value.
 
 
 @asynccontextmanager
@@ -56,14 +57,14 @@ class Client:
         return "reply" in answer and bool(answer["reply"]["topic"]["created"])
 
     async def set(
-        self, path: str, value: Any, *, type: TopicType | None = None, add: bool = False, if_version: str | None = None
+        self, path: str, value: Any, *, type: TopicType | None = None, add: bool = False, if_version: str | None = ANY
     ) -> str | None:
         """Returns the new version when a quorum has stored it, or None if the topic had this value."""
         fields: Json = {"path": path, "value": encode(value, type)}
         if add:
             fields["specification"] = {"type": next(iter(fields["value"]))}
-        if if_version is not None:
-            fields["constraint"] = [{"version": {"version": if_version}}]
+        if if_version != ANY:
+            fields["constraint"] = ["no_value" if if_version is None else {"version": {"version": if_version}}]
         answer = await self._session.command({"set_topic": fields})
         return None if answer.get("unchanged") else str(answer["index"])
 
@@ -117,8 +118,9 @@ class Client:
         # A node slows a session down as a whole, so each subscription has one. With `$ClientId` it would replace ours.
         search, hello = self._session.search, self._session.hello
         hello = {**hello, "properties": {key: text for key, text in hello["properties"].items() if key != "$ClientId"}}
+        union = "#" + "////".join(f">{part}" if part.startswith("/") else part for part in selectors)
         async with aclosing(Session(search.urls[::-1], search.tls, hello, buffer_bytes)) as session:
-            await session.open(self._timeout, selectors[0] if len(selectors) == 1 else "#" + "////".join(selectors))
+            await session.open(self._timeout, selectors[0] if len(selectors) == 1 else union)
             yield session.events
 
     async def request(self, path: str, value: object, *, type: TopicType | None = None, timeout: float = 10) -> Any:
@@ -138,5 +140,7 @@ class Client:
             yield requests
         finally:
             session.handlers.pop(path).end()
+            while requests.items:
+                requests.items.popleft()[0].reject("the handler has ended")
             # Not awaited: the block can be left while no node answers.
             session.outbox.submit({"unregister_handler": {"purpose": "requests", "path": path}})

@@ -11,10 +11,11 @@ from urllib.parse import urlsplit
 from websockets import ConnectionClosed, Subprotocol, WebSocketException
 from websockets.asyncio.client import ClientConnection, connect
 
-from ._values import MESSAGE_BYTES_MAX, Json, QuorateError, error_of
+from ._values import Json, QuorateError, error_of
 
 ATTEMPT_S = 5  # For a connection, and for the answer to a hello.
 RECEIVED_BYTES_MAX = 64 << 20
+BATCH_BYTES_MAX = 16 << 10  # A node answers whole messages, so on a slow network a long one looks like silence.
 STAGGER_S = 0.3
 PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 1.0
 ADDRESSES_MAX = 64
@@ -70,7 +71,7 @@ class Link:
         with suppress(ConnectionClosed):
             while self._unsent:
                 message = bytearray(self._unsent.popleft())
-                while self._unsent and len(message) + len(self._unsent[0]) < MESSAGE_BYTES_MAX:
+                while self._unsent and len(message) + len(self._unsent[0]) < BATCH_BYTES_MAX:
                     message += b"\n" + self._unsent.popleft()
                 await self._socket.send(message, text=True)
 

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from ._connection import Link
 from ._values import Json, Position, QuorateError, TopicType, decode, dump, encode
 
-ACKED_STEP = 256
+ACKED_STEP = 64  # A node keeps 128 KiB of answers, and that of a removal can have a path of 1 KiB.
 Item = TypeVar("Item")
 WAITING_REQUESTS_MAX = 256
 
@@ -79,13 +79,13 @@ class Inbox(AsyncIterator[Item]):
     def __init__(self, on_take: Callable[[], None] = lambda: None) -> None:
         self.size = 0
         self.taken: Position = ()
-        self._items: deque[tuple[Item, int, Position]] = deque()
+        self.items: deque[tuple[Item, int, Position]] = deque()
         self._changed = asyncio.Event()
         self._end: Exception | None = None
         self._on_take = on_take
 
     def put(self, item: Item, size: int = 1, position: Position = ()) -> None:
-        self._items.append((item, size, position))
+        self.items.append((item, size, position))
         self.size += size
         self._changed.set()
 
@@ -96,12 +96,12 @@ class Inbox(AsyncIterator[Item]):
     async def __anext__(self) -> Item:
         # A loop that awaits nothing else must not keep the connection from being served.
         await asyncio.sleep(0)
-        while not self._items:
+        while not self.items:
             if self._end:
                 raise self._end
             self._changed.clear()
             await self._changed.wait()
-        item, size, self.taken = self._items.popleft()
+        item, size, self.taken = self.items.popleft()
         self.size -= size
         self._on_take()
         return item

@@ -37,6 +37,7 @@ class Session:
         self._deliveries = Deliveries(selects=buffer_bytes is not None)
         self._reads: dict[int, asyncio.Future[Json]] = {}
         self._read_numbers, self._read_permits = itertools.count(1), asyncio.Semaphore(READS_MAX)
+        self._request_permits = asyncio.Semaphore(READS_MAX)  # A node counts them apart from other reads.
         self._patience, self._leave_at = PATIENCE_TICKS_MIN, math.inf
         self._report: asyncio.TimerHandle | None = None
         self._reader = self._searcher = self._spawn(self.search.run())
@@ -61,7 +62,7 @@ class Session:
 
     async def read(self, query: Json, timeout: float) -> Any:
         try:
-            async with asyncio.timeout(timeout), self._read_permits:
+            async with asyncio.timeout(timeout), self._request_permits if "request" in query else self._read_permits:
                 while True:
                     answer = await self._read_once({"deadline_ms": math.ceil(1000 * timeout), "query": query})
                     if refusal := answer.get("refused"):
