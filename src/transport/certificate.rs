@@ -5,8 +5,6 @@
 //! dialling. A client's certificate is valid for dialling only and contains no node name, so that no
 //! client can pose as a peer.
 
-use std::fs::OpenOptions;
-use std::io::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::TlsError;
 use super::tls::{ANY_NODE, node_server_name};
+use crate::config::new_files::{self, Unwritten};
 use crate::config::settings::TlsFiles;
 use crate::domain::node::name::NodeName;
 
@@ -137,8 +136,10 @@ impl Pem {
     /// # Errors
     /// [`TlsError::Write`], naming the file.
     pub fn store(&self, certificate: &Path, key: &Path) -> Result<(), TlsError> {
-        write_new(key, &self.key, 0o600)?;
-        write_new(certificate, &self.certificate, 0o644)
+        let files =
+            [(key, self.key.as_bytes(), 0o600), (certificate, self.certificate.as_bytes(), 0o644)];
+        new_files::write(files)
+            .map_err(|Unwritten { path, source }| TlsError::Write { path, source })
     }
 }
 
@@ -347,16 +348,4 @@ fn has_key(certificate: &CertificateDer<'_>, key: &[u8]) -> bool {
 
 fn make(error: rcgen::Error) -> TlsError {
     TlsError::Make { reason: error.to_string() }
-}
-
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
-    let unwritable = |source| TlsError::Write { path: path.to_owned(), source };
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
-    #[cfg(not(unix))]
-    let _ = mode;
-    let mut file = options.open(path).map_err(unwritable)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(unwritable)
 }

@@ -1,9 +1,7 @@
 //! `quorate bundle`: what the nodes report of themselves, in one archive for a report of a problem.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use flate2::Compression;
@@ -15,6 +13,7 @@ use crate::cli::profile::{ProfileArguments, unseen};
 use crate::cli::{output, runtime};
 use crate::client::{MetricsQuestion, NodeDetail, NodeMetrics, SessionlessReadError};
 use crate::clock::{Clock, wall_time_text};
+use crate::config::new_files;
 use crate::domain::node::name::NodeName;
 use crate::supervisor::ExitCode;
 use crate::telemetry::{event, exposition};
@@ -60,7 +59,7 @@ pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         return Err(Failure::usage(format!("{file} exists; remove it, or name another file")));
     }
     let bundle = runtime::block_on(Bundle::collect(&arguments.profile))??;
-    bundle.write(&arguments.file).with_context(|| format!("cannot write {file}"))?;
+    new_files::write([(&*arguments.file, &*bundle.archive()?, 0o600)])?;
     for part in &bundle.missing {
         output::note(format!("missing: {part}"));
     }
@@ -107,7 +106,7 @@ impl Bundle {
         }
     }
 
-    fn write(&self, path: &Path) -> io::Result<()> {
+    fn archive(&self) -> io::Result<Vec<u8>> {
         let now_ms = Clock::system().wall_ms();
         let about = json!({
             "version": env!("CARGO_PKG_VERSION"),
@@ -124,11 +123,7 @@ impl Bundle {
             header.set_mtime(now_ms / 1000);
             archive.append_data(&mut header, format!("quorate-bundle/{name}"), text.as_bytes())?;
         }
-        let bytes = archive.into_inner()?.finish()?;
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
-        // A part of it would block the next attempt.
-        written.inspect_err(|_| _ = std::fs::remove_file(path))
+        archive.into_inner()?.finish()
     }
 }
 

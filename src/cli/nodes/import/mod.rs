@@ -12,9 +12,7 @@ mod store;
 mod translation;
 mod xml;
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -24,6 +22,7 @@ use self::source::Source;
 use self::translation::{Note, Translation};
 use crate::cli::failure::Failure;
 use crate::cli::output;
+use crate::config::new_files;
 use crate::domain::node::name::NodeName;
 use crate::supervisor::ExitCode;
 
@@ -124,9 +123,5 @@ fn write(dir: &Path, files: &[(PathBuf, String, u32)]) -> anyhow::Result<()> {
         return Err(Failure::usage(format!("{path} exists; remove it, or choose another --out")));
     }
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    files.iter().try_for_each(|(path, text, mode)| {
-        let file = File::options().write(true).create_new(true).mode(*mode).open(path);
-        let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        written.with_context(|| format!("cannot write {}", path.display()))
-    })
+    Ok(new_files::write(files.iter().map(|(path, text, mode)| (&**path, text.as_bytes(), *mode)))?)
 }
