@@ -32,7 +32,8 @@ fn has_range(text: &str) -> bool {
     host.contains('-') && host.bytes().all(|byte| byte.is_ascii_digit() || b".-".contains(&byte))
 }
 
-fn range_of(text: &str) -> Option<impl Iterator<Item = String> + use<>> {
+/// The addresses of a range; `None` if the text is none.
+pub(crate) fn range_of(text: &str) -> Option<impl Iterator<Item = String> + use<>> {
     let (host, port) = text.rsplit_once(':')?;
     let (network, last) = host.rsplit_once('.')?;
     let (from, to) = last.split_once('-')?;

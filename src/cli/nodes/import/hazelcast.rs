@@ -7,6 +7,7 @@ use super::connectors::address;
 use super::source::Place;
 use super::translation::Translation;
 use super::xml::Element;
+use crate::config::seed_ranges::range_of;
 use crate::domain::node::address::NodeAddress;
 
 const HEARTBEAT_LIMIT: &str = "hazelcast.max.no.heartbeat.seconds";
@@ -99,13 +100,11 @@ fn addresses(member: &str, port: u16) -> Option<Vec<String>> {
         Some((host, port)) if bare.parse::<Ipv6Addr>().is_err() => (host, port.parse().ok()?),
         _ => (member, port),
     };
-    let mut hosts = vec![host.to_owned()];
-    if host.bytes().all(|byte| byte.is_ascii_digit() || b".-*".contains(&byte)) {
-        let (first, last) = host.split_once('-').unzip();
-        let [a, b, c, from] = first.unwrap_or(host).parse::<Ipv4Addr>().ok()?.octets();
-        let to = last.map_or(Ok(from), str::parse).ok().filter(|to| *to >= from)?;
-        hosts = (from..=to).map(|d| Ipv4Addr::new(a, b, c, d).to_string()).collect();
-    }
-    let checked = |host: &String| Some(NodeAddress::parse(&address(host, port)).ok()?.to_string());
-    hosts.iter().map(checked).collect()
+    let seed = address(host, port);
+    let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || b".-*".contains(&byte));
+    let seeds = match is_numeric && host.parse::<Ipv4Addr>().is_err() {
+        true => range_of(&seed)?.collect(),
+        false => vec![seed],
+    };
+    seeds.iter().map(|seed| Some(NodeAddress::parse(seed).ok()?.to_string())).collect()
 }

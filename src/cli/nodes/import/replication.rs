@@ -101,6 +101,7 @@ impl Replication {
             }
             Discovery::Multicast(name) => to.set(&place, "cluster.multicast", name),
         }
+        let place = if expect.is_some() { Place::of("--expect") } else { place };
         let expect = expect.unwrap_or_else(|| {
             // The list may be incomplete, and two nodes that each expect one would form two clusters.
             let quorum =
