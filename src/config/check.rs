@@ -5,6 +5,10 @@ use super::settings::{ClusterSettings, NodeRole, NodeSettings, TlsFiles, TlsSett
 
 /// Refuses settings that contradict each other; gives warnings of questionable ones.
 pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError> {
+    if settings.cluster.upstream.as_ref() == Some(&settings.name) {
+        let fix = "name another member, or leave it out";
+        return Err(value("cluster.upstream", &settings.name, "that is this node", fix));
+    }
     check_members(&settings.cluster)?;
     let web = &settings.web;
     if web.certificate.is_some() != web.key.is_some() {

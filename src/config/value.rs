@@ -58,7 +58,16 @@ fn literal(text: &str) -> Value {
 }
 
 fn invalid(value: &Value, legal: impl Into<String>, fix: &'static str) -> Invalid {
-    Invalid { value: unquoted(value), legal: legal.into(), fix }
+    Invalid { value: without_credentials(unquoted(value)), legal: legal.into(), fix }
+}
+
+/// A URL without user, password and query, since messages are logged. Other texts stay.
+fn without_credentials(text: String) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text };
+    let host_at = rest.rfind('@').unwrap_or(0);
+    let (end, query) = rest.find('?').map_or((rest.len(), ""), |at| (at, "?…"));
+    let user = if host_at > 0 { "…" } else { "" };
+    format!("{scheme}://{user}{}{query}", rest.get(host_at..end).unwrap_or_default())
 }
 
 /// Settings that are written as texts: how they are parsed, what is legal, and what to do.
