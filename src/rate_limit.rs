@@ -4,6 +4,7 @@
 //! Implements GCRA, the generic cell rate algorithm (ITU-T I.371): a leaky bucket that is stored as the
 //! time at which it will be empty.
 
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::entropy::HashMap;
 
-/// Addresses that are tracked. While all of these are in use, further addresses are not limited.
+/// Addresses or other keys that are tracked. While all of these are in use, further ones are not limited.
 pub(crate) const ADDRESSES_MAX: usize = 4_096;
 
 /// What a limiter allows.
@@ -97,68 +98,70 @@ impl RateLimiter {
     }
 }
 
-/// A limiter for each address.
+pub(crate) type AddressRateLimiters = RateLimiters<IpAddr>;
+
+/// A limiter for each address, principal or other key.
 #[derive(Debug)]
-pub(crate) struct AddressRateLimiters {
+pub(crate) struct RateLimiters<K> {
     quota: Quota,
-    addresses: HashMap<IpAddr, RateLimiter>,
+    keys: HashMap<K, RateLimiter>,
 }
 
-impl AddressRateLimiters {
-    /// Limiters of this quota; no address is tracked yet.
+impl<K: Hash + Eq> RateLimiters<K> {
+    /// Limiters of this quota; no key is tracked yet.
     pub(crate) fn new(quota: Quota) -> Self {
-        Self { quota, addresses: HashMap::default() }
+        Self { quota, keys: HashMap::default() }
     }
 
-    /// Records one request of an address; false when it is over the quota.
-    pub(crate) fn record(&mut self, address: IpAddr, now: Instant) -> bool {
+    /// Records one request of a key; false when it is over the quota.
+    pub(crate) fn record(&mut self, key: K, now: Instant) -> bool {
         let quota = self.quota;
-        let Some(rate_limiter) = self.limiter(address, now) else { return true };
+        let Some(rate_limiter) = self.limiter(key, now) else { return true };
         rate_limiter.record(quota, now);
         rate_limiter.waits_until(quota, now).is_none()
     }
 
     /// As [`RateLimiter::record_up_to_burst`].
-    pub(crate) fn record_up_to_burst(&mut self, address: IpAddr, now: Instant) {
+    pub(crate) fn record_up_to_burst(&mut self, key: K, now: Instant) {
         let quota = self.quota;
-        if let Some(rate_limiter) = self.limiter(address, now) {
+        if let Some(rate_limiter) = self.limiter(key, now) {
             rate_limiter.record_up_to_burst(quota, now);
         }
     }
 
     /// As [`RateLimiter::record_at_most`].
-    pub(crate) fn record_at_most(&mut self, address: IpAddr, most: Duration, now: Instant) {
+    pub(crate) fn record_at_most(&mut self, key: K, most: Duration, now: Instant) {
         let quota = self.quota;
-        if let Some(rate_limiter) = self.limiter(address, now) {
+        if let Some(rate_limiter) = self.limiter(key, now) {
             rate_limiter.record_at_most(quota, most, now);
         }
     }
 
-    /// How much of its burst an address has used, in requests.
-    pub(crate) fn used(&self, address: IpAddr, now: Instant) -> f64 {
-        self.addresses.get(&address).map_or(0.0, |rate_limiter| rate_limiter.used(self.quota, now))
+    /// How much of its burst a key has used, in requests.
+    pub(crate) fn used(&self, key: K, now: Instant) -> f64 {
+        self.keys.get(&key).map_or(0.0, |rate_limiter| rate_limiter.used(self.quota, now))
     }
 
-    /// Number of tracked addresses.
+    /// Number of tracked keys.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.addresses.len()
+        self.keys.len()
     }
 
-    /// The limiter of an address; `None` if too many others are in use.
-    fn limiter(&mut self, address: IpAddr, now: Instant) -> Option<&mut RateLimiter> {
-        if self.addresses.len() >= ADDRESSES_MAX && !self.addresses.contains_key(&address) {
-            self.addresses.retain(|_, rate_limiter| !rate_limiter.is_idle(now));
-            if self.addresses.len() >= ADDRESSES_MAX {
+    /// The limiter of a key; `None` if too many others are in use.
+    fn limiter(&mut self, key: K, now: Instant) -> Option<&mut RateLimiter> {
+        if self.keys.len() >= ADDRESSES_MAX && !self.keys.contains_key(&key) {
+            self.keys.retain(|_, rate_limiter| !rate_limiter.is_idle(now));
+            if self.keys.len() >= ADDRESSES_MAX {
                 return None;
             }
         }
-        Some(self.addresses.entry(address).or_default())
+        Some(self.keys.entry(key).or_default())
     }
 
-    /// How long an address has to wait; none: not at all.
-    pub(crate) fn waits(&self, address: IpAddr, now: Instant) -> Option<Duration> {
-        Some(self.addresses.get(&address)?.waits_until(self.quota, now)? - now)
+    /// How long a key has to wait; none: not at all.
+    pub(crate) fn waits(&self, key: K, now: Instant) -> Option<Duration> {
+        Some(self.keys.get(&key)?.waits_until(self.quota, now)? - now)
     }
 }
 
@@ -177,11 +180,11 @@ mod tests {
         for number in 2..2 * ADDRESSES_MAX as u32 {
             assert!(limiters.record(address(number), now));
         }
-        assert_eq!(limiters.addresses.len(), ADDRESSES_MAX);
+        assert_eq!(limiters.keys.len(), ADDRESSES_MAX);
         assert!(!limiters.record(address(1), now));
         let later = now + Duration::from_secs(60);
         assert!(limiters.record(address(0), later));
-        assert_eq!(limiters.addresses.len(), 1);
+        assert_eq!(limiters.keys.len(), 1);
     }
 
     #[test]

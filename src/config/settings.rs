@@ -153,6 +153,8 @@ settings! { written;
         hide_refusals: bool = false;
         /// Messages with QoS 1 or 2 that a client of version 5 may have unacknowledged.
         receive_maximum: u32 = 64, from 1 => u16::MAX as u32;
+        /// Messages a second that the clients of one principal may publish at this node; further ones wait.
+        publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// What a message that is not retained does if its name has no topic.
         missing_topic: MissingTopic = MissingTopic::Pass;
         /// The type of the topics that messages add.

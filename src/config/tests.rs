@@ -57,6 +57,7 @@ tls_listen = "0.0.0.0:8883"
 keep_alive_max = "61s"
 hide_refusals = true
 receive_maximum = 20
+publish_rate_max = 500
 missing_topic = "create"
 topic_type = "json"
 [cluster]
@@ -307,6 +308,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\nexpect = 3", "cluster.seeds is missing"),
         ("[cluster]\nexpect = 0", "cluster.seeds is missing"),
         ("[cluster]\nupstream = 'hub'", "cluster.upstream = hub: a voter gets"),
+        ("name = 'hub'\ncluster.upstream = 'hub'", "cluster.upstream = hub: that is this node"),
         ("[cluster]\nrole = 'leader'", "cluster.role = leader: voter or replica"),
         ("[cluster]\nexpect = 8\nseeds = ['a:1']", "cluster.expect = 8: from 0 to 7"),
         ("[cluster]\nexpect = -1", "cluster.expect = -1"),
@@ -323,6 +325,9 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\nquorum_timeout = '500ms'", "cluster.quorum_timeout = 500ms: from 600ms"),
         ("[cluster]\nnode_lost_timeout = '500ms'", "cluster.node_lost_timeout = 500ms"),
         // The rest.
+        ("telemetry.otlp = 'http://u:p@h/v1?key=k'", "telemetry.otlp = http://…@h/v1?…: http"),
+        ("web.origins = ['https://u:p?q@h']", "web.origins = https://…?…: http"),
+        ("mqtt.publish_rate_max = 0", "mqtt.publish_rate_max = 0: from 1 to"),
         ("[tls]\nca = 'a'", "tls.certificate is missing"),
         ("[tls]\ncertificate = 'a'", "tls.ca is missing"),
         ("[tls]\nca = 'a'\ncertificate = 'b'", "tls.key is missing"),

@@ -31,7 +31,7 @@ use crate::local::LocalLog;
 use crate::protocol::ErrorCode;
 use crate::protocol::handshake::{NODES_MAX, NodeAddress};
 use crate::protocol::read::authentication::{CredentialsVerdict, ShownCredentials};
-use crate::rate_limit::{AddressRateLimiters, Quota};
+use crate::rate_limit::{AddressRateLimiters, Quota, RateLimiters};
 use crate::replication::{DrainPlan, Replication};
 use crate::routing::Router;
 use crate::supervisor::Supervisor;
@@ -159,6 +159,8 @@ pub(super) struct GatewayContext {
     /// Attempts with expired credentials or sessions, by address.
     expired: Mutex<AddressRateLimiters>,
     pub(super) flapping: Flapping,
+    /// Messages by principal, if `mqtt.publish_rate_max` is set.
+    pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
     pub(super) limits: GatewayLimits,
     pub(super) permits: Permits,
     /// Every node that a client may try.
@@ -210,6 +212,10 @@ impl GatewayContext {
             scheduling_delay: SchedulingDelay::default(),
             expired: Mutex::new(AddressRateLimiters::new(EXPIRED)),
             flapping: Flapping::default(),
+            publish_rates: limits
+                .mqtt
+                .publish_rate_max
+                .map(|per_s| Mutex::new(RateLimiters::new(Quota { count: per_s, per_s }))),
             permits: Permits::new(&limits),
             limits,
             nodes,

@@ -11,6 +11,7 @@ use super::codec::{ClientPacket, Reason, ServerPacket};
 use super::conversation::{Cause, Conversation, Exit};
 use super::handshake::{Accepted, PACKET_BYTES_MAX};
 use super::outgoing::{Events, Pause};
+use super::publish_rate;
 use super::reasons::{self, Refusal};
 use super::socket::{Progress, Socket};
 use crate::gateway::context::GatewayContext;
@@ -38,6 +39,8 @@ struct Timers {
     active_at: Instant,
     /// Shed commands are sent again then.
     paused_until: Option<Instant>,
+    /// Packets are read again then, after a message over the rate of the principal.
+    limited_until: Option<Instant>,
     /// Since when the node takes no commands, and why.
     stalled: Option<(Instant, ErrorCode)>,
     /// When the client last took messages, or had none to take.
@@ -91,6 +94,7 @@ impl Connection {
                 silence_max: Some(silence_max).filter(|time| !time.is_zero()),
                 active_at: now,
                 paused_until: None,
+                limited_until: None,
                 stalled: None,
                 delivered_at: now,
                 recorded_at: now,
@@ -177,6 +181,7 @@ impl Connection {
         self.exit.is_some()
             || self.conversation.is_changing()
             || self.conversation.commands.is_full()
+            || self.timers.limited_until.is_some()
             || self.session.held_until(now).is_some()
     }
 
@@ -203,6 +208,7 @@ impl Connection {
         if self.holds(now) {
             self.timers.active_at = now;
         }
+        self.timers.limited_until.take_if(|until| *until <= now);
         self.respond()?;
         if let Err(exit) = self.take_packets(now) {
             self.leave(exit);
@@ -279,6 +285,10 @@ impl Connection {
             };
             counted.add(first >> 4);
             let packet = ClientPacket::decode(self.conversation.format.version, first, body)?;
+            if matches!(packet, ClientPacket::Publish(_)) {
+                self.timers.limited_until =
+                    publish_rate::record(&self.context, self.session.principal(), now);
+            }
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;
             if !self.reads(now) {
                 break;
@@ -348,8 +358,13 @@ impl Connection {
 
     fn wake(&self, now: Instant) -> Option<Instant> {
         let write = self.conversation.outgoing.write_due().filter(|_| self.delivers());
-        let pauses =
-            [self.timers.paused_until, self.session.held_until(now), self.record_due(), write];
+        let pauses = [
+            self.timers.paused_until,
+            self.timers.limited_until,
+            self.session.held_until(now),
+            self.record_due(),
+            write,
+        ];
         self.deadlines(now).into_iter().chain(pauses).flatten().min()
     }
 

@@ -23,6 +23,7 @@ mod incoming;
 mod message;
 mod names;
 mod outgoing;
+mod publish_rate;
 mod reasons;
 mod socket;
 

@@ -121,6 +121,11 @@ impl Session {
         self.session
     }
 
+    #[must_use]
+    pub fn principal(&self) -> &Arc<str> {
+        &self.principal
+    }
+
     /// Continues what an earlier connection began. To be called once, before the first event.
     pub fn begin(&mut self, out: &mut Vec<Response>) {
         if let Some(cursor) = self.events.subscriber.begins_with() {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate::client::ScriptOptions;
+use quorate::clock::Clock;
 use quorate::config::settings::{MissingTopic, MqttSettings};
 use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::TopicType;
@@ -9,7 +11,7 @@ use quorate::gateway::GatewayLimits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::device::{Device, FIVE, Login, packet, serve_mqtt, text};
+use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Node, soon};
 
 #[tokio::test]
@@ -128,4 +130,34 @@ async fn settings_decide_on_missing_topics_their_type_and_the_window() {
         assert_eq!(device.acknowledgement(0x50, 1).await, 0);
         assert_eq!(device.disconnected().await, 0x93);
     }
+}
+
+#[tokio::test]
+async fn the_clients_of_a_principal_share_its_rate_and_lose_nothing() {
+    let mqtt = MqttSettings { publish_rate_max: Some(20), ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    let script = r#"add principal "other" "secret" ["TOPIC_CONTROL"]"#;
+    soon(client.change_security(script, ScriptOptions::default())).await.unwrap();
+    let mut other = Device::connect(address, Login { user: "other", ..FIVE }).await;
+    let (mut devices, began) = (Vec::new(), Clock::system().now());
+    for _ in 0..8 {
+        // The wait is longer than its Keep Alive.
+        let mut device = Device::connect(address, Login { keep_alive_s: 2, ..THREE }).await;
+        let messages = (1..=20).flat_map(|id| device.message(4, id, "a", &[], "1"));
+        device.send(&messages.collect::<Vec<_>>()).await;
+        devices.push(device);
+    }
+    // With a shared limit each would wait for 0.4 s.
+    let since = Clock::system().now();
+    for _ in 0..15 {
+        assert_eq!(other.publish("b", "1", false).await, 0);
+    }
+    assert!(since.elapsed() < Duration::from_secs(5));
+    for device in &mut devices {
+        for id in 1..=20 {
+            assert_eq!(device.acknowledgement(0x50, id).await, 0);
+        }
+    }
+    assert!(began.elapsed() > Duration::from_millis(6_500));
 }

@@ -2,17 +2,14 @@
 #![expect(clippy::indexing_slicing, reason = "a packet that is too short fails the test")]
 
 mod device;
+mod encryption;
 mod limits;
 mod sessions;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::crypto::rustls::QuicClientConfig;
 use quorate::client::{Event, ScriptOptions, Value};
 use quorate::domain::topic::specification::TopicType;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 
 use self::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Node, soon};
@@ -299,29 +296,4 @@ async fn the_figures_of_the_node_need_the_permission_to_see_its_status() {
     }
     assert_eq!(device.receive().await.line, "$SYS/broker/clients/connected 3 0 retained");
     ann.expect_nothing().await;
-}
-
-#[tokio::test]
-async fn mqtt_over_quic_uses_the_first_stream() {
-    let node = Node::start().await;
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(node.ca.certificate.as_bytes()).unwrap()).unwrap();
-    let mut tls =
-        rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-    tls.alpn_protocols = vec![b"mqtt".to_vec()];
-    let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
-    let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-    let connection = soon(
-        endpoint.connect_with(config, node.address(), quorate::transport::tls::ANY_NODE).unwrap(),
-    )
-    .await
-    .unwrap();
-    let (mut send, mut receive) = connection.open_bi().await.unwrap();
-    let connect = packet(
-        0x10,
-        &[&text("MQTT"), &[4, 0xc2, 0, 0], &text("q"), &text("admin"), &text("secret")],
-    );
-    let publish = packet(0x32, &[&text("a"), &[0, 1], b"x"]);
-    send.write_all(&[connect, publish, vec![0xe0, 0]].concat()).await.unwrap();
-    assert_eq!(soon(receive.read_to_end(100)).await.unwrap(), b"\x20\x02\0\0\x40\x02\0\x01");
 }

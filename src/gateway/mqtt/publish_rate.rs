@@ -1,0 +1,22 @@
+//! The limit `mqtt.publish_rate_max`. A connection whose principal is over it is not read, so no message is refused.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::gateway::context::GatewayContext;
+
+/// The longest wait after a message. A connection that waits is kept, also if its client has gone.
+const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Counts a message; gives the time until which its connection waits.
+pub(super) fn record(
+    context: &GatewayContext,
+    principal: &Arc<str>,
+    now: Instant,
+) -> Option<Instant> {
+    let mut rates = context.publish_rates.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+    rates.record_at_most(Arc::clone(principal), PUBLISH_PAUSE_MAX, now);
+    Some(now + rates.waits(Arc::clone(principal), now)?)
+}
