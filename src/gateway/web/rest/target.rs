@@ -139,7 +139,12 @@ impl Parameters {
                 Err(Problem::new(ErrorCode::InvalidSelector, text))
             }
             [selector] => Ok((*selector).to_owned()),
-            several => Ok(format!("#{}", several.join("////"))),
+            several => {
+                // Without the mark, a leading slash would belong to the selector before it.
+                let marked =
+                    |text: &&str| format!("{}{text}", if text.starts_with('/') { ">" } else { "" });
+                Ok(format!("#{}", several.iter().map(marked).collect::<Vec<_>>().join("////")))
+            }
         }
     }
 }
@@ -192,6 +197,7 @@ mod tests {
         assert_eq!(parameters.one::<String>("other"), Ok(None));
         assert!(parameters.one::<String>("select").is_err());
         assert_eq!(parameters.selector().as_deref(), Ok("#?a.*//////b& c"));
+        assert_eq!(read("select=?a&select=/b").unwrap().selector().as_deref(), Ok("#?a////>/b"));
         assert_eq!(read("select=a").unwrap().selector().as_deref(), Ok("a"));
         assert_eq!(
             parameters.with("limit", "a/+"),
