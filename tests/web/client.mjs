@@ -755,6 +755,22 @@ describe('client', { concurrency: true }, () => {
       assert.equal((await seen).skipped, 3);
     }));
 
+  test('unanswered requests do not delay other reads', () =>
+    withSession(async (session, link) => {
+      for (let count = 0; count < 65; count += 1) session.read({ request: { path: 'a' } }).catch(() => {});
+      session.fetch('a').catch(() => {});
+      for (let count = 0; count < 64; count += 1) assert.ok((await link.lines.next('a request')).read.query.request);
+      assert.equal((await link.lines.next('the fetch')).read.query.fetch.selector, 'a');
+    }));
+
+  test('answers are acknowledged before those of removals reach the limit of the node', () =>
+    withSession(async (session, link) => {
+      for (let count = 0; count < 100; count += 1) session.add(`a/${count}`);
+      for (let count = 0; count < 100; count += 1) await link.lines.next('a command');
+      link.send({ ok: [1, 100, '1.0'] });
+      assert.ok((await link.lines.next('the acknowledgement')).acked_below > 1);
+    }));
+
   test('selectors select what they do on the node', () =>
     withSession(async (session, link) => {
       const cases = selectorCases();

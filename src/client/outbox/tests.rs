@@ -138,11 +138,11 @@ async fn the_node_is_informed_which_answers_it_may_discard() {
     let mut outbox = Outbox::new();
     let _answers: Vec<Answers> = (0..300).map(|_| send(&mut outbox)).collect();
     outbox.take(now().await);
-    acknowledge(&mut outbox, &run(1, 255));
+    acknowledge(&mut outbox, &run(1, 63));
     assert_eq!(outbox.take(now().await), None);
-    acknowledge(&mut outbox, &run(256, 20));
+    acknowledge(&mut outbox, &run(64, 20));
     let mut expected = BytesMut::new();
-    ClientMessage::AckedBelow { below: 276 }.put(&mut expected);
+    ClientMessage::AckedBelow { below: 84 }.put(&mut expected);
     assert_eq!(outbox.take(now().await), Some(expected.freeze()));
     assert_eq!(outbox.take(now().await), None);
 }

@@ -11,8 +11,9 @@ use crate::domain::id::LOCAL;
 use crate::protocol::frame::LENGTH_BYTES;
 use crate::protocol::{ClientMessage, ErrorCode};
 
-/// Number of answers after which the node is informed that it may discard them.
-const ACK_STEP: u64 = 256;
+/// Number of answers after which the node is informed that it may discard them. It keeps 128 KiB of their details,
+/// and the answer to a removal may have a path of 1 KiB.
+const ACK_STEP: u64 = 64;
 
 /// The unanswered commands of one session for one log.
 #[derive(Debug)]
