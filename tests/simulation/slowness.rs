@@ -18,7 +18,7 @@ const STEADY: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 const SEEDS: u64 = 5;
 
-fn shape(pace: Pace) -> Shape {
+pub(crate) fn shape(pace: Pace) -> Shape {
     Shape {
         nodes: 3,
         founders: 3,
@@ -44,7 +44,7 @@ struct Slowness {
 }
 
 /// Time until `holds`; none if it takes longer than `patience`.
-async fn until(patience: Duration, mut holds: impl FnMut() -> bool) -> Option<Duration> {
+pub(crate) async fn until(patience: Duration, mut holds: impl FnMut() -> bool) -> Option<Duration> {
     let began = Instant::now();
     while began.elapsed() < patience {
         if holds() {

@@ -15,9 +15,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::{Clock, milliseconds};
+use crate::cluster::Peers;
 use crate::replication::background::configured_quorum::QuorumGate;
 use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::state_store::Raft;
+use crate::replication::members::contacts::silences;
 use crate::replication::status::Quorum;
 use crate::supervisor::StopSignal;
 use crate::telemetry::event;
@@ -120,6 +122,7 @@ impl QuorumView {
 #[derive(Debug)]
 pub(in crate::replication) struct QuorumWatch {
     pub(in crate::replication) raft: Raft,
+    pub(in crate::replication) peers: Peers,
     pub(in crate::replication) contact: LeaderContact,
     pub(in crate::replication) view: QuorumView,
     pub(in crate::replication) clock: Clock,
@@ -196,11 +199,10 @@ impl QuorumWatch {
         let Some(wanted) = self.gate.wanted_of(voters.len()) else { return Some(majority) };
         // The gate counts this node and those it has had contact with; the oldest contact among
         // them decides.
-        let contacts = metrics.heartbeat.as_ref()?;
-        let mut contacts: Vec<Instant> = contacts
-            .iter()
-            .filter(|(id, _)| **id != metrics.id && voters.contains(id))
-            .filter_map(|(_, at)| at.as_ref().map(|at| now - at.elapsed()))
+        let mut contacts: Vec<Instant> = silences(&metrics, &self.peers)
+            .into_iter()
+            .filter(|(id, _)| voters.contains(id))
+            .filter_map(|(_, silence)| now.checked_sub(silence))
             .collect();
         contacts.push(now);
         contacts.sort_unstable_by(|one, other| other.cmp(one));

@@ -144,19 +144,25 @@ impl Pace {
         self.stretched(self.inner.timing.election_min)
     }
 
+    /// How long a timer takes for a call to a member at this distance, which may be further away than any that a quorum needs.
+    fn stretched_for(&self, timer: Duration, round_trip: Duration) -> Duration {
+        let needed = Delays { round_trip, ..Delays::default() }.factor(&self.inner.timing);
+        stretched(timer, needed.max(self.factor()))
+    }
+
     /// How long an answer to a heartbeat is waited for. The next heartbeat is sent after it.
-    pub(super) fn heartbeat_patience(&self) -> Duration {
+    pub(super) fn heartbeat_patience(&self, round_trip: Duration) -> Duration {
         match self.inner.timing.are_deadlines_short {
             true => self.inner.timing.heartbeat * 3 / 4,
-            false => self.election_min(),
+            false => self.stretched_for(self.inner.timing.election_min, round_trip),
         }
     }
 
     /// How long a vote is waited for: until it is certain that this election is over.
-    pub(super) fn vote_patience(&self) -> Duration {
+    pub(super) fn vote_patience(&self, round_trip: Duration) -> Duration {
         match self.inner.timing.are_deadlines_short {
             true => self.inner.timing.election_min * 3 / 4,
-            false => self.stretched(self.inner.timing.election_max * 2),
+            false => self.stretched_for(self.inner.timing.election_max * 2, round_trip),
         }
     }
 
@@ -325,9 +331,9 @@ mod tests {
             pace.flushed(Clock::system().now(), ms(400));
         }
         pace.adapt(ms(250), 0);
-        assert!(pace.heartbeat_patience() > ms(300));
+        assert!(pace.heartbeat_patience(ms(250)) > ms(300));
         // The log may have been flushing something else when the vote arrived.
-        assert!(pace.vote_patience() > ms(250 + 2 * 400));
+        assert!(pace.vote_patience(ms(250)) > ms(250 + 2 * 400));
     }
 
     #[tokio::test]

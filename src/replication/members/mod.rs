@@ -1,6 +1,7 @@
 //! What members know of each other, and the requests that they send each other.
 
 pub(super) mod committed;
+pub(super) mod contacts;
 pub(super) mod directory_check;
 pub(super) mod feed;
 pub(super) mod join;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ReadPolicy, ServerState};
+use openraft::{ReadPolicy, ServerState};
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
@@ -32,7 +32,7 @@ use crate::replication::consensus::network::unanswered::WaitingReads;
 use crate::replication::consensus::raft_codec::{CodecError, need};
 use crate::replication::consensus::raft_types::LogId;
 use crate::replication::consensus::state_store::Raft;
-use crate::replication::members::reconciliation::LIVE_WITHIN;
+use crate::replication::members::contacts;
 use crate::replication::repair::records::{self, LogBounds};
 use crate::replication::status::{DrainPlans, NodeReport, NodeState, Role, Transfer};
 use crate::supervisor::Supervisor;
@@ -121,19 +121,14 @@ impl RpcServer {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
-            let contacts = metrics.heartbeat.as_ref()?;
-            let is_live = |id: &u64| {
-                let contact = contacts.get(id).and_then(Option::as_ref);
-                contact.is_some_and(|at| at.elapsed() < LIVE_WITHIN)
-            };
+            let live = contacts::live(&metrics, &self.peers);
             let last = metrics.last_log_index.unwrap_or(0);
             let keeps_up = |log: &Option<LogId>| {
                 last.saturating_sub(log.as_ref().map_or(0, |log| log.index())) <= LAG_MAX
             };
             let logs = metrics.replication.as_ref()?.iter();
-            let others = logs.filter(|(id, log)| {
-                voters.contains(id) && **id != metrics.id && is_live(id) && keeps_up(log)
-            });
+            let others =
+                logs.filter(|(id, log)| voters.contains(id) && live.contains(id) && keeps_up(log));
             let meant = others.filter(|(id, _)| to == 0 || **id == to);
             *meant.max_by_key(|(_, log)| log.as_ref().map(|id| id.index()))?.0
         };

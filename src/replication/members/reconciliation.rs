@@ -2,11 +2,12 @@
 //! learners, promotes them once they have caught up, and removes those that leave. One step at a
 //! time, each derived from the state alone, so that any later leader continues where one stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{ChangeMembers, Instant as _};
+use tokio::time::Instant;
 
 use crate::domain::command::{Command, NodeStarted, SetMemberRole};
 use crate::domain::id::NodeId;
@@ -14,14 +15,32 @@ use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::node::members::{MemberRole, Members};
 use crate::domain::outcome::Outcome;
 use crate::replication::core::Core;
+use crate::replication::members::contacts;
 use crate::telemetry::event;
 
 /// A node has caught up, and may vote, when it lacks at most this many entries of the leader's log.
 const CAUGHT_UP_ENTRIES: u64 = 256;
-/// A node that has not answered a heartbeat for this long counts as away.
-pub(in crate::replication) const LIVE_WITHIN: Duration = Duration::from_secs(1);
+/// Checks whose end of the log is kept: 3 s, for round trips of up to half of that.
+const CHECKS_KEPT: usize = 16;
 /// How long one step may take before it is tried again.
 const STEP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The next index of a leader's log at its last checks. Under load a distant node never confirms the present one.
+#[derive(Debug, Default)]
+pub(in crate::replication) struct LogGrowth(VecDeque<(Instant, u64)>);
+
+impl LogGrowth {
+    fn note(&mut self, now: Instant, next_index: u64) {
+        self.0.push_front((now, next_index));
+        self.0.truncate(CHECKS_KEPT);
+    }
+
+    /// At the newest check that is so old, or else at the oldest.
+    fn next_index_before(&self, now: Instant, age: Duration) -> u64 {
+        let check = self.0.iter().find(|(at, _)| *at + age <= now).or(self.0.back());
+        check.map_or(0, |(_, next_index)| *next_index)
+    }
+}
 
 /// What consensus knows of the members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +49,7 @@ struct Consensus {
     voters: BTreeSet<u64>,
     /// Voters and learners.
     nodes: BTreeSet<u64>,
-    /// Entries that each node lacks, as far as it has answered this leader.
+    /// Entries that each node lacks, as far as it has answered this leader, without those that may be on their way.
     lacking: BTreeMap<u64, u64>,
     /// The nodes that answer this leader now, itself included.
     live: BTreeSet<u64>,
@@ -100,9 +119,10 @@ fn step_of(id: NodeId, role: MemberRole, consensus: &Consensus) -> Option<Step> 
 impl Core {
     /// Takes the next step, if there is one and this node leads. What fails is tried again at the
     /// next check.
-    pub(in crate::replication) async fn align_members(&self) {
+    pub(in crate::replication) async fn align_members(&self, growth: &mut LogGrowth) {
         let members = self.replica.state.view().configuration().members().clone();
-        let Some(step) = self.consensus().and_then(|known| next_step(&members, &known)) else {
+        let Some(step) = self.consensus(growth).and_then(|known| next_step(&members, &known))
+        else {
             return;
         };
         let taken = tokio::time::timeout(STEP_PATIENCE, self.take(step)).await;
@@ -116,7 +136,7 @@ impl Core {
     }
 
     /// `None` until this leader has applied an entry of its term, and so all that was committed.
-    fn consensus(&self) -> Option<Consensus> {
+    fn consensus(&self, growth: &mut LogGrowth) -> Option<Consensus> {
         let applied = self.replica.state.last();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -124,12 +144,11 @@ impl Core {
             return None;
         }
         let membership = metrics.membership_config.membership();
-        let answered = metrics.heartbeat.iter().flatten();
-        let live =
-            answered.filter(|(_, at)| at.as_ref().is_some_and(|at| at.elapsed() < LIVE_WITHIN));
-        let next = metrics.last_log_index.map_or(0, |index| index + 1);
+        let now = self.clock.now();
+        growth.note(now, metrics.last_log_index.map_or(0, |index| index + 1));
         let confirmed = metrics.replication.iter().flatten();
         let lacking = confirmed.filter_map(|(node, last)| {
+            let next = growth.next_index_before(now, self.peers.round_trip(*node) * 2);
             Some((*node, next.saturating_sub(last.as_ref()?.index() + 1)))
         });
         Some(Consensus {
@@ -137,7 +156,7 @@ impl Core {
             voters: membership.voter_ids().collect(),
             nodes: membership.nodes().map(|(node, ())| *node).collect(),
             lacking: lacking.collect(),
-            live: live.map(|(node, _)| *node).chain([metrics.id]).collect(),
+            live: contacts::live(&metrics, &self.peers).into_iter().chain([metrics.id]).collect(),
             is_interrupted: membership.get_joint_config().len() > 1,
         })
     }
@@ -171,7 +190,7 @@ impl Core {
             Step::Complete => change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await,
             Step::Promote(node) => change(ChangeMembers::AddVoterIds([node].into()), true).await,
             Step::Remove(node) => {
-                let votes = self.consensus().is_some_and(|known| known.voters.contains(&node));
+                let votes = self.raft.voter_ids().any(|voter| voter == node);
                 let nodes = [node].into();
                 match votes {
                     true => change(ChangeMembers::RemoveVoters(nodes), false).await,

@@ -85,6 +85,7 @@ impl Assembly {
         group.spawn("pace keeper", keeper.run(group.stop_signal()));
         let watch = QuorumWatch {
             raft: core.raft.clone(),
+            peers: core.peers.clone(),
             contact,
             view: core.quorum.clone(),
             clock: core.clock,

@@ -1,6 +1,6 @@
 //! Conditions of links, and the trace of deliveries.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -92,13 +92,16 @@ impl fmt::Display for Counts {
 pub(super) struct Links {
     pub(super) conditions: LinkConditions,
     pub(super) counts: Counts,
+    /// What packets from and to these hosts take longer.
+    pub(super) distances: BTreeMap<IpAddr, Duration>,
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     state: u64,
 }
 
 impl Links {
     pub(super) fn new(seed: u64, conditions: LinkConditions) -> Self {
-        Self { conditions, counts: Counts::default(), cuts: BTreeSet::new(), state: seed }
+        let (counts, distances, cuts) = Default::default();
+        Self { conditions, counts, distances, cuts, state: seed }
     }
 
     pub(super) fn cut(&mut self, from: IpAddr, to: IpAddr) {

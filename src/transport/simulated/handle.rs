@@ -263,7 +263,7 @@ impl End {
     pub(in crate::transport) fn rtt(&self) -> Duration {
         self.held.network.with(|world| {
             let conditions = &world.links.conditions;
-            conditions.latency_min + conditions.latency_max
+            conditions.latency_min + conditions.latency_max + 2 * world.distance(self.held.id)
         })
     }
 

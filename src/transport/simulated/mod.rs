@@ -99,6 +99,11 @@ impl Network {
         self.with(|world| world.links.conditions = conditions);
     }
 
+    /// Delays each packet from and to a host by `way`.
+    pub fn set_distance(&self, host: IpAddr, way: Duration) {
+        self.with(|world| world.links.distances.insert(host, way));
+    }
+
     /// Drops the link from one host to another.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.with(|world| world.links.cut(from, to));

@@ -245,9 +245,16 @@ impl World {
         self.numbers
     }
 
+    /// What the packets of a connection take longer, by the distances of its hosts.
+    pub(super) fn distance(&self, connection: u64) -> std::time::Duration {
+        let parties = self.connections.get(&connection).map(|connection| &connection.parties);
+        let ends = parties.into_iter().flat_map(|parties| [&parties.dialer, &parties.acceptor]);
+        ends.filter_map(|end| self.links.distances.get(&end.address.ip())).sum()
+    }
+
     /// Sends a packet.
     pub(super) fn post(&mut self, connection: u64, towards: Side, payload: Payload) {
-        let due = super::now() + self.links.way();
+        let due = super::now() + self.links.way() + self.distance(connection);
         self.post_at(due, Packet { connection, towards, payload });
     }
 
@@ -369,7 +376,7 @@ impl World {
         for packet in std::mem::take(&mut self.stalled) {
             // QUIC retries less and less often while nothing is answered.
             let late = std::time::Duration::from_millis(self.links.repetition());
-            let due = now + self.links.way() + late;
+            let due = now + self.links.way() + self.distance(packet.connection) + late;
             self.post_at(due, packet);
         }
     }

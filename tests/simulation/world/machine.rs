@@ -63,6 +63,8 @@ pub(crate) struct Machine {
     pub(crate) tail: Tail,
     /// Bytes of its disk were damaged while it ran, and have not been repaired yet.
     pub(crate) is_rotten: bool,
+    /// Changes its settings from those of the plan.
+    pub(crate) configure: fn(&mut ClusterSettings),
     /// Speed of its clock, in hundredths: its timeouts are longer or shorter.
     speed: u32,
     power: Option<Powered>,
@@ -270,6 +272,7 @@ impl Machine {
             disk_failed: false,
             tail,
             is_rotten: false,
+            configure: |_| {},
             speed,
             power: None,
         }
@@ -464,6 +467,7 @@ impl Machine {
             let branch = TopicPath::parse(LOCAL_BRANCH).unwrap();
             settings.replication.topics = ReplicatedTopics::all_but(vec![branch]);
         }
+        (self.configure)(&mut settings.cluster);
         settings.warnings.clear();
         settings
     }

@@ -23,7 +23,9 @@ use tokio::time::Instant;
 pub(crate) use disks::Disks;
 pub(crate) use faults::Faults;
 use faults::client_address;
-pub(crate) use machine::{ADMIN_PASSWORD, Machine, Plan, Seeds, authority, client_address_of};
+pub(crate) use machine::{
+    ADMIN_PASSWORD, Machine, Plan, Seeds, address_of, authority, client_address_of,
+};
 use membership::Removal;
 pub(crate) use pace::Pace;
 use witness::Witness;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
@@ -14,7 +13,7 @@ use crate::domain::node::members::MemberRole;
 use crate::domain::outcome::Outcome;
 use crate::domain::session::record::Session;
 use crate::replication::core::Core;
-use crate::replication::members::reconciliation::LIVE_WITHIN;
+use crate::replication::members::contacts::{self, LIVE_WITHIN};
 use crate::telemetry::event;
 
 /// Longer pauses between two checks mean that the process was suspended. A proposal may delay a check.
@@ -79,12 +78,8 @@ impl ClusterDuties {
     fn silent_for(&self, time: Duration) -> Vec<NodeId> {
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let contacts = metrics.heartbeat.iter().flatten();
-        contacts
-            .filter(|(id, _)| **id != metrics.id)
-            .filter(|(_, at)| at.as_ref().is_none_or(|at| at.elapsed() > time))
-            .map(|(id, _)| NodeId(*id))
-            .collect()
+        let silences = contacts::silences(&metrics, &self.core.peers).into_iter();
+        silences.filter(|(_, silence)| *silence > time).map(|(id, _)| NodeId(id)).collect()
     }
 
     /// Removes a member that is gone for good, as the settings allow: one at a time, and while no other

@@ -20,6 +20,7 @@ use crate::domain::outcome::Outcome;
 use crate::replica::pending::Basis;
 use crate::replication::core::Core;
 use crate::replication::members::note::Note;
+use crate::replication::members::reconciliation::LogGrowth;
 use crate::replication::settings::BootstrapSettings;
 use crate::supervisor::{StopSignal, Supervisor};
 
@@ -91,11 +92,12 @@ impl ClusterDuties {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut leading_since, mut silences) = (None, Silences::default());
-        let mut silent = Vec::new();
+        let (mut silent, mut growth) = (Vec::new(), LogGrowth::default());
         loop {
             tick.tick().await;
             if !self.core.is_leader() || !self.core.quorum.is_quorate() {
                 (leading_since, silences, silent) = (None, Silences::default(), Vec::new());
+                growth = LogGrowth::default();
                 continue;
             }
             let since = *leading_since.get_or_insert_with(|| self.clock.now());
@@ -106,7 +108,7 @@ impl ClusterDuties {
             self.expire_credentials().await;
             self.publish_wills().await;
             self.remove_dead_member(&mut silences).await;
-            self.core.align_members().await;
+            self.core.align_members(&mut growth).await;
         }
     }
 }

@@ -216,7 +216,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let asked = self.clock.now();
-        let patience = self.pace.vote_patience();
+        let patience = self.vote_patience();
         let answer = self.control(CALL_VOTE, &ballot_bytes(&rpc), patience).await?;
         self.pace.voted(self.clock.since(asked));
         take_answer(answer).map_err(garbled)
@@ -228,7 +228,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.campaign.begin();
-        let patience = self.pace.vote_patience();
+        let patience = self.vote_patience();
         let answer = self.control(CALL_PRE_VOTE, &ballot_bytes(&rpc), patience).await?;
         take_answer(answer).map_err(garbled)
     }
@@ -261,7 +261,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let body = transfer_bytes(&request);
-        let verdict = self.control(CALL_TRANSFER, &body, self.pace.vote_patience()).await?;
+        let verdict = self.control(CALL_TRANSFER, &body, self.vote_patience()).await?;
         take_verdict(verdict).map_err(garbled)
     }
 
@@ -271,11 +271,15 @@ impl RaftNetworkV2<Types> for PeerClient {
 }
 
 impl PeerClient {
+    fn vote_patience(&self) -> Duration {
+        self.pace.vote_patience(self.peers.round_trip(self.target))
+    }
+
     async fn heartbeat(
         &self,
         beat: &AppendEntriesRequest<Types>,
     ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
-        let patience = self.pace.heartbeat_patience();
+        let patience = self.pace.heartbeat_patience(self.peers.round_trip(self.target));
         let answer = self.control(CALL_HEARTBEAT, &append_head_bytes(beat), patience).await?;
         take_accepted(answer).map_err(garbled)
     }
