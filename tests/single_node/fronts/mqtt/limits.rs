@@ -133,7 +133,7 @@ async fn settings_decide_on_missing_topics_their_type_and_the_window() {
 }
 
 #[tokio::test]
-async fn the_clients_of_a_principal_share_its_rate_and_lose_nothing() {
+async fn the_clients_of_a_principal_share_its_rate_and_wait() {
     let mqtt = MqttSettings { publish_rate_max: Some(20), ..Default::default() };
     let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
     let (address, client) = (serve_mqtt(&node).await, node.client().await);
