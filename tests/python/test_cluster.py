@@ -209,6 +209,8 @@ class Calls(ClusterCase):
                 self.assertEqual(await client.set("token", 1, add=True), (await next_value(events)).version)
         with self.fails(0, "closed"):
             await client.fetch("token")
+        with self.fails(0, "closed"):
+            await client.subscribe("token").__aenter__()
 
     async def test_the_end_of_a_session_reaches_loops_and_calls(self) -> None:
         async with self.cluster.connect(properties={"team": "red"}) as client:

@@ -115,6 +115,7 @@ class Client:
     @asynccontextmanager
     async def subscribe(self, *selectors: str, buffer_bytes: int = BUFFER_BYTES) -> AsyncIterator[AsyncIterator[Event]]:
         """The current values, then every change after the start of the block."""
+        await self._session.open(self._timeout)  # Fails if the client is closed.
         # A node slows a session down as a whole, so each subscription has one. With `$ClientId` it would replace ours.
         search, hello = self._session.search, self._session.hello
         hello = {**hello, "properties": {key: text for key, text in hello["properties"].items() if key != "$ClientId"}}
