@@ -340,6 +340,11 @@ pub const ALL: &[Metric] = &[
         "Connections that were ended by another one with their client identifier.",
     ),
     counter(
+        "quorate_mqtt_rate_limited_total",
+        &[],
+        "Messages after which a connection waited for mqtt.publish_rate_max.",
+    ),
+    counter(
         "quorate_mqtt_hidden_topics_total",
         &[],
         "Updates that a subscriber did not get, as their path has a + or a #.",

@@ -420,6 +420,11 @@ pub fn mqtt_taken_over() {
     counter!("quorate_mqtt_takeovers_total").increment(1);
 }
 
+/// A connection of MQTT waits, as its principal is over its rate.
+pub fn mqtt_rate_limited() {
+    counter!("quorate_mqtt_rate_limited_total").increment(1);
+}
+
 /// A value was not sent to a client of MQTT, as its path is no topic name.
 pub fn mqtt_topic_hidden() {
     counter!("quorate_mqtt_hidden_topics_total").increment(1);

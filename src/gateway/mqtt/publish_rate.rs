@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::gateway::context::GatewayContext;
+use crate::telemetry::metrics;
 
 /// The longest wait after a message. A connection that waits is kept, also if its client has gone.
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -18,5 +19,7 @@ pub(super) fn record(
 ) -> Option<Instant> {
     let mut rates = context.publish_rates.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
     rates.record_at_most(Arc::clone(principal), PUBLISH_PAUSE_MAX, now);
-    Some(now + rates.waits(Arc::clone(principal), now)?)
+    let pause = rates.waits(Arc::clone(principal), now)?;
+    metrics::mqtt_rate_limited();
+    Some(now + pause)
 }
