@@ -24,5 +24,13 @@ pub use peers_watch::{MeshEnded, PeersWatch};
 
 pub use crate::transport::tls::{Authority, Identity};
 pub use crate::transport::{
-    Frame, FrameReceiver, FrameSender, Priority, ReceiveError, ResetKey, SendError,
+    ABANDONED, Frame, FrameReceiver, FrameSender, Priority, ReceiveError, ResetKey, SendError,
 };
+
+/// The slowest link between members that time limits allow for, in bytes a second. Packet loss makes long links that slow.
+const LINK_RATE_MIN: u32 = 16 * 1024;
+
+/// How long so many bytes take on the slowest link. A dead one ends its connection much sooner.
+pub(crate) fn transfer_time_max(bytes: usize) -> std::time::Duration {
+    std::time::Duration::from_secs(bytes as u64) / LINK_RATE_MIN
+}

@@ -46,8 +46,8 @@ pub const CLIENT_SEND_WINDOW_BYTES: u64 = 512 * 1024;
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Unread bytes of a whole connection between peers.
 pub const PEER_RECEIVE_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// Unacknowledged bytes kept for one peer.
-pub const PEER_SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
+/// Unacknowledged bytes kept for one peer: more than one stream can take, or heartbeats would wait for a snapshot.
+pub const PEER_SEND_WINDOW_BYTES: u64 = 24 * 1024 * 1024;
 
 /// The longest packet, as UDP payload. Probes find out how long packets may be on a path, between the
 /// 1,200 bytes that every path carries and this. A byte costs half as much in packets of 6,000 as in

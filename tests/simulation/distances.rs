@@ -52,14 +52,35 @@ async fn connect(node: Node) -> Client {
     Client::connect(config.password("admin", ADMIN_PASSWORD)).await.unwrap()
 }
 
+/// Writes so many values of this size at a close node.
+async fn write(count: usize, bytes: usize, pause: Duration) {
+    let client = connect(Node(1)).await;
+    client.add_topic("t", TopicType::String).await.unwrap();
+    for number in 0..count {
+        let _may_fail = client.set("t", Value::String(&format!("{number:bytes$}"))).await;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Starts all nodes; gives a close one and the distant one.
+async fn start(world: &mut World) -> [Replication; 2] {
+    world.start_all();
+    until(PATIENCE, || has_joined(world)).await.expect("it joins");
+    [Node(1), FAR].map(|node| replication(world, node).unwrap())
+}
+
+/// Time until the distant node has what the close one has now.
+async fn lag([near, far]: &[Replication; 2]) -> Option<Duration> {
+    let entry = near.journal().applied_now();
+    until(PATIENCE, || far.journal().applied_now() >= entry).await
+}
+
 /// An idle session at the distant node stays there, until that node dies.
 async fn check_session(mut world: World, settings: [Configure; 5]) -> Result<(), &'static str> {
     for (machine, configure) in world.machines.iter_mut().zip(settings) {
         machine.configure = configure;
     }
-    world.start_all();
-    until(PATIENCE, || has_joined(&world)).await.ok_or("it does not join")?;
-    let [near, far] = [Node(1), FAR].map(|node| replication(&world, node).unwrap());
+    let [near, far] = start(&mut world).await;
     world.run_program(ClientId(1), async {
         let _client = connect(FAR).await;
         std::future::pending().await
@@ -106,16 +127,56 @@ fn a_distant_node_becomes_a_voter_while_many_entries_are_on_their_way() {
         }
         until(PATIENCE, || replication(&world, Node(4)).is_some()).await.unwrap();
         for id in 1..=16 {
-            world.run_program(ClientId(id), async {
-                let client = connect(Node(1)).await;
-                client.add_topic("t", TopicType::String).await.unwrap();
-                loop {
-                    let _may_fail = client.set("t", Value::String("")).await;
-                }
-            });
+            world.run_program(ClientId(id), write(usize::MAX, 0, Duration::ZERO));
         }
         world.start_all();
         until(PATIENCE, || has_joined(&world)).await
     });
     assert!(joined.is_some());
+}
+
+#[test]
+fn a_burst_crosses_a_link_that_takes_long_for_one_request() {
+    let lag = run(150, async |mut world| {
+        let nodes = start(&mut world).await;
+        world.network.set_rate(address_of(FAR), 20_000);
+        world.run_program(ClientId(1), write(30, 7_000, Duration::ZERO));
+        tokio::time::sleep(STEADY / 5).await;
+        world.run_program(ClientId(2), write(10, 0, Duration::from_secs(1)));
+        tokio::time::sleep(STEADY).await;
+        lag(&nodes).await
+    });
+    assert!(lag.is_some_and(|lag| lag < Duration::from_secs(1)), "{lag:?}");
+}
+
+#[test]
+fn a_new_leader_finds_the_end_of_a_distant_log_in_few_round_trips() {
+    let lag = run(400, async |mut world| {
+        world.plan.request_entries = 32;
+        let nodes = start(&mut world).await;
+        world.run_program(ClientId(1), write(usize::MAX, 0, Duration::from_millis(10)));
+        tokio::time::sleep(PATIENCE).await;
+        // So that it lacks the last entries of the term.
+        let leader = world.machines[world.leader().unwrap()].node;
+        world.network.cut(address_of(leader), address_of(FAR));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let successor = replication(&world, Node(4)).unwrap().member().id;
+        nodes[0].hand_over(Some(successor), STEADY).await.unwrap();
+        lag(&nodes).await
+    });
+    assert!(lag.is_some_and(|lag| lag < 6 * Duration::from_millis(400)), "{lag:?}");
+}
+
+#[test]
+fn leadership_is_transferred_to_a_distant_voter_by_one_election() {
+    let transfer = async |mut world: World| {
+        let [near, far] = start(&mut world).await;
+        world.run_program(ClientId(1), write(usize::MAX, 0, Duration::from_millis(50)));
+        tokio::time::sleep(STEADY / 5).await;
+        let term = near.consensus_status().term;
+        let is_done = near.hand_over(Some(far.member().id), STEADY).await.is_ok();
+        tokio::time::sleep(STEADY).await;
+        (is_done, far.is_leader(), near.consensus_status().term - term)
+    };
+    assert_eq!([150, 300, 600].map(|round_trip| run(round_trip, transfer)), [(true, true, 1); 3]);
 }

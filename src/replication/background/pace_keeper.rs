@@ -49,12 +49,13 @@ impl PaceKeeper {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut led = Led::default();
         loop {
-            tokio::select! {
+            let now = tokio::select! {
                 () = stop.stopped() => return,
-                _ = tick.tick() => {}
-            }
+                now = tick.tick() => now,
+            };
             let term = self.term();
-            self.pace.adapt(self.round_trip(term.leader), led.failures(term));
+            let round_trip = self.round_trip(term.leader).max(self.pace.successor_way(now));
+            self.pace.adapt(round_trip, led.failures(term));
             if term.is_led_here && self.pace.is_slow() {
                 // Followers may be nearer to each other and have quicker disks: they expect heartbeats as often as the
                 // settings say. An engine that has ended needs none.

@@ -2,8 +2,8 @@
 //!
 //! The library finds it by halving: one request after the other, a dozen for a long log, and nothing is
 //! committed until the last is answered. But a follower nearly always holds everything from before the
-//! leader's term. So the leader asks for that first, as in the Raft paper (Ongaro and Ousterhout, §5.3), and
-//! answers the library's next requests itself.
+//! leader's term, or lacks only what was on its way. So the leader asks for that first, as in the Raft paper (Ongaro and
+//! Ousterhout, §5.3), and answers the library's next requests itself.
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_storage::Log;
@@ -12,6 +12,9 @@ use crate::replication::consensus::raft_types::{LogId, Types, log_id};
 
 /// Consecutive requests without entries, for a follower that lacks purged ones, after which its stream is ended.
 const EMPTY_REQUESTS_MAX: u32 = 8;
+/// How many entries before the leader's term each question ends. All are sent at once, the oldest first: a follower ends the
+/// lane with its first negative answer.
+const LAGS: [u64; 6] = [4_096, 1_024, 256, 64, 16, 0];
 
 /// What one follower is known to hold.
 #[derive(Debug)]
@@ -19,7 +22,7 @@ pub(super) struct LogAgreement {
     log: Log,
     /// The term in which the follower was asked.
     asked_in: u64,
-    /// The last entry of the question, while it is unanswered and after a positive answer.
+    /// The entry of the newest positive answer.
     last: Option<LogId>,
     /// The run of the follower that gave the answer. A later one may have lost a part of its log.
     confirmed_by: Option<u64>,
@@ -44,32 +47,39 @@ impl LogAgreement {
         self.empty_requests == EMPTY_REQUESTS_MAX
     }
 
-    /// The question to send before `request`; at most one for each term.
-    pub(super) fn question(
+    /// The questions to send before `request`, once in each term.
+    pub(super) fn questions(
         &mut self,
         request: &AppendEntriesRequest<Types>,
-    ) -> Option<AppendEntriesRequest<Types>> {
+    ) -> Vec<AppendEntriesRequest<Types>> {
         let term = request.vote.leader_id.term;
         if term <= self.asked_in {
-            return None;
+            return Vec::new();
         }
         self.asked_in = term;
         self.confirmed_by = None;
         self.answered_to = 0;
-        self.last = self.last_before(term);
-        let last_sent = request.entries.last()?.id().index();
-        let last = self.last.filter(|last| last.index() > last_sent)?;
-        Some(AppendEntriesRequest {
-            vote: request.vote,
-            prev_log_id: Some(last),
-            entries: Vec::new(),
-            leader_commit: request.leader_commit,
-        })
+        let Some((last, last_sent)) = self.last_before(term).zip(request.entries.last()) else {
+            return Vec::new();
+        };
+        let question = |lag| {
+            let index =
+                last.index().checked_sub(lag).filter(|index| *index > last_sent.id().index())?;
+            Some(AppendEntriesRequest {
+                vote: request.vote,
+                prev_log_id: Some(log_id(self.log.term_at(index)?, index)),
+                entries: Vec::new(),
+                leader_commit: request.leader_commit,
+            })
+        };
+        LAGS.into_iter().filter_map(question).collect()
     }
 
-    /// Takes the answer to the question from the follower's run `run`; none: the run is not known.
+    /// Takes the answer to a question from the follower's run `run`; none: the run is not known.
     pub(super) fn answered(&mut self, answer: &StreamAppendResult<Types>, run: Option<u64>) {
-        self.confirmed_by = run.filter(|_| answer.is_ok());
+        if let Ok(held) = answer {
+            (self.last, self.confirmed_by) = (*held, run);
+        }
     }
 
     /// The answer to a request whose entries the follower's run `run` holds already: the entry before them. To
@@ -160,11 +170,15 @@ mod tests {
         let mut agreement = LogAgreement::new(log);
         assert_eq!(agreement.answer(&request(3, 10), Some(7)), None);
 
-        let question = agreement.question(&request(3, 10)).unwrap();
-        assert_eq!((question.prev_log_id, question.entries.len()), (Some(log_id(2, 89)), 0));
-        assert!(agreement.question(&request(3, 10)).is_none());
+        let questions = agreement.questions(&request(3, 10));
+        let asked: Vec<_> = questions.iter().map(|it| (it.prev_log_id, it.entries.len())).collect();
+        assert_eq!(
+            asked,
+            [(1, 25), (2, 73), (2, 89)].map(|(term, at)| (Some(log_id(term, at)), 0))
+        );
+        assert!(agreement.questions(&request(3, 10)).is_empty());
         assert_eq!(agreement.answer(&request(3, 10), Some(7)), None, "not answered yet");
-        agreement.answered(&Ok(question.prev_log_id), Some(7));
+        agreement.answered(&Ok(Some(log_id(2, 89))), Some(7));
         assert_eq!(agreement.answer(&request(3, 10), Some(8)), None, "another run");
         assert_eq!(agreement.answer(&request(3, 10), None), None, "an unknown run");
         assert_eq!(agreement.answer(&request(4, 10), Some(7)), None, "another term");
@@ -172,11 +186,14 @@ mod tests {
         assert_eq!(agreement.answer(&request(3, 89), Some(7)), None, "no news");
         assert_eq!(agreement.answer(&request(3, 90), Some(7)), None, "of the leader's own term");
 
-        // A follower that lacks a part of the log is searched as the library does it.
-        agreement.question(&request(4, 10)).unwrap();
-        agreement.answered(&Err(StreamAppendError::Conflict(log_id(3, 99))), Some(7));
+        // A follower that lacks the end of the log.
+        agreement.questions(&request(4, 10));
         assert_eq!(agreement.answer(&request(4, 10), Some(7)), None);
+        agreement.answered(&Ok(Some(log_id(1, 35))), Some(7));
+        agreement.answered(&Err(StreamAppendError::Conflict(log_id(2, 83))), Some(7));
+        assert_eq!(agreement.answer(&request(4, 35), Some(7)), Some(log_id(1, 34)));
+        assert_eq!(agreement.answer(&request(4, 36), Some(7)), None);
         // The request asks for the end itself.
-        assert!(agreement.question(&request(5, 99)).is_none());
+        assert!(agreement.questions(&request(5, 99)).is_empty());
     }
 }

@@ -57,6 +57,8 @@ struct Measured {
     /// The newest vote of another node that arrived.
     vote: Option<Duration>,
     delays: Delays,
+    /// While leadership is transferred: how long the successor may take to ask for votes, and until when that counts.
+    successor: Option<(Duration, Instant)>,
 }
 
 /// What an election waits for at present.
@@ -184,6 +186,20 @@ impl Pace {
     /// Records how long another node's vote took.
     pub(super) fn voted(&self, took: Duration) {
         self.measured().vote = Some(took);
+    }
+
+    /// Leadership is transferred to a member at this distance. Closer ones must not campaign while it receives the rest of
+    /// the log, asks for votes, and sends its first heartbeat.
+    pub(in crate::replication) fn await_successor(&self, round_trip: Duration, now: Instant) {
+        self.measured().successor = Some((round_trip * 2, now + round_trip * 5));
+    }
+
+    /// The round trip that a transfer of leadership needs now; zero without one.
+    pub(in crate::replication) fn successor_way(&self, now: Instant) -> Duration {
+        self.measured()
+            .successor
+            .filter(|(_, until)| now < *until)
+            .map_or(Duration::ZERO, |(way, _)| way)
     }
 
     /// Adapts the clock to the network and the disk as they are now.

@@ -9,6 +9,7 @@ use openraft::raft::{
 };
 use tokio::sync::oneshot;
 
+use crate::clock::Clock;
 use crate::cluster::{Lane, Lanes};
 use crate::peer::{FrameReceiver, FrameSender, IncomingStream};
 use crate::replica::{LogHealth, Replica};
@@ -153,6 +154,8 @@ impl ConsensusLanes {
             }
             CALL_TRANSFER if !self.gate.is_closed() => {
                 let request = take_transfer(request).ok()?;
+                let round_trip = self.rpc_server.peers.round_trip(*request.to_node_id());
+                self.pace.await_successor(round_trip, Clock::system().now());
                 // The wait for the flush of this node's log is one of the library's timers.
                 let transferred = self.pace.scope(self.raft.handle_transfer_leader(request));
                 transferred.await.ok().as_ref().map(verdict_bytes)

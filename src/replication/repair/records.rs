@@ -21,6 +21,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_storage::{Disk, Log, Record, RecordKind, salvage};
 
 use crate::cluster::{Lane, PeerFault, Peers};
+use crate::peer::transfer_time_max;
 use crate::replication::consensus::raft_codec::{CodecError, need, take_flag};
 use crate::replication::members::peer_rpc;
 
@@ -28,7 +29,7 @@ use crate::replication::members::peer_rpc;
 const ANSWER_BYTES: usize = 1024 * 1024;
 /// Bytes of an entry in an answer besides its payload.
 const ENTRY_HEAD_BYTES: usize = 13;
-/// Time limit of one answer.
+/// Time limit of one answer, without the transfer of its entries.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Entries as received from a member.
@@ -109,7 +110,8 @@ pub(in crate::replication) async fn ask_for(
     question.put_u8(peer_rpc::RECORDS);
     question.put_u64_le(range.start);
     question.put_u64_le(range.end);
-    let answer = peers.call(member, Lane::Ask, question.freeze(), PATIENCE).await?;
+    let patience = PATIENCE + transfer_time_max(ANSWER_BYTES);
+    let answer = peers.call(member, Lane::Ask, question.freeze(), patience).await?;
     FetchedEntries::decode(answer, &range).map_err(|_| PeerFault::Closed)
 }
 

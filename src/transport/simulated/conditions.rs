@@ -94,14 +94,16 @@ pub(super) struct Links {
     pub(super) counts: Counts,
     /// What packets from and to these hosts take longer.
     pub(super) distances: BTreeMap<IpAddr, Duration>,
+    /// Bytes a second of each stream to these hosts.
+    pub(super) rates: BTreeMap<IpAddr, u32>,
     cuts: BTreeSet<(IpAddr, IpAddr)>,
     state: u64,
 }
 
 impl Links {
     pub(super) fn new(seed: u64, conditions: LinkConditions) -> Self {
-        let (counts, distances, cuts) = Default::default();
-        Self { conditions, counts, distances, cuts, state: seed }
+        let (counts, distances, rates, cuts) = Default::default();
+        Self { conditions, counts, distances, rates, cuts, state: seed }
     }
 
     pub(super) fn cut(&mut self, from: IpAddr, to: IpAddr) {

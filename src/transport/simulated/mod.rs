@@ -104,6 +104,11 @@ impl Network {
         self.with(|world| world.links.distances.insert(host, way));
     }
 
+    /// Limits each stream to a host to so many bytes a second; streams do not share that.
+    pub fn set_rate(&self, host: IpAddr, bytes_per_s: u32) {
+        self.with(|world| world.links.rates.insert(host, bytes_per_s.max(1)));
+    }
+
     /// Drops the link from one host to another.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.with(|world| world.links.cut(from, to));

@@ -18,6 +18,8 @@ pub(super) enum Segment {
 /// One direction of a stream.
 #[derive(Debug, Default)]
 pub(super) struct Direction {
+    /// When a link with a limited rate has sent the newest segment.
+    pub(super) sent_at: Option<tokio::time::Instant>,
     /// False for the missing answer direction of a unidirectional stream.
     pub(super) exists: bool,
     /// Part of it has arrived.

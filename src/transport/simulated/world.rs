@@ -367,8 +367,18 @@ impl World {
     pub(super) fn send(&mut self, id: u64, side: Side, stream: u64, segment: Segment) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let Some(directions) = connection.streams.get_mut(&stream) else { return };
-        directions.of_mut(side).way.push_back(segment);
-        self.post(id, side.other(), Payload::Segment(stream));
+        let (direction, towards, now) = (directions.of_mut(side), side.other(), super::now());
+        let mut sent_at = direction.sent_at.map_or(now, |at| at.max(now));
+        if let Some(rate) = self.links.rates.get(&connection.parties.of(towards).address.ip())
+            && let Segment::Data(pieces) = &segment
+        {
+            let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+            sent_at += std::time::Duration::from_secs(bytes) / *rate;
+            direction.sent_at = Some(sent_at);
+        }
+        direction.way.push_back(segment);
+        let due = sent_at + self.links.way() + self.distance(id);
+        self.post_at(due, Packet { connection: id, towards, payload: Payload::Segment(stream) });
     }
 
     pub(super) fn restore(&mut self, now: Instant) {

@@ -30,7 +30,7 @@ use self::unanswered::{Form, Unanswered, WaitingReads};
 use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::domain::id::NodeId;
-use crate::peer::{FrameReceiver, FrameSender};
+use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
 use crate::replica::snapshots::SnapshotFile;
 use crate::replication::consensus::append_frame::{
     append_head_bytes, ballot_bytes, take_accepted, take_answer, take_verdict, transfer_bytes,
@@ -48,11 +48,14 @@ use crate::supervisor::Supervisor;
 /// Unanswered append requests per follower. More would only fill the receiver with requests of one
 /// entry each; fewer leave the wire idle during a flush.
 const APPENDS_IN_FLIGHT: usize = 4;
-/// A follower that answers nothing for this long while requests wait is disconnected and dialled
-/// again.
+/// A follower that answers nothing for this long after its requests have had time to arrive gets them again on a new
+/// stream.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before an unreachable peer is tried again; the mesh restores the connection itself.
 const RETRY: Duration = Duration::from_millis(20);
+/// Before a stream ends, so that the engine has prepared the next step of its search in the follower's log. Otherwise the
+/// library sends the commit index first, and waits a round trip for the answer.
+const END_PAUSE: Duration = Duration::from_millis(1);
 /// How long an append stream waits for its peer to connect before it reports it unreachable again.
 /// The library pauses between requests of a stream, not between streams that never opened: without
 /// this wait the leader would try a dead follower thousands of times a second.
@@ -206,7 +209,11 @@ impl RaftNetworkV2<Types> for PeerClient {
                 held: None,
                 is_used: false,
             };
-            Ok(futures::stream::unfold(pipeline, Pipeline::step).boxed())
+            let pause = futures::stream::unfold((), async |()| {
+                tokio::time::sleep(END_PAUSE).await;
+                None
+            });
+            Ok(futures::stream::unfold(pipeline, Pipeline::step).chain(pause).boxed())
         })
     }
 
@@ -260,6 +267,7 @@ impl RaftNetworkV2<Types> for PeerClient {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        self.pace.await_successor(self.peers.round_trip(*request.to_node_id()), self.clock.now());
         let body = transfer_bytes(&request);
         let verdict = self.control(CALL_TRANSFER, &body, self.vote_patience()).await?;
         take_verdict(verdict).map_err(garbled)
@@ -311,7 +319,7 @@ struct Pipeline<'s> {
     agreement: &'s mut LogAgreement,
     /// The follower's run, if it is certain.
     run: Option<u64>,
-    /// Waits for the answer to a question of the agreement.
+    /// Waits for the answers to the questions of the agreement.
     held: Option<AppendEntriesRequest<Types>>,
     /// Something was sent to the follower.
     is_used: bool,
@@ -322,17 +330,18 @@ enum PipelineState {
     Open,
     /// The library has no more requests for this stream; answers are still missing.
     Finishing,
-    /// An error was returned; the stream ends.
-    Broken,
+    /// The last answer, or an error, was returned.
+    Ended,
 }
 
 impl Pipeline<'_> {
     /// The next answer; sends requests while it waits.
     async fn step(mut self) -> Option<(AppendAnswer, Self)> {
-        if self.state == PipelineState::Broken {
+        if self.state == PipelineState::Ended {
             return None;
         }
-        let stalled = tokio::time::sleep(PROGRESS_TIMEOUT);
+        let mut due = self.clock.now() + PROGRESS_TIMEOUT;
+        let stalled = tokio::time::sleep_until(due);
         tokio::pin!(stalled);
         let fault = loop {
             let open = self.state == PipelineState::Open;
@@ -354,14 +363,10 @@ impl Pipeline<'_> {
                             }
                             return Some((Ok(answer), self));
                         };
-                        self.agreement.answered(&answer, self.run);
-                        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
-                            return Some((Ok(answer), self));
-                        }
-                        match self.send(request) {
+                        match self.question_answered(answer, request) {
                             Ok(Some(answer)) => return Some((Ok(answer), self)),
                             Ok(None) => {}
-                            Err(_) => break unreachable(PeerFault::Closed),
+                            Err(fault) => break unreachable(fault),
                         }
                     }
                     Ok(None) if in_flight == 0 && !open => return None,
@@ -379,7 +384,7 @@ impl Pipeline<'_> {
                     Some(request) => {
                         if in_flight == 0 {
                             // Only the wait for an answer counts, not the wait for work.
-                            stalled.as_mut().reset(self.clock.now() + PROGRESS_TIMEOUT);
+                            due = self.clock.now() + PROGRESS_TIMEOUT;
                         }
                         match self.send(request) {
                             Ok(Some(answer)) => return Some((Ok(answer), self)),
@@ -398,18 +403,50 @@ impl Pipeline<'_> {
                 () = until(self.notices.due()) => if self.send_waiting().is_err() {
                     break unreachable(PeerFault::Closed);
                 },
-                () = &mut stalled, if in_flight > 0 => break unreachable(PeerFault::Deadline),
+                () = &mut stalled, if in_flight > 0 => {
+                    let deadline = due + transfer_time_max(self.unanswered.bytes());
+                    if self.clock.now() >= deadline {
+                        break unreachable(PeerFault::Deadline);
+                    }
+                    stalled.as_mut().reset(deadline);
+                }
             }
         };
+        // What has not been sent would share the link with its repetition.
+        self.sender.reset(ABANDONED);
         if !self.is_used {
             // A member that repairs its log ends each stream at once, and with it the library's pause.
             tokio::time::sleep(RETRY).await;
         }
-        self.state = PipelineState::Broken;
+        self.state = PipelineState::Ended;
         Some((Err(fault), self))
     }
 
-    /// Sends a request, or a question before it; or answers it, if the follower holds its entries.
+    /// Takes the answer to a question before `request`; gives the answer for the library, if that is known now.
+    fn question_answered(
+        &mut self,
+        answer: StreamAppendResult<Types>,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<Option<StreamAppendResult<Types>>, PeerFault> {
+        self.agreement.answered(&answer, self.run);
+        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+            return Ok(Some(answer));
+        }
+        if answer.is_ok() && self.unanswered.count() > 0 {
+            self.held = Some(request);
+            return Ok(None);
+        }
+        if let Some(last) = self.agreement.answer(&request, self.run) {
+            // The follower's end of the lane would take another round trip.
+            self.state = PipelineState::Ended;
+            return Ok(Some(Ok(Some(last))));
+        }
+        // The follower has ended the lane after a negative answer.
+        answer.map_err(|_| PeerFault::Closed)?;
+        self.queue(&request).map(|()| None).map_err(|_| PeerFault::Closed)
+    }
+
+    /// Sends a request, or questions before it; or answers it, if the follower holds its entries.
     fn send(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -418,9 +455,13 @@ impl Pipeline<'_> {
             if let Some(last) = self.agreement.answer(&request, self.run) {
                 return Ok(Some(Ok(Some(last))));
             }
-            if let Some(question) = self.agreement.question(&request) {
+            let questions = self.agreement.questions(&request);
+            if !questions.is_empty() {
                 self.held = Some(request);
-                return self.queue(&question).map(|()| None);
+                return questions
+                    .iter()
+                    .try_for_each(|question| self.queue(question))
+                    .map(|()| None);
             }
         }
         self.queue(&request).map(|()| None)

@@ -54,6 +54,7 @@ pub(super) struct Unanswered {
 struct Request {
     /// The entry that a positive answer names.
     last: Option<LogId>,
+    bytes: usize,
     is_withheld: bool,
 }
 
@@ -77,6 +78,11 @@ impl Unanswered {
         self.requests.len()
     }
 
+    /// Of their entries.
+    pub(super) fn bytes(&self) -> usize {
+        self.requests.iter().map(|request| request.bytes).sum()
+    }
+
     /// Takes the next request of the lane.
     pub(super) fn sent(&mut self, request: &AppendEntriesRequest<Types>) -> Form {
         let last = request.entries.last().map(|entry| entry.id()).or(request.prev_log_id);
@@ -91,7 +97,8 @@ impl Unanswered {
         {
             return Form::Notice;
         }
-        self.requests.push_back(Request { last, is_withheld: false });
+        let bytes = request.entries.iter().map(|entry| entry.payload().bytes().len()).sum();
+        self.requests.push_back(Request { last, bytes, is_withheld: false });
         Form::Append
     }
 
