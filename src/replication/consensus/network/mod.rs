@@ -5,6 +5,7 @@
 //! behind bulk data. Snapshots have the lane of lowest priority.
 
 pub(in crate::replication) mod commit_notice;
+mod pipeline;
 pub(in crate::replication) mod unanswered;
 
 use std::future::Future;
@@ -18,19 +19,17 @@ use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
-use self::commit_notice::NoticeSender;
-use self::unanswered::{Form, Unanswered, WaitingReads};
+use self::unanswered::WaitingReads;
 use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
-use crate::domain::id::NodeId;
-use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
+use crate::peer::FrameSender;
 use crate::replica::snapshots::SnapshotFile;
 use crate::replication::consensus::append_frame::{
     append_head_bytes, ballot_bytes, take_accepted, take_answer, take_verdict, transfer_bytes,
@@ -41,25 +40,11 @@ use crate::replication::consensus::pace::Pace;
 use crate::replication::consensus::raft_codec::CodecError;
 use crate::replication::consensus::raft_types::{Snapshot, Types, Vote};
 use crate::replication::consensus::snapshot_transfer::send_snapshot;
-use crate::replication::members::feed::leader::without_fed_entries;
 use crate::replication::status::{NodeState, quarantined};
 use crate::supervisor::Supervisor;
 
-/// Unanswered append requests per follower. More would only fill the receiver with requests of one
-/// entry each; fewer leave the wire idle during a flush.
-const APPENDS_IN_FLIGHT: usize = 4;
-/// A follower that answers nothing for this long after its requests have had time to arrive gets them again on a new
-/// stream.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before an unreachable peer is tried again; the mesh restores the connection itself.
 const RETRY: Duration = Duration::from_millis(20);
-/// Before a stream ends, so that the engine has prepared the next step of its search in the follower's log. Otherwise the
-/// library sends the commit index first, and waits a round trip for the answer.
-const END_PAUSE: Duration = Duration::from_millis(1);
-/// How long an append stream waits for its peer to connect before it reports it unreachable again.
-/// The library pauses between requests of a stream, not between streams that never opened: without
-/// this wait the leader would try a dead follower thousands of times a second.
-const CONNECT_WAIT: Duration = Duration::from_millis(250);
 
 /// Frames on an append lane: a head and one payload per entry; answers come back in order.
 pub(in crate::replication) const FRAME_APPEND: u8 = 1;
@@ -177,43 +162,7 @@ impl RaftNetworkV2<Types> for PeerClient {
                 let answer = self.heartbeat(&beat).await?;
                 return Ok(futures::stream::iter([Ok(answer)]).boxed());
             }
-            let run = || self.peers.hello(NodeId(self.target)).map(|hello| hello.incarnation);
-            let run_before = run();
-            let (sender, receiver) = match self.peers.open(self.target, Lane::Append).await {
-                Ok(lane) => lane,
-                Err(fault) => {
-                    tokio::time::sleep(RETRY).await;
-                    self.peers.wait_connected(self.target, CONNECT_WAIT).await;
-                    return Err(unreachable(fault));
-                }
-            };
-            // Another run may have answered meanwhile.
-            let run = run().filter(|run| run_before == Some(*run));
-            let version = run.and_then(|_| self.peers.version(NodeId(self.target)));
-            let pipeline = Pipeline {
-                input: without_fed_entries(
-                    input.boxed(),
-                    &self.peers,
-                    &self.log,
-                    NodeId(self.target),
-                    self.clock,
-                ),
-                sender,
-                receiver,
-                unanswered: Unanswered::new(version, self.reads.clone()),
-                notices: NoticeSender::default(),
-                state: PipelineState::Open,
-                clock: self.clock,
-                agreement: &mut self.agreement,
-                run,
-                held: None,
-                is_used: false,
-            };
-            let pause = futures::stream::unfold((), async |()| {
-                tokio::time::sleep(END_PAUSE).await;
-                None
-            });
-            Ok(futures::stream::unfold(pipeline, Pipeline::step).chain(pause).boxed())
+            self.open_pipeline(input.boxed()).await
         })
     }
 
@@ -307,184 +256,6 @@ impl PeerClient {
     }
 }
 
-/// One append stream to one follower.
-struct Pipeline<'s> {
-    input: BoxStream<'static, AppendEntriesRequest<Types>>,
-    sender: FrameSender,
-    receiver: FrameReceiver,
-    unanswered: Unanswered,
-    notices: NoticeSender,
-    state: PipelineState,
-    clock: Clock,
-    agreement: &'s mut LogAgreement,
-    /// The follower's run, if it is certain.
-    run: Option<u64>,
-    /// Waits for the answers to the questions of the agreement.
-    held: Option<AppendEntriesRequest<Types>>,
-    /// Something was sent to the follower.
-    is_used: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PipelineState {
-    Open,
-    /// The library has no more requests for this stream; answers are still missing.
-    Finishing,
-    /// The last answer, or an error, was returned.
-    Ended,
-}
-
-impl Pipeline<'_> {
-    /// The next answer; sends requests while it waits.
-    async fn step(mut self) -> Option<(AppendAnswer, Self)> {
-        if self.state == PipelineState::Ended {
-            return None;
-        }
-        let mut due = self.clock.now() + PROGRESS_TIMEOUT;
-        let stalled = tokio::time::sleep_until(due);
-        tokio::pin!(stalled);
-        let fault = loop {
-            let open = self.state == PipelineState::Open;
-            let in_flight = self.unanswered.count();
-            let busy = self.sender.queued_bytes() > 0;
-            let room = open && !busy && self.held.is_none() && in_flight < APPENDS_IN_FLIGHT;
-            tokio::select! {
-                biased;
-                frame = self.receiver.next() => match frame {
-                    Ok(Some(frame)) if frame.kind == FRAME_ACCEPTED => {
-                        let answer = match take_accepted(frame.body) {
-                            Ok(answer) => answer,
-                            Err(error) => break garbled(error),
-                        };
-                        let is_passed = self.unanswered.answered(&answer);
-                        let Some(request) = self.held.take() else {
-                            if !is_passed {
-                                continue;
-                            }
-                            return Some((Ok(answer), self));
-                        };
-                        match self.question_answered(answer, request) {
-                            Ok(Some(answer)) => return Some((Ok(answer), self)),
-                            Ok(None) => {}
-                            Err(fault) => break unreachable(fault),
-                        }
-                    }
-                    Ok(None) if in_flight == 0 && !open => return None,
-                    _ => break unreachable(PeerFault::Closed),
-                },
-                sent = self.sender.flush(), if busy => {
-                    if sent.is_err() {
-                        break unreachable(PeerFault::Closed);
-                    }
-                }
-                request = self.input.next(), if room => match request {
-                    Some(request) if self.agreement.is_stuck(&request) => {
-                        break unreachable(PeerFault::Closed);
-                    }
-                    Some(request) => {
-                        if in_flight == 0 {
-                            // Only the wait for an answer counts, not the wait for work.
-                            due = self.clock.now() + PROGRESS_TIMEOUT;
-                        }
-                        match self.send(request) {
-                            Ok(Some(answer)) => return Some((Ok(answer), self)),
-                            Ok(None) => {}
-                            Err(_) => break unreachable(PeerFault::Closed),
-                        }
-                    }
-                    None if !self.is_used => return None,
-                    None => {
-                        self.state = PipelineState::Finishing;
-                        if self.send_waiting().is_err() || self.sender.finish().await.is_err() {
-                            break unreachable(PeerFault::Closed);
-                        }
-                    }
-                },
-                () = until(self.notices.due()) => if self.send_waiting().is_err() {
-                    break unreachable(PeerFault::Closed);
-                },
-                () = &mut stalled, if in_flight > 0 => {
-                    let deadline = due + transfer_time_max(self.unanswered.bytes());
-                    if self.clock.now() >= deadline {
-                        break unreachable(PeerFault::Deadline);
-                    }
-                    stalled.as_mut().reset(deadline);
-                }
-            }
-        };
-        // What has not been sent would share the link with its repetition.
-        self.sender.reset(ABANDONED);
-        if !self.is_used {
-            // A member that repairs its log ends each stream at once, and with it the library's pause.
-            tokio::time::sleep(RETRY).await;
-        }
-        self.state = PipelineState::Ended;
-        Some((Err(fault), self))
-    }
-
-    /// Takes the answer to a question before `request`; gives the answer for the library, if that is known now.
-    fn question_answered(
-        &mut self,
-        answer: StreamAppendResult<Types>,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<Option<StreamAppendResult<Types>>, PeerFault> {
-        self.agreement.answered(&answer, self.run);
-        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
-            return Ok(Some(answer));
-        }
-        if answer.is_ok() && self.unanswered.count() > 0 {
-            self.held = Some(request);
-            return Ok(None);
-        }
-        if let Some(last) = self.agreement.answer(&request, self.run) {
-            // The follower's end of the lane would take another round trip.
-            self.state = PipelineState::Ended;
-            return Ok(Some(Ok(Some(last))));
-        }
-        // The follower has ended the lane after a negative answer.
-        answer.map_err(|_| PeerFault::Closed)?;
-        self.queue(&request).map(|()| None).map_err(|_| PeerFault::Closed)
-    }
-
-    /// Sends a request, or questions before it; or answers it, if the follower holds its entries.
-    fn send(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<Option<StreamAppendResult<Types>>, crate::peer::SendError> {
-        if self.unanswered.count() == 0 {
-            if let Some(last) = self.agreement.answer(&request, self.run) {
-                return Ok(Some(Ok(Some(last))));
-            }
-            let questions = self.agreement.questions(&request);
-            if !questions.is_empty() {
-                self.held = Some(request);
-                return questions
-                    .iter()
-                    .try_for_each(|question| self.queue(question))
-                    .map(|()| None);
-            }
-        }
-        self.queue(&request).map(|()| None)
-    }
-
-    fn send_waiting(&mut self) -> Result<(), crate::peer::SendError> {
-        self.notices.take_waiting().map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head))
-    }
-
-    fn queue(
-        &mut self,
-        request: &AppendEntriesRequest<Types>,
-    ) -> Result<(), crate::peer::SendError> {
-        if self.unanswered.sent(request) == Form::Notice {
-            let now = self.notices.notice(append_head_bytes(request), self.clock.now());
-            return now.map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head));
-        }
-        self.notices.overtake(self.clock.now());
-        self.is_used = true;
-        queue_append(&mut self.sender, request)
-    }
-}
-
 /// Queues the frames of a request.
 pub(in crate::replication) fn queue_append(
     sender: &mut FrameSender,
@@ -495,14 +266,6 @@ pub(in crate::replication) fn queue_append(
         sender.queue_shared(FRAME_PAYLOAD, entry.payload().bytes().clone())?;
     }
     Ok(())
-}
-
-/// Waits until `time`; for ever if it is `None`.
-async fn until(time: Option<tokio::time::Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
-    }
 }
 
 fn unreachable(fault: PeerFault) -> RPCError<Types> {
