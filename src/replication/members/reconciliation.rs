@@ -37,7 +37,7 @@ impl LogGrowth {
 
     /// At the newest check that is so old, or else at the oldest.
     fn next_index_before(&self, now: Instant, age: Duration) -> u64 {
-        let check = self.0.iter().find(|(at, _)| *at + age <= now).or(self.0.back());
+        let check = self.0.iter().find(|(at, _)| *at + age <= now).or_else(|| self.0.back());
         check.map_or(0, |(_, next_index)| *next_index)
     }
 }
