@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | CONNECT | `handshake.rs` | events as records | `outgoing/record.rs` |
 //! | packets and their answers | `conversation/` | records as messages | `outgoing/mod.rs` |
-//! | messages as commands | `incoming.rs`, `commands.rs` | packet identifiers, receipts | `outgoing/window.rs`, `outgoing/ledger.rs` |
+//! | messages as commands | `incoming/`, `commands.rs` | packet identifiers, receipts | `outgoing/window.rs`, `outgoing/ledger.rs` |
 //!
 //! | task | how many | ends with |
 //! |---|---|---|
@@ -23,7 +23,6 @@ mod incoming;
 mod message;
 mod names;
 mod outgoing;
-mod publish_rate;
 mod reasons;
 mod socket;
 

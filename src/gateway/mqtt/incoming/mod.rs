@@ -1,5 +1,7 @@
 //! The messages of one client as commands: aliases, topics that are added on the way, and packet identifiers in use.
 
+pub(super) mod publish_rate;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::telemetry::metrics;
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Counts a message; gives the time until which its connection waits.
-pub(super) fn record(
+pub(in crate::gateway::mqtt) fn record(
     context: &GatewayContext,
     principal: &Arc<str>,
     now: Instant,
