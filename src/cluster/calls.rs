@@ -29,6 +29,8 @@ pub(crate) enum CallPurpose {
     Details = 4,
     /// A client of the other member wants this one drained.
     Drain = 5,
+    /// The other member stops, and names this one to its clients of MQTT.
+    MqttAddresses = 6,
 }
 
 /// Places for calls, by member, purpose and share.
@@ -40,7 +42,7 @@ impl CallPurpose {
     fn places(self) -> usize {
         match self {
             Self::Authenticate => 8,
-            Self::Metrics | Self::Details | Self::Drain => 2,
+            Self::Metrics | Self::Details | Self::Drain | Self::MqttAddresses => 2,
             Self::Call => 32,
         }
     }

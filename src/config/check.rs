@@ -1,7 +1,9 @@
 //! Checks that concern several settings; what concerns one is in its row of the table.
 
 use super::error::ConfigError;
-use super::settings::{ClusterSettings, NodeRole, NodeSettings, TlsFiles, TlsSettings};
+use super::settings::{
+    ClusterSettings, MqttSettings, NodeRole, NodeSettings, TlsFiles, TlsSettings,
+};
 
 /// Refuses settings that contradict each other; gives warnings of questionable ones.
 pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError> {
@@ -90,6 +92,7 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
             "operators and browsers need a TCP port each",
         ));
     }
+    check_mqtt_advertised(&settings.mqtt)?;
     let mut taken = vec![http, web];
     for (key, address) in settings.mqtt.addresses() {
         if taken.contains(&address) && address.port() != 0 {
@@ -168,6 +171,27 @@ fn warnings(settings: &NodeSettings) -> Vec<String> {
         ));
     }
     warnings
+}
+
+fn check_mqtt_advertised(mqtt: &MqttSettings) -> Result<(), ConfigError> {
+    for (key, advertised, listen, fix) in [
+        ("mqtt.advertise", &mqtt.advertise, mqtt.listen, "set mqtt.listen too"),
+        ("mqtt.tls_advertise", &mqtt.tls_advertise, mqtt.tls_listen, "set mqtt.tls_listen too"),
+    ] {
+        let Some(address) = advertised else { continue };
+        if listen.is_none() {
+            return Err(value(key, address, "the node has no such port", fix));
+        }
+        if address.socket().is_some_and(|socket| socket.ip().is_unspecified()) {
+            return Err(value(
+                key,
+                address,
+                "no client can connect to this address",
+                "name the node's host",
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn value(

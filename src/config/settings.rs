@@ -146,6 +146,10 @@ settings! { written;
         listen: Option<SocketAddr> = None, shown "off";
         /// TCP address for MQTT over TLS, with the certificate for browsers; the usual port is 8883.
         tls_listen: Option<SocketAddr> = None, shown "off";
+        /// Where clients reach `mqtt.listen` of this node. Other nodes name it to their clients when they stop.
+        advertise: Option<NodeAddress> = None, shown "none";
+        /// The same for `mqtt.tls_listen`.
+        tls_advertise: Option<NodeAddress> = None, shown "none";
         /// The longest Keep Alive of a client of version 5; zero: any.
         keep_alive_max: Duration = Duration::ZERO,
             from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
@@ -155,6 +159,12 @@ settings! { written;
         receive_maximum: u32 = 64, from 1 => u16::MAX as u32;
         /// Messages a second that the clients of one principal may publish at this node; further ones wait.
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
+        /// Retained messages a second that this node sends to the new subscriptions of one principal; further ones wait.
+        retained_rate_max: u32 = 200_000, from 128 => 100_000_000;
+        /// Topics in the cluster that the messages and wills of one principal may have added.
+        topics_max: u32 = 1_000_000, from 0 => u32::MAX;
+        /// Filters that begin with a wildcard, in all sessions of one principal.
+        leading_wildcards_max: u32 = 1_024, from 0 => u32::MAX;
         /// What a message that is not retained does if its name has no topic.
         missing_topic: MissingTopic = MissingTopic::Pass;
         /// The type of the topics that messages add.
@@ -380,8 +390,6 @@ pub struct RunFlags {
     /// `--expect`
     pub expect: Option<i64>,
 }
-
-impl Copy for MqttSettings {}
 
 impl Default for MqttSettings {
     fn default() -> Self {

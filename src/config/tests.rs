@@ -54,6 +54,11 @@ key = "web.key"
 [mqtt]
 listen = "127.0.0.1:1883"
 tls_listen = "0.0.0.0:8883"
+advertise = "n1.example:1883"
+tls_advertise = "n1.example:8883"
+retained_rate_max = 5000
+topics_max = 1000
+leading_wildcards_max = 10
 keep_alive_max = "61s"
 hide_refusals = true
 receive_maximum = 20
@@ -327,6 +332,8 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         // The rest.
         ("telemetry.otlp = 'http://u:p@h/v1?key=k'", "telemetry.otlp = http://…@h/v1?…: http"),
         ("web.origins = ['https://u:p?q@h']", "web.origins = https://…?…: http"),
+        ("mqtt.advertise = 'n1:1883'", "mqtt.advertise = n1:1883: the node has no such port"),
+        ("[mqtt]\nlisten = '127.0.0.1:1'\nadvertise = '0.0.0.0:1'", "no client can connect"),
         ("mqtt.publish_rate_max = 0", "mqtt.publish_rate_max = 0: from 1 to"),
         ("[tls]\nca = 'a'", "tls.certificate is missing"),
         ("[tls]\ncertificate = 'a'", "tls.ca is missing"),

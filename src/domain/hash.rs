@@ -74,6 +74,8 @@ pub(in crate::domain) enum ItemKind {
     Collector = 31,
     /// The unacknowledged messages of a shared subscription whose session has ended.
     Remainder = 32,
+    /// The principal whose message has added a topic.
+    MessageTopic = 33,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,
     View = 41,

@@ -1,7 +1,7 @@
 //! The limits and parts that all connections of this node share.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ use crate::routing::Router;
 use crate::supervisor::Supervisor;
 
 /// Limits for the clients of one node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayLimits {
     /// The section `[limits]` of the node's settings. The other limits have no setting.
     pub configured: LimitSettings,
@@ -92,6 +92,8 @@ impl Default for GatewayLimits {
 /// Attempts of one address with what is no longer valid: sessions, tokens, tickets, cookies and certificates; one more is
 /// an offence. Thousands of clients behind one address may have been disconnected until it expired.
 const EXPIRED: Quota = Quota { count: 4_096, per_s: 64 };
+/// Retained messages that a client of MQTT is sent before other clients take their turn.
+pub(super) const RETAINED_PER_TURN: u32 = 128;
 /// Reads of one session that may be unanswered.
 pub(super) const READS_MAX: usize = 64;
 /// Fetches of one session that are evaluated, or whose rows wait to be sent; further ones wait.
@@ -161,6 +163,12 @@ pub(super) struct GatewayContext {
     pub(super) flapping: Flapping,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
     pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
+    /// Turns of retained messages by principal.
+    pub(super) retained_turns: Mutex<RateLimiters<Arc<str>>>,
+    /// Set when the node begins to hand its clients over.
+    pub(super) is_leaving: AtomicBool,
+    /// From then on, the advertised addresses of other members for MQTT: without TLS, and with it.
+    pub(super) server_references: OnceLock<[Vec<String>; 2]>,
     pub(super) limits: GatewayLimits,
     pub(super) permits: Permits,
     /// Every node that a client may try.
@@ -192,6 +200,7 @@ impl GatewayContext {
         let node = replication.member().id;
         let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
+        let turns = limits.mqtt.retained_rate_max.div_ceil(RETAINED_PER_TURN);
         Ok(Self {
             replication,
             cluster_delivery,
@@ -216,6 +225,9 @@ impl GatewayContext {
                 .mqtt
                 .publish_rate_max
                 .map(|per_s| Mutex::new(RateLimiters::new(Quota { count: per_s, per_s }))),
+            retained_turns: Mutex::new(RateLimiters::new(Quota { count: turns, per_s: turns })),
+            is_leaving: AtomicBool::new(false),
+            server_references: OnceLock::new(),
             permits: Permits::new(&limits),
             limits,
             nodes,

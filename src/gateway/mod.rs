@@ -52,6 +52,7 @@ mod web;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -132,6 +133,7 @@ impl Gateway {
         session::calls::deliver::serve_members(&context);
         metrics::members::serve_members(&context);
         drain::serve_members(&context);
+        mqtt::server_reference::serve_members(&context);
         let stop = || supervisor.stop_signal();
         let fan_out = |log| {
             for worker in 0..supervisor.worker_count() {
@@ -193,7 +195,7 @@ impl Gateway {
             return;
         };
         self.supervisor.spawn("MQTT client", async move {
-            mqtt::serve(&context, Box::new(stream), remote, &permit).await;
+            mqtt::serve(&context, Box::new(stream), None, remote, &permit).await;
         });
     }
 
@@ -252,6 +254,7 @@ impl Gateway {
         let has_others = self.context.nodes.borrow().len() > 1;
         if has_others && self.context.replication.reaches_quorum() {
             self.stop_listening();
+            mqtt::server_reference::collect(&self.context).await;
             let count = u32::try_from(self.sessions()).unwrap_or(u32::MAX);
             let patience = HAND_OVER_TIME.saturating_mul(count).clamp(patience, HAND_OVER_MAX);
             let leaving = self.context.registry.leave(patience / 2);
@@ -272,6 +275,7 @@ impl Gateway {
 
     /// Accepts no more connections; open ones are not affected.
     fn stop_listening(&self) {
+        self.context.is_leaving.store(true, Ordering::SeqCst);
         self.endpoint.stop_listening();
         self.listeners.iter().for_each(|accepting| accepting.abort());
     }

@@ -140,7 +140,7 @@ pub(super) async fn build(
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
     let limits = GatewayLimits {
-        mqtt: settings.mqtt,
+        mqtt: settings.mqtt.clone(),
         rebalance: settings.client.rebalance,
         ..settings.limits.into()
     };

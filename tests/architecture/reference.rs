@@ -37,6 +37,11 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("branch mappings; rows of each", &["BRANCH_MAPPINGS_MAX", "MAPPING_ROWS_MAX"]),
     ("metric collectors; groups of each", &["COLLECTORS_MAX", "COLLECTOR_GROUPS_MAX"]),
     ("principals; roles; tokens", &["PRINCIPALS_MAX", "STORED_ROLES_MAX", "TOKENS_MAX"]),
+    ("topics that its messages and wills have added", &["mqtt.topics_max"]),
+    ("filters that begin with a wildcard", &["mqtt.leading_wildcards_max"]),
+    ("shared subscriptions", &["PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX"]),
+    ("messages a second at a node", &[]),
+    ("retained messages a second from a node", &["mqtt.retained_rate_max"]),
 ];
 
 fn root() -> &'static Path {

@@ -228,6 +228,7 @@ pub(crate) const PROTOCOL_PAGE: &str = "docs/internals/protocol.md";
 pub(crate) const GOLDEN_COMMANDS: &str = "tests/fixtures/protocol/messages.json.txt";
 /// Commands that sessions may send and that are no variant of `ClientCommand`: the host proposes them.
 pub(crate) const NOT_ON_THE_WIRE: &[&str] = &[
+    "AddMessageTopic",
     "CloseSession",
     "PublishMessage",
     "RecordReceipts",

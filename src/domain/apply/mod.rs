@@ -11,6 +11,7 @@
 
 pub(super) mod acquire_lock;
 pub(super) mod add_member;
+pub(super) mod add_message_topic;
 pub(super) mod add_topic;
 pub(super) mod append_event;
 pub(super) mod apply_remote;
@@ -126,6 +127,7 @@ macro_rules! table {
             51 = record_receipts::RecordReceipts(sessions, context),
             52 = set_reconnect_timeout::SetReconnectTimeout(sessions, context),
             53 = settle_remainder::SettleRemainder(sessions, context),
+            54 = add_message_topic::AddMessageTopic(topics, sessions, context, effects),
         }
     };
 }

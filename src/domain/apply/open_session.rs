@@ -450,7 +450,13 @@ mod tests {
         let each = of("ann", 1).into_session(context.index).usage().bytes;
         assert!((4_000..8_000).contains(&each), "{each}");
         let most = usize::MAX;
-        let any = Usage { sessions: most, detached: most, bytes: most, answers_bytes: most };
+        let any = Usage {
+            sessions: most,
+            detached: most,
+            bytes: most,
+            answers_bytes: most,
+            unprefixed: most,
+        };
         let detached = |detached| Usage { detached, ..any };
         let bytes = |count| Usage { bytes: count * each + each / 2, ..any };
         for (bounds, detaches) in [

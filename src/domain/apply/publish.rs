@@ -1,5 +1,7 @@
 //! What all writers of a value share: the checks, and the publishing.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::domain::constraint::{Constraint, TopicView};
@@ -157,30 +159,40 @@ pub(super) fn publish_with(
     true
 }
 
-/// Publishes a transient value at a path without a topic: one of the value's type is there for this command only.
+/// Publishes a value at a path without a topic: one of the value's type is there for this command only.
 pub(super) fn pass(
     topics: &mut TopicTree,
     context: &Context,
     effects: &mut Effects<'_>,
     path: &TopicPath,
     value: &TypedValue,
-    headers: &Headers,
+    options: &UpdateOptions,
 ) -> Result<(), Rejection> {
     let specification = Specification::plain(value.value_type);
     check_value(&specification, value)?;
     let topic = topics.add(path.clone(), specification, context.index);
     topics.remove(topic.id);
-    let (value, headers) = (value.bytes.as_deref().map(own), headers.clone());
     effects.push(Effect::TopicAdded(topic.clone()));
+    announce_last(effects, topic, value, options);
+    Ok(())
+}
+
+/// The events of a topic that has been removed with its last value.
+pub(super) fn announce_last(
+    effects: &mut Effects<'_>,
+    topic: Arc<TopicInfo>,
+    value: &TypedValue,
+    options: &UpdateOptions,
+) {
+    let (value, headers) = (value.bytes.as_deref().map(own), options.headers.clone());
     effects.push(Effect::Value {
         topic: topic.clone(),
         value,
         headers,
-        transient: true,
+        transient: options.transient,
         dealt: None,
     });
     effects.push(Effect::TopicRemoved(topic));
-    Ok(())
 }
 
 /// How an event is appended to a time series.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::publish::{check_writer, pass};
+use super::add_message_topic::AddMessageTopic;
+use super::publish::{announce_last, check_value, check_writer, pass};
 use super::set_by_path::SetByPath;
 use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
 use crate::domain::command::rules::CommandRules;
@@ -11,14 +12,18 @@ use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::Target;
 use crate::domain::command::{CommandError, Sender};
 use crate::domain::context::{Context, Decision, Effects};
+use crate::domain::effect::Effect;
 use crate::domain::id::SessionId;
 use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
+use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::security::permission::PathPermission;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;
+use crate::domain::topic::specification::Specification;
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;
+use crate::domain::topic::value::TypedValue;
 
 /// Publish a message.
 #[derive(Debug, Clone, PartialEq)]
@@ -29,6 +34,21 @@ pub struct PublishMessage {
     pub number: Option<u16>,
     /// It is the will of the session, which it deletes. Nothing is published if the leader has done that before.
     pub is_will: bool,
+    pub topic: TopicAction,
+}
+
+/// What a message does to the existence of its topic. Adding and removing need `MODIFY_TOPIC`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicAction {
+    /// Nothing.
+    Keep,
+    /// Adds it if it is missing: another message may have removed it since the host looked.
+    Add {
+        /// See [`AddMessageTopic::new`].
+        topics_max: u32,
+    },
+    /// Removes it if a message has added it and no will needs it.
+    Remove,
 }
 
 #[derive(Archive, Serialize)]
@@ -40,41 +60,70 @@ struct PublishMessageV1 {
     is_will: bool,
 }
 
+#[derive(Archive, Serialize)]
+struct PublishMessageV2 {
+    message: PublishMessageV1,
+    /// `None`: it removes its topic.
+    topics_max: Option<u32>,
+}
+
 impl StoredCommand for PublishMessage {
+    const VERSION: u16 = 2;
+
     fn write(&self) -> Packed {
-        let Self { update: SetByPath { path, value }, options, number, is_will } = self;
-        let (value, options) = (ValueV1::of(value), OptionsV1::of(options));
-        pack(
-            1,
-            &PublishMessageV1 {
-                path: path.as_str().to_owned(),
-                value,
-                options,
-                number: *number,
-                is_will: *is_will,
-            },
-        )
+        let Self { update: SetByPath { path, value }, options, number, is_will, topic } = self;
+        let (path, value, options) =
+            (path.as_str().to_owned(), ValueV1::of(value), OptionsV1::of(options));
+        let message = PublishMessageV1 { path, value, options, number: *number, is_will: *is_will };
+        let topics_max = match *topic {
+            TopicAction::Keep => return pack(1, &message),
+            TopicAction::Add { topics_max } => Some(topics_max),
+            TopicAction::Remove => None,
+        };
+        pack(2, &PublishMessageV2 { message, topics_max })
     }
 
-    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let ArchivedPublishMessageV1 { path, value, options, number, is_will } = access(bytes)?;
+    fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let (message, topic) = match version {
+            1 => (access(bytes)?, TopicAction::Keep),
+            _ => {
+                let ArchivedPublishMessageV2 { message, topics_max } = access(bytes)?;
+                let add = topics_max
+                    .as_ref()
+                    .map(|most| TopicAction::Add { topics_max: most.to_native() });
+                (message, add.unwrap_or(TopicAction::Remove))
+            }
+        };
+        let ArchivedPublishMessageV1 { path, value, options, number, is_will } = message;
         Ok(Self {
             update: SetByPath { path: TopicPath::parse(path)?, value: value.read(bytes)? },
             options: options.read()?,
             number: number.as_ref().map(|number| number.to_native()),
             is_will: *is_will,
+            topic,
         })
     }
 
     fn sample() -> Self {
         let update = SetByPath { path: samples::path(), value: samples::value() };
-        Self { update, options: samples::options(), number: Some(7), is_will: false }
+        Self {
+            update,
+            options: samples::options(),
+            number: Some(7),
+            is_will: false,
+            topic: TopicAction::Keep,
+        }
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
         let update = SetByPath { path: choices.path(), value: choices.value() };
         let number = choices.below(4).checked_sub(1).map(u16::from);
-        Self { update, options: choices.options(), number, is_will: choices.one_in(4) }
+        let topic = match choices.below(5) {
+            0 => TopicAction::Keep,
+            1 => TopicAction::Remove,
+            most => TopicAction::Add { topics_max: most.into() },
+        };
+        Self { update, options: choices.options(), number, is_will: choices.one_in(4), topic }
     }
 }
 
@@ -87,7 +136,11 @@ impl CommandRules for PublishMessage {
     }
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
-        self.update.authorize(session)
+        self.update.authorize(session)?;
+        match self.topic {
+            TopicAction::Keep => Ok(()),
+            _ => session.may(PathPermission::ModifyTopic, self.update.path.as_str()),
+        }
     }
 
     fn describe(&self, _: &TopicTree) -> String {
@@ -103,7 +156,8 @@ impl PublishMessage {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        let (Self { update, options, number, is_will }, session) = (self, context.origin.session);
+        let (Self { update, options, number, is_will, topic }, session) =
+            (self, context.origin.session);
         let is_known =
             |number| sessions.messaging(session).is_some_and(|it| it.is_unreleased(number));
         if number.is_some_and(is_known) || *is_will && sessions.wills().get(session).is_none() {
@@ -112,10 +166,22 @@ impl PublishMessage {
         let after =
             |number| sessions.messaging_after(session, |it| it.set_unreleased(number, true));
         let after = number.map(after).transpose()?;
-        if options.transient && topics.at(&update.path).is_none() {
-            check_writer(sessions.locks(), &update.path, session, None)?;
-            pass(topics, context, effects, &update.path, &update.value, &options.headers)?;
+        let SetByPath { path, value } = update;
+        if *topic == TopicAction::Remove && is_removable(topics, sessions, path)
+            || options.transient && topics.at(path).is_none()
+        {
+            check_writer(sessions.locks(), path, session, None)?;
+            publish_last(topics, context, effects, path, value, options)?;
         } else {
+            if let TopicAction::Add { topics_max } = *topic
+                && topics.at(path).is_none()
+            {
+                // A refused message adds nothing.
+                check_writer(sessions.locks(), path, session, None)?;
+                check_value(&Specification::plain(value.value_type), value)?;
+                AddMessageTopic::new(path.clone(), value.value_type, topics_max)
+                    .apply(topics, sessions, context, effects)?;
+            }
             update.apply(topics, sessions, context, effects, options)?;
         }
         if let Some(after) = after {
@@ -129,18 +195,78 @@ impl PublishMessage {
     }
 }
 
+/// Whether a message may leave its path without a topic.
+pub(super) fn is_removable(topics: &TopicTree, sessions: &SessionTable, path: &TopicPath) -> bool {
+    topics.at(path).is_none_or(|topic| {
+        topics.of_messages().principal_of(topic.info().id).is_some()
+            && !sessions.wills().need_topic(path)
+    })
+}
+
+/// Publishes a value after which its path has no topic.
+pub(super) fn publish_last(
+    topics: &mut TopicTree,
+    context: &Context,
+    effects: &mut Effects<'_>,
+    path: &TopicPath,
+    value: &TypedValue,
+    options: &UpdateOptions,
+) -> Result<(), Rejection> {
+    check_value(&Specification::plain(value.value_type), value)?;
+    if let Some(id) = topics.at(path).map(|topic| topic.info().id)
+        && let Some(topic) = topics.remove(id)
+    {
+        if topic.specification.topic_type() == value.value_type {
+            announce_last(effects, topic, value, options);
+            return Ok(());
+        }
+        effects.push(Effect::TopicRemoved(topic));
+    }
+    pass(topics, context, effects, path, value, options)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, string};
+    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, plain, string};
     use crate::domain::command::{Command, ReleaseMessage};
-    use crate::domain::effect::Effect;
-    use crate::domain::outcome::Rejection;
+    use crate::domain::topic::specification::TopicType;
 
     fn message(transient: bool, number: Option<u16>) -> Command {
         let update = SetByPath { path: path("t"), value: string("x") };
         let options = UpdateOptions { transient, ..samples::options() };
-        Command::PublishMessage(PublishMessage { update, options, number, is_will: false })
+        Command::PublishMessage(PublishMessage {
+            update,
+            options,
+            number,
+            is_will: false,
+            topic: TopicAction::Keep,
+        })
+    }
+
+    #[test]
+    fn a_principal_adds_topics_up_to_its_limit_and_removes_only_those_of_messages() {
+        let mut fixture = Fixture::newest();
+        fixture.add("kept", plain(TopicType::String));
+        let (add, remove) = (TopicAction::Add { topics_max: 1 }, TopicAction::Remove);
+        let (done, full) = (&Outcome::Done, &Outcome::Rejected(Rejection::TooMany));
+        for (session, at, topic, outcome, paths) in [
+            (ONE, "a", add, done, "a kept"),
+            (ONE, "b", add, full, "a kept"),
+            (TWO, "b", add, done, "a b kept"),
+            (ONE, "b", add, done, "a b kept"),
+            (ONE, "kept", remove, done, "a b kept"),
+            (ONE, "missing", remove, done, "a b kept"),
+            (TWO, "a", remove, done, "b kept"),
+            (TWO, "c", add, full, "b kept"),
+            (ONE, "c", add, done, "b c kept"),
+        ] {
+            let (update, options) =
+                (SetByPath { path: path(at), value: string("x") }, UpdateOptions::default());
+            let message = PublishMessage { update, options, number: None, is_will: false, topic };
+            let found = fixture.send(session, Command::PublishMessage(message)).0;
+            assert_eq!((&found, &*fixture.paths().join(" ")), (outcome, paths));
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::publish::{Publication, check_headers, check_value, check_writer, pass, publish_with};
+use super::publish_message::{is_removable, publish_last};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
 use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
@@ -47,13 +48,16 @@ struct PublishWillV2 {
 }
 
 impl StoredCommand for PublishWill {
-    const VERSION: u16 = 2;
+    const VERSION: u16 = 3;
 
     fn write(&self) -> Packed {
         let publish = PublishWillV1 { session: self.session.0, will: WillV1::of(&self.will) };
         match self.will.has_options() {
             false => pack(1, &publish),
-            true => pack(2, &PublishWillV2 { publish, options: OptionsV1::of(&self.will.options) }),
+            true => pack(
+                self.will.stored_version(),
+                &PublishWillV2 { publish, options: OptionsV1::of(&self.will.options) },
+            ),
         }
     }
 
@@ -66,7 +70,10 @@ impl StoredCommand for PublishWill {
             }
         };
         let session = SessionId(archive.session.to_native());
-        Ok(Self { session, will: Will { options, ..archive.will.read(bytes)? } })
+        Ok(Self {
+            session,
+            will: Will { options, removes_topic: version == 3, ..archive.will.read(bytes)? },
+        })
     }
 
     fn sample() -> Self {
@@ -125,6 +132,13 @@ impl PublishWill {
         // It is the session's own update.
         let origin = Origin { session: *session, ..context.origin };
         let context = &Context { origin, ..*context };
+        if will.removes_topic
+            && !topics.remotes().holds(path)
+            && is_removable(topics, sessions, path)
+        {
+            let _is_no_value = publish_last(topics, context, effects, path, value, options);
+            return Ok(Outcome::Done);
+        }
         match topics.at(path).map(|topic| topic.info()) {
             Some(topic) if topics.is_written(topic) => {
                 let (id, specification) = (topic.id, &topic.specification);
@@ -137,7 +151,7 @@ impl PublishWill {
                 }
             }
             None if options.transient && !topics.remotes().holds(path) => {
-                let _is_no_value = pass(topics, context, effects, path, value, &options.headers);
+                let _is_no_value = pass(topics, context, effects, path, value, options);
             }
             _ => {}
         }
@@ -162,8 +176,13 @@ mod tests {
     use crate::domain::topic::specification::TopicType;
 
     fn will(at: &str, value: &str, delay_ms: u64) -> Command {
-        let will =
-            Will { path: path(at), value: string(value), delay_ms, options: Default::default() };
+        let will = Will {
+            path: path(at),
+            value: string(value),
+            delay_ms,
+            options: Default::default(),
+            removes_topic: false,
+        };
         Command::SetWill(SetWill { will: Some(will) })
     }
 

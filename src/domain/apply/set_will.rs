@@ -14,6 +14,7 @@ use crate::domain::limits;
 use crate::domain::node::feature_level::FeatureLevel;
 use crate::domain::outcome::{Outcome, Rejection};
 use crate::domain::security::authorizer::{Authorizer, Denied};
+use crate::domain::security::permission::PathPermission;
 use crate::domain::session::table::SessionTable;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;
@@ -59,33 +60,46 @@ impl ArchivedWillV1 {
             value: self.value.read(bytes)?,
             delay_ms: self.delay_ms.to_native(),
             options: UpdateOptions::default(),
+            removes_topic: false,
         })
     }
 }
 
 impl Will {
+    /// The version of a command with this will, which has options. Version 3 has the fields of 2, and removes its topic.
+    pub(super) fn stored_version(&self) -> u16 {
+        if self.removes_topic { 3 } else { 2 }
+    }
+
     pub(super) fn sample() -> Self {
         Self {
             path: samples::path(),
             value: samples::value(),
             delay_ms: 5_000,
             options: UpdateOptions::default(),
+            removes_topic: false,
         }
     }
 
     pub(super) fn draw(choices: &mut Choices<'_>) -> Self {
         let delay_ms = u64::from(choices.below(3)) * 200;
-        Self { path: choices.path(), value: choices.value(), delay_ms, options: choices.options() }
+        Self {
+            path: choices.path(),
+            value: choices.value(),
+            delay_ms,
+            options: choices.options(),
+            removes_topic: choices.one_in(4),
+        }
     }
 }
 
 impl StoredCommand for SetWill {
-    const VERSION: u16 = 2;
+    const VERSION: u16 = 3;
 
     fn write(&self) -> Packed {
         match &self.will {
             Some(will) if will.has_options() => pack(
-                2,
+                will.stored_version(),
                 &SetWillV2 { will: WillV1::of(will), options: OptionsV1::of(&will.options) },
             ),
             will => pack(1, &SetWillV1 { will: will.as_ref().map(WillV1::of) }),
@@ -93,9 +107,15 @@ impl StoredCommand for SetWill {
     }
 
     fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        if version == 2 {
+        if version >= 2 {
             let ArchivedSetWillV2 { will, options } = access(bytes)?;
-            return Ok(Self { will: Some(Will { options: options.read()?, ..will.read(bytes)? }) });
+            return Ok(Self {
+                will: Some(Will {
+                    options: options.read()?,
+                    removes_topic: version == 3,
+                    ..will.read(bytes)?
+                }),
+            });
         }
         let archive: &ArchivedSetWillV1 = access(bytes)?;
         Ok(Self { will: archive.will.as_ref().map(|will| will.read(bytes)).transpose()? })
@@ -125,7 +145,11 @@ impl CommandRules for SetWill {
     }
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
-        self.will.as_ref().map_or(Ok(()), |will| session.updates_at(&will.path))
+        let Some(Will { path, removes_topic, .. }) = &self.will else { return Ok(()) };
+        if *removes_topic {
+            session.may(PathPermission::ModifyTopic, path.as_str())?;
+        }
+        session.updates_at(path)
     }
 
     fn describe(&self, _: &TopicTree) -> String {

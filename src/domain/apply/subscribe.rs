@@ -29,6 +29,8 @@ pub struct Subscribe {
     pub wanted: Option<(String, SubscriptionOptions)>,
     /// One that ends is kept, with its selection, until a further command ends it under its [`ended_name`].
     pub keeps_ended: bool,
+    /// The most subscriptions without a literal prefix that the principal may have with a new one.
+    pub unprefixed_max: Option<u32>,
 }
 
 #[derive(Archive, Serialize)]
@@ -39,6 +41,12 @@ struct SubscribeV1 {
 }
 
 #[derive(Archive, Serialize)]
+struct SubscribeV2 {
+    subscribe: SubscribeV1,
+    unprefixed_max: u32,
+}
+
+#[derive(Archive, Serialize)]
 struct WantedV1 {
     selector: String,
     flags: u8,
@@ -46,22 +54,35 @@ struct WantedV1 {
 }
 
 impl StoredCommand for Subscribe {
+    const VERSION: u16 = 2;
+
     fn write(&self) -> Packed {
-        let Self { name, wanted, keeps_ended } = self.clone();
+        let Self { name, wanted, keeps_ended, unprefixed_max } = self.clone();
         let wanted = wanted.map(|(selector, options)| WantedV1 {
             selector,
             flags: options.flags(),
             of_front: options.of_front,
         });
-        pack(1, &SubscribeV1 { name, wanted, keeps_ended })
+        let subscribe = SubscribeV1 { name, wanted, keeps_ended };
+        match unprefixed_max {
+            None => pack(1, &subscribe),
+            Some(unprefixed_max) => pack(2, &SubscribeV2 { subscribe, unprefixed_max }),
+        }
     }
 
-    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let ArchivedSubscribeV1 { name, wanted, keeps_ended } = access(bytes)?;
+    fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let (subscribe, unprefixed_max) = match version {
+            1 => (access(bytes)?, None),
+            _ => {
+                let ArchivedSubscribeV2 { subscribe, unprefixed_max } = access(bytes)?;
+                (subscribe, Some(unprefixed_max.to_native()))
+            }
+        };
+        let ArchivedSubscribeV1 { name, wanted, keeps_ended } = subscribe;
         let wanted = wanted.as_ref().map(|ArchivedWantedV1 { selector, flags, of_front }| {
             (selector.to_string(), SubscriptionOptions::of(*flags, of_front.to_native()))
         });
-        Ok(Self { name: name.to_string(), wanted, keeps_ended: *keeps_ended })
+        Ok(Self { name: name.to_string(), wanted, keeps_ended: *keeps_ended, unprefixed_max })
     }
 
     fn sample() -> Self {
@@ -69,6 +90,7 @@ impl StoredCommand for Subscribe {
             name: "s".to_owned(),
             wanted: Some((">a".to_owned(), SubscriptionOptions::of(3, 5))),
             keeps_ended: false,
+            unprefixed_max: None,
         }
     }
 
@@ -78,6 +100,7 @@ impl StoredCommand for Subscribe {
             name: choices.text(&["s", "t"]),
             wanted: (!choices.one_in(4)).then_some(wanted),
             keeps_ended: choices.one_in(2),
+            unprefixed_max: choices.below(3).checked_sub(1).map(u32::from),
         }
     }
 }
@@ -128,6 +151,12 @@ impl Subscribe {
             }
             (Some((selector, options)), None) => {
                 let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
+                let own = sessions.usage_of(sessions.principal(session)).unprefixed;
+                if selector.prefix().is_none()
+                    && self.unprefixed_max.is_some_and(|most| own >= most as usize)
+                {
+                    return Err(Rejection::TooMany);
+                }
                 Some(Subscription {
                     since: index,
                     renewed: index,
@@ -183,7 +212,12 @@ mod tests {
 
     fn shared(name: &str) -> Command {
         let wanted = Some((">a/b".to_owned(), SubscriptionOptions::of(3, 0)));
-        Command::Subscribe(Subscribe { name: name.to_owned(), wanted, keeps_ended: false })
+        Command::Subscribe(Subscribe {
+            name: name.to_owned(),
+            wanted,
+            keeps_ended: false,
+            unprefixed_max: None,
+        })
     }
 
     /// How many of 100 values each subscription gets, oldest subscription first; none that gets none.
@@ -220,6 +254,7 @@ mod tests {
                 name: "g".to_owned(),
                 wanted: None,
                 keeps_ended: false,
+                unprefixed_max: None,
             }),
         );
         assert!(fixture.machine.session(members[1]).unwrap().selections().is_empty());
@@ -242,7 +277,12 @@ mod tests {
             members
                 .map(|member| fixture.machine.sessions().remainder_for(member).map(|it| it.0.since))
         };
-        let end = Subscribe { name: "g".to_owned(), wanted: None, keeps_ended: true };
+        let end = Subscribe {
+            name: "g".to_owned(),
+            wanted: None,
+            keeps_ended: true,
+            unprefixed_max: None,
+        };
         fixture.send(ended, Command::Subscribe(end));
         fixture.cluster(close(ended));
         fixture.cluster(Command::DetachSession(DetachSession { session: absent, epoch: 1 }));
@@ -266,7 +306,12 @@ mod tests {
         let selections =
             |fixture: &Fixture, id| fixture.machine.session(id).unwrap().selections().clone();
         let end = |name: &str, keeps_ended| {
-            Command::Subscribe(Subscribe { name: name.to_owned(), wanted: None, keeps_ended })
+            Command::Subscribe(Subscribe {
+                name: name.to_owned(),
+                wanted: None,
+                keeps_ended,
+                unprefixed_max: None,
+            })
         };
         fixture.send(TWO, shared("g"));
         fixture.send_all(ONE, [shared("g"), end("g", true), shared("g"), end("g", false)]);

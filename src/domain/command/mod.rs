@@ -37,6 +37,7 @@ pub use self::rules::Sender;
 pub use self::table::*;
 pub use crate::domain::apply::apply_remote::RemoteChange;
 pub use crate::domain::apply::control_sessions::SessionControl;
+pub use crate::domain::apply::publish_message::TopicAction;
 use crate::domain::id::{StreamId, TopicId};
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::update_options::UpdateOptions;
@@ -240,6 +241,24 @@ mod tests {
             member.nonce = nonce;
         }
         golden_of_version_2(&Command::BootstrapCluster(bootstrap));
+    }
+
+    #[test]
+    fn messages_subscriptions_and_wills_name_limits_and_removals_in_later_versions() {
+        for topic in [TopicAction::Add { topics_max: 9 }, TopicAction::Remove] {
+            golden_of_version_2(&Command::PublishMessage(PublishMessage {
+                topic,
+                ..PublishMessage::sample()
+            }));
+        }
+        golden_of_version_2(&Command::Subscribe(Subscribe {
+            unprefixed_max: Some(9),
+            ..Subscribe::sample()
+        }));
+        let mut publish = PublishWill::sample();
+        publish.will.removes_topic = true;
+        golden_of_version_2(&Command::SetWill(SetWill { will: Some(publish.will.clone()) }));
+        golden_of_version_2(&Command::PublishWill(publish));
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub struct Session {
     pub(super) handler_bytes: usize,
     /// Estimated memory of its named subscriptions and receipts, in bytes.
     pub(super) messaging_bytes: usize,
+    /// Its named subscriptions without a literal prefix.
+    pub(super) unprefixed: usize,
 }
 
 /// Resources that one or several sessions use. The same on every node, since admission depends on
@@ -54,6 +56,8 @@ pub struct Usage {
     /// Estimated memory of the answers of detached sessions, in bytes. Counted separately, since
     /// the loss of a node detaches thousands of sessions at once.
     pub answers_bytes: usize,
+    /// Named subscriptions without a literal prefix, with which each new topic is compared.
+    pub unprefixed: usize,
 }
 
 /// The node that serves a session.
@@ -100,6 +104,7 @@ impl Session {
             will_bytes: 0,
             handler_bytes: 0,
             messaging_bytes: 0,
+            unprefixed: 0,
         }
     }
 
@@ -241,7 +246,13 @@ impl Session {
             + self.handler_bytes
             + self.messaging_bytes;
         let answers = self.answers_usage();
-        Usage { sessions: 1, detached, bytes: bytes + answers.bytes, ..answers }
+        Usage {
+            sessions: 1,
+            detached,
+            bytes: bytes + answers.bytes,
+            unprefixed: self.unprefixed,
+            ..answers
+        }
     }
 
     /// The part that its answers take. Answers of an active session are bounded by the number of

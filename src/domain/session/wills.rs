@@ -34,6 +34,8 @@ pub struct Will {
     pub delay_ms: u64,
     /// With `transient` it needs no topic.
     pub options: UpdateOptions,
+    /// It clears a retained message: it needs no topic, and removes one that a message has added.
+    pub removes_topic: bool,
 }
 
 /// A will and when it is due.
@@ -51,10 +53,25 @@ pub struct WillTable {
     by_due: OrdSet<(u64, SessionId)>,
     /// Those that are due at once, by path: thousands may wait when a node with many sessions is lost.
     at_once: OrdSet<(TopicPath, SessionId)>,
+    /// Those that would be lost without their topic, by path.
+    with_topic: OrdSet<(TopicPath, SessionId)>,
     sum: ItemSum,
 }
 
 impl Will {
+    pub(in crate::domain) const REMOVES_TOPIC: u8 = 128;
+
+    /// Its options and `removes_topic`, as they are stored.
+    pub(in crate::domain) fn bits(&self) -> u8 {
+        self.options.bits() | if self.removes_topic { Self::REMOVES_TOPIC } else { 0 }
+    }
+
+    /// Whether it is published only if there is a topic at its path.
+    #[must_use]
+    pub fn needs_topic(&self) -> bool {
+        !self.options.transient && !self.removes_topic
+    }
+
     /// Estimated memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         WILL_BYTES
@@ -65,7 +82,7 @@ impl Will {
 
     /// Whether members of earlier versions cannot read it.
     pub(in crate::domain) fn has_options(&self) -> bool {
-        self.options != UpdateOptions::default()
+        self.bits() != 0
     }
 }
 
@@ -85,8 +102,13 @@ impl PendingWill {
         (self.due_ms == Some(0)).then(|| (self.will.path.clone(), session))
     }
 
+    /// Its place among those that need their topic.
+    fn with_topic(&self, session: SessionId) -> Option<(TopicPath, SessionId)> {
+        self.will.needs_topic().then(|| (self.will.path.clone(), session))
+    }
+
     fn item(&self, session: SessionId) -> u64 {
-        let Will { path, value, delay_ms, options } = &*self.will;
+        let Will { path, value, delay_ms, options, .. } = &*self.will;
         let words = [
             session.0,
             self.due_ms.map_or(0, |due| due.saturating_add(1)),
@@ -96,7 +118,7 @@ impl PendingWill {
             digest(value.bytes.as_deref().unwrap_or_default()),
         ];
         let plain = item(ItemKind::Will, words);
-        match options.bits() {
+        match self.will.bits() {
             0 => plain,
             bits => item(ItemKind::Will, [plain, bits.into(), digest(options.headers.as_bytes())]),
         }
@@ -132,17 +154,25 @@ impl WillTable {
         self.at_once.range(first..=last).map(|(_, session)| *session).collect()
     }
 
+    /// Whether a will needs the topic at this path.
+    pub(in crate::domain) fn need_topic(&self, path: &TopicPath) -> bool {
+        let [first, last] = [0, u64::MAX].map(|id| (path.clone(), SessionId(id)));
+        self.with_topic.range(first..=last).next().is_some()
+    }
+
     /// Replaces the will of a session; none deletes it.
     pub(super) fn set(&mut self, session: SessionId, will: Option<PendingWill>) {
         if let Some(former) = self.wills.remove(&session) {
             self.sum.remove(former.item(session));
             former.due_ms.map(|due| self.by_due.remove(&(due, session)));
             former.at_once(session).map(|place| self.at_once.remove(&place));
+            former.with_topic(session).map(|place| self.with_topic.remove(&place));
         }
         if let Some(will) = will {
             self.sum.add(will.item(session));
             will.due_ms.map(|due| self.by_due.insert((due, session)));
             will.at_once(session).map(|place| self.at_once.insert(place));
+            will.with_topic(session).map(|place| self.with_topic.insert(place));
             self.wills.insert(session, will);
         }
     }
@@ -160,7 +190,12 @@ impl WillTable {
         due.sort_unstable();
         let at_once: OrdSet<(TopicPath, SessionId)> =
             self.iter().filter_map(|(session, will)| will.at_once(session)).collect();
-        match due.iter().eq(self.by_due.iter()) && at_once == self.at_once {
+        let with_topic: OrdSet<(TopicPath, SessionId)> =
+            self.iter().filter_map(|(session, will)| will.with_topic(session)).collect();
+        match due.iter().eq(self.by_due.iter())
+            && at_once == self.at_once
+            && with_topic == self.with_topic
+        {
             true => Ok(()),
             false => Err("the order of wills is not that of the wills"),
         }

@@ -126,7 +126,7 @@ impl<P> Commands<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::{PublishMessage, SetByPath};
+    use crate::domain::command::{PublishMessage, SetByPath, TopicAction};
     use crate::domain::topic::path::TopicPath;
     use crate::domain::topic::specification::TopicType;
     use crate::domain::topic::value::TypedValue;
@@ -141,6 +141,7 @@ mod tests {
             options,
             number: None,
             is_will: false,
+            topic: TopicAction::Keep,
         }))
     }
 

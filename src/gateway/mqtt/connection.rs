@@ -13,6 +13,7 @@ use super::handshake::{Accepted, PACKET_BYTES_MAX};
 use super::incoming::publish_rate;
 use super::outgoing::{Events, Pause};
 use super::reasons::{self, Refusal};
+use super::server_reference::last_packet;
 use super::socket::{Progress, Socket};
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::event_source::{Delivery, EventSource};
@@ -399,6 +400,9 @@ impl Connection {
         let reason = reason.or_else(|| closing.map(|it| (reasons::of_end(it.code), it.text)));
         if let Some((reason, text)) = reason {
             let packet = match self.conversation.is_accepted {
+                is_accepted if reason == Reason::SHUTTING_DOWN => {
+                    last_packet(&self.context, self.socket.port, is_accepted)
+                }
                 true => ServerPacket::Disconnect(reason),
                 false => ServerPacket::Refused(Reason::UNAVAILABLE),
             };

@@ -33,7 +33,12 @@ impl Format {
 
     pub(super) fn put(self, output: &mut BytesMut, packet: &ServerPacket, explanation: &str) {
         let is_explained = self.wants_problems
-            || matches!(packet, ServerPacket::Refused(_) | ServerPacket::Disconnect(_));
+            || matches!(
+                packet,
+                ServerPacket::Refused(_)
+                    | ServerPacket::Disconnect(_)
+                    | ServerPacket::UseAnother { .. }
+            );
         let letters = explanation.chars().filter(|letter| is_explained && !letter.is_control());
         let explanation: String = letters.take(EXPLANATION_LETTERS_MAX).collect();
         packet.put(output, self.version, &explanation, self.packet_bytes_max);

@@ -14,6 +14,7 @@ use super::format::Format;
 use super::incoming::ALIASES_MAX;
 use super::outgoing::record::RECORDS;
 use super::reasons;
+use super::server_reference::last_packet;
 use super::socket::Socket;
 use crate::clock::milliseconds;
 use crate::domain::id::Position;
@@ -78,29 +79,42 @@ pub(super) async fn open(
         }
         tokio::time::timeout_at(deadline, socket.next(true)).await.map_err(|_| late())?;
     };
-    let mut refuse = |version, reason: Reason, refusal: OpenRefused, bytes_max| {
+    let refuse = |socket: &mut Socket, version, reason: Reason, refusal: OpenRefused, bytes_max| {
         metrics::mqtt_refused(reason.0);
         ServerPacket::Refused(reason).put(&mut socket.output, version, &refusal.text, bytes_max);
         refusal
     };
     let version = version_of(first, &body).map_err(broken)?.map_err(|nearest| {
         let refusal = OpenRefused::new(ErrorCode::Version, "the versions are 3.1.1 and 5");
-        refuse(nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
+        refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
     })?;
     let connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
         Err(violation) if version == Version::Five => {
-            return Err(refuse(version, violation.reason, broken(violation), CONNACK_BYTES_MIN));
+            return Err(refuse(
+                socket,
+                version,
+                violation.reason,
+                broken(violation),
+                CONNACK_BYTES_MIN,
+            ));
         }
         _ => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
     };
     let format = Format::of(version, &connect, context.limits.mqtt.hide_refusals);
+    if context.server_references.get().is_some() {
+        let refusal = OpenRefused::new(ErrorCode::Draining, ErrorCode::Draining);
+        format.put(&mut socket.output, &last_packet(context, socket.port, false), &refusal.text);
+        return Err(refusal);
+    }
     let address = client.network.filter(|_| connect.will.is_some());
     if let Some(pause) = address.and_then(|it| context.flapping.pause(it, context.clock.now())) {
         tokio::time::sleep(pause).await;
     }
     let accepted = accept(context, client, format, connect, deadline).await;
-    accepted.map_err(|(reason, refusal)| refuse(version, reason, refusal, format.packet_bytes_max))
+    accepted.map_err(|(reason, refusal)| {
+        refuse(socket, version, reason, refusal, format.packet_bytes_max)
+    })
 }
 
 async fn accept(

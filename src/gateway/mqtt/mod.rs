@@ -24,6 +24,7 @@ mod message;
 mod names;
 mod outgoing;
 mod reasons;
+pub(super) mod server_reference;
 mod socket;
 
 use std::net::SocketAddr;
@@ -33,6 +34,7 @@ use tokio_rustls::TlsAcceptor;
 
 use self::connection::Connection;
 pub(super) use self::handshake::PACKET_BYTES_MAX;
+use self::server_reference::Port;
 use self::socket::Socket;
 pub(super) use self::socket::Stream;
 use crate::gateway::context::GatewayContext;
@@ -95,6 +97,7 @@ async fn serve_tcp(
     client: TcpClient,
 ) {
     let Some(stream) = tcp::register(stream) else { return };
+    let port = if tls.is_some() { Port::Tls } else { Port::Plain };
     let stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
         Some(acceptor) => match Box::pin(tcp::encrypt(&context, &acceptor, stream)).await {
@@ -103,7 +106,7 @@ async fn serve_tcp(
         },
     };
     metrics::connection_accepted(tcp::EDGE);
-    serve(&context, stream, client.remote, &client.permit).await;
+    serve(&context, stream, Some(port), client.remote, &client.permit).await;
     drop(client.placement);
 }
 
@@ -118,7 +121,7 @@ pub(super) async fn serve_quic(
         tokio::time::timeout(context.limits.handshake_timeout, connection.accept_bytes());
     tokio::select! {
         accepted = accepting => if let Ok(Some(stream)) = accepted {
-            serve(context, Box::new(stream), connection.remote(), permit).await;
+            serve(context, Box::new(stream), None, connection.remote(), permit).await;
         },
         () = stop.stopped() => {}
     }
@@ -130,10 +133,12 @@ pub(super) async fn serve_quic(
 pub(super) async fn serve(
     context: &Arc<GatewayContext>,
     stream: Box<dyn Stream>,
+    port: Option<Port>,
     remote: SocketAddr,
     permit: &ConnectionPermit,
 ) {
-    let Some((mut connection, inbox)) = Box::pin(connect(context, stream, remote, permit)).await
+    let Some((mut connection, inbox)) =
+        Box::pin(connect(context, stream, port, remote, permit)).await
     else {
         return;
     };
@@ -147,10 +152,11 @@ pub(super) async fn serve(
 async fn connect(
     context: &Arc<GatewayContext>,
     stream: Box<dyn Stream>,
+    port: Option<Port>,
     remote: SocketAddr,
     permit: &ConnectionPermit,
 ) -> Option<(Box<Connection>, Box<Inbox>)> {
-    let (mut socket, mut stop) = (Socket::new(stream), context.supervisor.stop_signal());
+    let (mut socket, mut stop) = (Socket::new(stream, port), context.supervisor.stop_signal());
     let client = ClientAddress { remote, network: permit.network(), certificate: None };
     let opened = tokio::select! {
         opened = handshake::open(context, &mut socket, &client) => opened,

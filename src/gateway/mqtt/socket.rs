@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::codec::{Violation, take_packet};
+use super::server_reference::Port;
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
@@ -24,6 +25,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 pub(super) struct Socket {
     stream: Box<dyn Stream>,
+    /// `None` for WebSocket and QUIC.
+    pub(super) port: Option<Port>,
     input: BytesMut,
     /// Packets that wait to be written.
     pub(super) output: BytesMut,
@@ -33,6 +36,8 @@ pub(super) struct Socket {
     has_ended: bool,
     /// Read and written since the end of the last turn.
     turn_bytes: usize,
+    /// Written since the last attempt to read.
+    written_bytes: usize,
 }
 
 /// The result of waiting on the socket.
@@ -45,9 +50,18 @@ pub(super) enum Progress {
 }
 
 impl Socket {
-    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
+    pub(super) fn new(stream: Box<dyn Stream>, port: Option<Port>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Self { stream, input, output, needs_flush: false, has_ended: false, turn_bytes: 0 }
+        Self {
+            stream,
+            port,
+            input,
+            output,
+            needs_flush: false,
+            has_ended: false,
+            turn_bytes: 0,
+            written_bytes: 0,
+        }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -74,11 +88,16 @@ impl Socket {
 
     /// Writes, and reads if `reads`, until either has made progress. Cancel-safe.
     pub(super) async fn next(&mut self, reads: bool) -> Progress {
+        let reads = reads && !self.has_ended;
         poll_fn(|context| {
+            // Output that never waits would hide the client's packets, and its end.
+            if reads && self.written_bytes >= READ_BYTES && self.poll_read(context).is_ready() {
+                return Poll::Ready(Progress::Read);
+            }
             if !self.is_written() && self.poll_write(context).is_ready() {
                 return Poll::Ready(Progress::Written);
             }
-            match reads && !self.has_ended {
+            match reads {
                 true => self.poll_read(context).map(|()| Progress::Read),
                 false => Poll::Pending,
             }
@@ -90,13 +109,13 @@ impl Socket {
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.needs_flush = true;
         while !self.output.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output)) {
-                Ok(0) | Err(_) => self.output.clear(),
-                Ok(bytes) => {
-                    self.output.advance(bytes);
-                    self.turn_bytes += bytes;
-                }
-            }
+            let bytes = match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output)) {
+                Ok(0) | Err(_) => self.output.len(),
+                Ok(bytes) => bytes,
+            };
+            self.output.advance(bytes);
+            self.turn_bytes += bytes;
+            self.written_bytes += bytes;
         }
         let _next_read_fails = ready!(Pin::new(&mut self.stream).poll_flush(context));
         (self.output, self.needs_flush) = (BytesMut::new(), false);
@@ -104,6 +123,7 @@ impl Socket {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.written_bytes = 0;
         let mut space = [0; READ_BYTES];
         let mut read = ReadBuf::new(&mut space);
         let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut read));
@@ -125,6 +145,29 @@ impl Socket {
                 return std::future::pending().await;
             }
             poll_fn(|context| self.poll_read(context)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn output_that_never_waits_delays_neither_input_nor_other_connections() {
+        for is_gone in [false, true] {
+            let (near, mut far) = tokio::io::duplex(16 * READ_BYTES);
+            far.write_all(b"\xc0\0").await.unwrap();
+            let (mut socket, _far) = (Socket::new(Box::new(near), None), (!is_gone).then_some(far));
+            let mut turns = 0;
+            for _ in 0..4 {
+                socket.output.resize(READ_BYTES, 0);
+                socket.next(true).await;
+                turns += usize::from(socket.take_turn_end());
+            }
+            assert!(socket.packet(2).unwrap().is_some());
+            assert_eq!(socket.has_ended(), is_gone);
+            assert!(turns >= 2);
         }
     }
 }

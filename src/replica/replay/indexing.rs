@@ -311,6 +311,7 @@ mod tests {
                     value: value(),
                     delay_ms: 0,
                     options: Default::default(),
+                    removes_topic: false,
                 },
             }),
         ];

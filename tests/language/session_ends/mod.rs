@@ -72,6 +72,7 @@ impl ClientLife {
             value,
             delay_ms: delay * 1_000,
             options: Default::default(),
+            removes_topic: false,
         });
         let set = client.sender.send(session, &Command::SetWill(SetWill { will }));
         assert_eq!(set, Outcome::Done);

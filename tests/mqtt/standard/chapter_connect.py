@@ -1,6 +1,8 @@
 """Sections 3.1, 3.2, 3.12 and 3.14: connections, sessions and wills; and 4.12, enhanced authentication."""
 
 import string
+import os
+import signal
 import time
 
 import mqtt_packets as p
@@ -219,3 +221,42 @@ class Wills(Case):
         self.lasting(will=p.will(self.topic, "last", delay=4)).drop()
         refused = self.open().connect(self.name, clean=False, session_expiry=300, will=p.will(CLOSED))
         self.assertEqual((refused.reason, watcher.message().payload), (p.NOT_AUTHORIZED, b"last"))
+
+    def test_a_retained_will_outlasts_the_clearing_of_its_topic(self) -> None:
+        watcher, client = self.subscriber(), self.client(will=p.will(self.topic, retain=True))
+        client.publish(self.topic, "", retain=True)
+        client.drop()
+        self.assertEqual([watcher.message().payload for _ in range(2)], [b"", b"gone"])
+        self.assertEqual(self.subscriber().payloads(), ["gone"])
+
+    def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
+        watcher = self.subscriber(options=p.AS_PUBLISHED)
+        for content_type in ("a/b", "application/json"):
+            client = self.client(will=p.will(self.topic, "", retain=True))
+            client.publish(self.topic, "1", retain=True, content_type=content_type)
+            self.assertIn(self.topic, self.nodes.run("topics", "list", self.topic))
+            client.drop()
+            messages = [watcher.message() for _ in range(2)]
+            self.assertEqual([(it.payload, it.retain) for it in messages], [(b"1", True), (b"", True)])
+            self.assertNotIn(self.topic, self.nodes.run("topics", "list", self.topic))
+
+    def test_a_retained_message_follows_an_unanswered_empty_one(self) -> None:
+        client = self.client()
+        client.publish(self.topic, "old", retain=True)
+        client.send(p.publish(self.topic, "", 1, 1, retain=True), p.publish(self.topic, "new", 1, 2, retain=True))
+        self.assertEqual([client.expect(p.PUBACK).reason for _ in range(2)], [0, 0])
+        self.assertEqual(self.subscriber().payloads(), ["new"])
+
+
+class Stop(Case):
+    def test_a_node_that_leaves_names_the_ready_ones(self) -> None:
+        self.use_own_nodes(3)
+        for node, ready in enumerate(([1, 2], [2], [])):
+            clients = [self.lasting(node=node, present=node > 0), *(self.client(node=node) for _ in range(7))]
+            if node == 0:
+                self.nodes.run("node", "drain", str(self.nodes.directory / "n1"))
+            else:
+                os.kill(self.nodes.pid(node), signal.SIGTERM)
+            last = [client.until_closed()[-1] for client in clients]
+            expected = {(0x9C, f"127.0.0.1:{self.nodes.mqtt(other)}") for other in ready} or {(0x8B, None)}
+            self.assertEqual({(it.reason, it.properties.get("server")) for it in last}, expected)

@@ -28,6 +28,7 @@ PROPERTIES: dict[str, tuple[int, int | str]] = {
     "delay": (0x18, 4),
     "wants_response": (0x19, 1),
     "response_information": (0x1A, "text"),
+    "server": (0x1C, "text"),
     "explanation": (0x1F, "text"),
     "receive_max": (0x21, 2),
     "alias_max": (0x22, 2),

@@ -63,7 +63,9 @@ pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()>
 
 fn node_toml(node: &NodePlace, seeds: &[String]) -> String {
     let NodePlace { name, client, peer, http, mqtt, .. } = node;
-    let mqtt = mqtt.map(|address| format!("[mqtt]\nlisten = \"{address}\"\n")).unwrap_or_default();
+    let mqtt = mqtt
+        .map(|address| format!("[mqtt]\nlisten = \"{address}\"\nadvertise = \"{address}\"\n"))
+        .unwrap_or_default();
     let cluster = match seeds {
         [_alone] => String::new(),
         seeds => format!("[cluster]\nseeds = {seeds:?}\nexpect = {}\n", seeds.len()),

@@ -23,7 +23,7 @@
 //! 13 removal   topic u64 · added at u64 · version u64 · conditions u8 (from version 9 on + 128 with an author)
 //!              · (since u64 + 1, or 0)* · [text principal · texts roles] · sessions u64*
 //! 14 will      session u64 · due u64 + 1, or 0 · delay u64 · flags u8 · text path · [headers, from feature level 6 on] · value
-//!              flags and headers as in an update record
+//!              flags and headers as in an update record, and 128: it removes its topic
 //! 15 security  version u64 · rights version u32, from version 8 on
 //! 16 rule      of the store before its oldest revision u8 · text statement
 //! 17 revision  id u64 · version u64 · index u64 · wall time u64 · replaces u8 · text principal · text script
@@ -49,6 +49,7 @@
 //! 36 messaging session u64 · receipts (see `session/messaging/receipts.rs`) · unreleased u16*, from feature level 6 on
 //! 37 named     session u64 · since u64 · renewed u64 · flags u8 (1 queued, 2 shared, 4 ended) · options u64 · text name · text selector
 //! 38 remainder since u64 · after (index u64 · ordinal u32) · options u64 · passes u32 · text name · text principal
+//! 39 added by  topic u64 · text principal of the message that has added it
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -85,3 +86,4 @@ pub(super) const UNUSED: u8 = 35;
 pub(super) const MESSAGING: u8 = 36;
 pub(super) const SUBSCRIPTION: u8 = 37;
 pub(super) const REMAINDER: u8 = 38;
+pub(super) const MESSAGE_TOPIC: u8 = 39;

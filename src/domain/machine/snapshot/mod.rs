@@ -332,6 +332,34 @@ mod tests {
     }
 
     #[test]
+    fn topics_of_messages_and_wills_that_remove_them_keep_their_bytes() {
+        let mut fixture = Fixture::newest();
+        let mut will: SetWill = StoredCommand::sample();
+        will.will.as_mut().unwrap().removes_topic = true;
+        let mut subscribe: Subscribe = StoredCommand::sample();
+        subscribe.wanted.as_mut().unwrap().0 = "?.*".to_owned();
+        fixture.send_all(
+            ONE,
+            [
+                Command::AddMessageTopic(StoredCommand::sample()),
+                Command::SetWill(will),
+                Command::Subscribe(subscribe),
+            ],
+        );
+        let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+        assert_eq!(invariants::check(&restored), Ok(()));
+        let (sessions, principal) = (restored.sessions(), restored.sessions().principal(ONE));
+        assert_eq!(restored.topics().of_messages().count_of(principal), 1);
+        assert_eq!(sessions.usage_of(principal).unprefixed, 1);
+        assert!(sessions.wills().get(ONE).unwrap().will.removes_topic);
+        let hex: String = whole(&restored).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(
+            hex,
+            include_str!("../../../../tests/fixtures/snapshots/v9-message-topics.hex").trim()
+        );
+    }
+
+    #[test]
     fn the_author_of_a_policy_follows_its_conditions() {
         let mut fixture = Fixture::newest();
         let policy = "when time after 1 remove '?a//'";

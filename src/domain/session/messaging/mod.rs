@@ -57,6 +57,8 @@ pub struct Messaging {
     /// Of the subscriptions and the unreleased messages.
     sum: ItemSum,
     subscription_bytes: usize,
+    /// Subscriptions without a literal prefix.
+    pub(super) unprefixed: usize,
 }
 
 impl SubscriptionOptions {
@@ -154,11 +156,14 @@ impl Messaging {
         let (place, exists) = (self.place_of(name), self.subscription(name).is_some());
         let subscriptions = Arc::make_mut(&mut self.subscriptions);
         if exists {
-            self.sum.remove(subscriptions.remove(place).1.item(name));
+            let (_, former) = subscriptions.remove(place);
+            self.sum.remove(former.item(name));
+            self.unprefixed -= usize::from(former.selector.prefix().is_none());
             self.subscription_bytes -= bytes;
         }
         if let Some(subscription) = subscription {
             self.sum.add(subscription.item(name));
+            self.unprefixed += usize::from(subscription.selector.prefix().is_none());
             self.subscription_bytes += bytes;
             subscriptions.reserve_exact(1);
             subscriptions.insert(place, (name.into(), subscription));

@@ -141,7 +141,7 @@ impl SessionTable {
         next: Messaging,
         name: Option<&str>,
     ) {
-        let (table, bytes) = (&mut self.messaging, next.bytes());
+        let (table, usage) = (&mut self.messaging, (next.bytes(), next.unprefixed));
         let next = Arc::new(next);
         let former = table.by_session.insert(id, Arc::clone(&next));
         for (messaging, is_next) in former.iter().map(|it| (it, false)).chain([(&next, true)]) {
@@ -160,8 +160,8 @@ impl SessionTable {
         {
             table.end_empty_group(name, replaced);
         }
-        if former.is_none_or(|former| former.bytes() != bytes) {
-            self.change(id, |session| session.messaging_bytes = bytes);
+        if former.is_none_or(|former| (former.bytes(), former.unprefixed) != usage) {
+            self.change(id, |session| (session.messaging_bytes, session.unprefixed) = usage);
         }
     }
 
@@ -182,7 +182,13 @@ impl SessionTable {
     pub(super) fn check_messaging(&self) -> Result<(), &'static str> {
         let mut shares = Shares::default();
         for (id, messaging) in self.all_messaging() {
-            if self.get(id).is_none_or(|session| session.messaging_bytes != messaging.bytes()) {
+            let unprefixed =
+                messaging.subscriptions().filter(|(_, it)| it.selector.prefix().is_none());
+            let usage = (messaging.bytes(), unprefixed.count());
+            if self
+                .get(id)
+                .is_none_or(|session| (session.messaging_bytes, session.unprefixed) != usage)
+            {
                 return Err("what a session's subscriptions take up is not what was counted");
             }
             for (name, subscription) in messaging.subscriptions() {

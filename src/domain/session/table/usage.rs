@@ -26,12 +26,15 @@ impl Default for Bounds {
                 detached: limits::DETACHED_SESSIONS_MAX,
                 bytes: limits::SESSIONS_BYTES_MAX,
                 answers_bytes: limits::DETACHED_ANSWERS_BYTES_MAX,
+                unprefixed: usize::MAX,
             },
             principal: Usage {
                 sessions: usize::MAX,
                 detached: limits::PRINCIPAL_DETACHED_SESSIONS_MAX,
                 bytes: limits::PRINCIPAL_SESSIONS_BYTES_MAX,
                 answers_bytes: limits::PRINCIPAL_DETACHED_ANSWERS_BYTES_MAX,
+                // Each command has this limit.
+                unprefixed: usize::MAX,
             },
         }
     }
@@ -126,6 +129,7 @@ impl Usage {
             detached: self.detached + after.detached - before.detached,
             bytes: self.bytes + after.bytes - before.bytes,
             answers_bytes: self.answers_bytes + after.answers_bytes - before.answers_bytes,
+            unprefixed: self.unprefixed + after.unprefixed - before.unprefixed,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A clone is O(1) and immutable. Both orders share the topics; specifications are shared by all
 //! topics that have the same.
 
+pub mod message_topics;
 pub mod remotes;
 pub mod removals;
 mod slots;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use imbl::{OrdMap, OrdSet};
 
+use self::message_topics::MessageTopics;
 use self::remotes::{Remote, RemoteTable};
 use self::slots::Slots;
 use super::headers::Headers;
@@ -40,6 +42,7 @@ pub struct TopicTree {
     specifications: OrdMap<Box<[u8]>, Shared>,
     removals: RemovalTable,
     remotes: RemoteTable,
+    of_messages: MessageTopics,
     /// Of the values of the topics that views have made.
     reference_bytes: usize,
     /// Topics of high priority.
@@ -108,6 +111,7 @@ impl Default for TopicTree {
             specifications: OrdMap::new(),
             removals: RemovalTable::default(),
             remotes: RemoteTable::default(),
+            of_messages: MessageTopics::default(),
             reference_bytes: 0,
             of_high_priority: 0,
             sum: ItemSum::default(),
@@ -197,6 +201,24 @@ impl TopicTree {
         &mut self.remotes
     }
 
+    /// The topics that messages have added.
+    #[must_use]
+    pub fn of_messages(&self) -> &MessageTopics {
+        &self.of_messages
+    }
+
+    /// The same, to be changed.
+    pub(in crate::domain) fn of_messages_mut(&mut self) -> &mut MessageTopics {
+        &mut self.of_messages
+    }
+
+    /// The same in path order, with their principals.
+    pub(in crate::domain) fn message_topics(&self) -> impl Iterator<Item = (TopicId, &str)> {
+        let ids = self.by_path.iter().map(|entry| entry.0.id);
+        ids.filter_map(|id| Some((id, self.of_messages.principal_of(id)?)))
+            .take(self.of_messages.len())
+    }
+
     /// Whether clients write a topic: no view has made it, and it is not copied from a remote server.
     #[must_use]
     pub fn is_written(&self, topic: &TopicInfo) -> bool {
@@ -233,7 +255,8 @@ impl TopicTree {
 
     /// Computes the part's share of the state hash from nothing.
     pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
-        let sum: ItemSum = self.iter().flat_map(Topic::items).collect();
+        let of_messages = self.message_topics().map(|(id, by)| message_topics::item_of(id, by));
+        let sum: ItemSum = self.iter().flat_map(Topic::items).chain(of_messages).collect();
         sum.value()
             .wrapping_add(item(ItemKind::TopicCounter, [self.next_id]))
             .wrapping_add(self.removals.recomputed_hash())
@@ -291,6 +314,9 @@ impl TopicTree {
         if self.remotes.iter().any(|one| self.copied(&one.definition.branch) != one.topics) {
             return Err("the topics of a remote server are miscounted");
         }
+        if !self.of_messages.counts(self.message_topics()) {
+            return Err("the topics of messages are miscounted");
+        }
         if self.by_id.len() != self.by_path.len() {
             return Err("the two orders hold different numbers of topics");
         }
@@ -304,6 +330,7 @@ impl TopicTree {
             .wrapping_add(item(ItemKind::TopicCounter, [self.next_id]))
             .wrapping_add(self.removals.hash())
             .wrapping_add(self.remotes.hash())
+            .wrapping_add(self.of_messages.hash())
     }
 
     /// Adds a topic at a path that has none.
@@ -402,6 +429,7 @@ impl TopicTree {
         self.reference_bytes -= reference_bytes(&topic);
         self.of_high_priority -= high_priority(&topic);
         self.removals.remove(id);
+        self.of_messages.remove(id);
         for item in topic.items() {
             self.sum.remove(item);
         }

@@ -56,6 +56,7 @@ impl Reason {
     pub(super) const UNAVAILABLE: Self = Self(0x88);
     pub(super) const BUSY: Self = Self(0x89);
     pub(super) const SHUTTING_DOWN: Self = Self(0x8b);
+    pub(super) const USE_ANOTHER_SERVER: Self = Self(0x9c);
     pub(super) const BAD_AUTHENTICATION_METHOD: Self = Self(0x8c);
     pub(super) const KEEP_ALIVE_TIMEOUT: Self = Self(0x8d);
     pub(super) const TAKEN_OVER: Self = Self(0x8e);

@@ -126,6 +126,8 @@ proptest! {
             ServerPacket::Subscribed { packet_id, reasons: vec![Reason(qos as u8), Reason::INVALID_FILTER] },
             ServerPacket::Unsubscribed { packet_id, reasons: vec![Reason::NO_SUBSCRIPTION] },
             ServerPacket::Disconnect(Reason::TAKEN_OVER),
+ServerPacket::UseAnother { server: "n2:1883".to_owned(), is_accepted: false },
+ServerPacket::UseAnother { server: "n2:1883".to_owned(), is_accepted: true },
         ] {
             bytes.clear();
             packet.put(&mut bytes, version, &text, usize::MAX);

@@ -31,6 +31,11 @@ pub(in crate::gateway::mqtt) enum ServerPacket {
     Pong,
     /// Version 3.1.1 has none from the server.
     Disconnect(Reason),
+    /// DISCONNECT with a Server Reference; CONNACK for a client that has not been accepted.
+    UseAnother {
+        server: String,
+        is_accepted: bool,
+    },
 }
 
 impl ServerPacket {
@@ -51,6 +56,9 @@ impl ServerPacket {
         if packet_bytes(body.len()) > bytes_max {
             if !explanation.is_empty() {
                 self.put(buffer, version, "", bytes_max);
+            } else if let Self::UseAnother { is_accepted, .. } = self {
+                let plain = if *is_accepted { Self::Disconnect } else { Self::Refused };
+                plain(Reason::USE_ANOTHER_SERVER).put(buffer, version, "", bytes_max);
             }
             return;
         }
@@ -61,13 +69,15 @@ impl ServerPacket {
 
     fn first_byte(&self) -> u8 {
         match self {
-            Self::Connected { .. } | Self::Refused(_) => 0x20,
+            Self::Connected { .. }
+            | Self::Refused(_)
+            | Self::UseAnother { is_accepted: false, .. } => 0x20,
             Self::Acknowledgement(Acknowledgement { step: Step::Released, .. }) => 0x62,
             Self::Acknowledgement(Acknowledgement { step, .. }) => (*step as u8) << 4,
             Self::Subscribed { .. } => 0x90,
             Self::Unsubscribed { .. } => 0xb0,
             Self::Pong => 0xd0,
-            Self::Disconnect(_) => 0xe0,
+            Self::Disconnect(_) | Self::UseAnother { .. } => 0xe0,
         }
     }
 
@@ -82,7 +92,10 @@ impl ServerPacket {
                 body.extend(reasons.iter().map(|reason| reason.0.min(Reason::UNSPECIFIED.0)));
             }
             Self::Pong => {}
-            Self::Disconnect(_) => return None,
+            Self::UseAnother { is_accepted: false, .. } => {
+                body.put_slice(&[0, return_code(Reason::UNAVAILABLE)])
+            }
+            Self::Disconnect(_) | Self::UseAnother { .. } => return None,
         }
         Some(self.first_byte())
     }
@@ -117,6 +130,14 @@ impl ServerPacket {
                 body.extend(reasons.iter().map(|reason| reason.0));
             }
             Self::Pong => {}
+            Self::UseAnother { server, is_accepted } => {
+                if !is_accepted {
+                    body.put_u8(0);
+                }
+                body.put_u8(Reason::USE_ANOTHER_SERVER.0);
+                properties.0.push((id::SERVER_REFERENCE, PropertyValue::Text(server.clone())));
+                properties.put(body);
+            }
             Self::Disconnect(reason) => {
                 body.put_u8(reason.0);
                 properties.put(body);

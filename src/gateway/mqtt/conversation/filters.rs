@@ -35,13 +35,12 @@ pub(super) struct FilterAnswers {
     joins: Vec<(Action, FilterPurpose)>,
 }
 
-fn subscribe(filter: &str, wanted: Option<(&str, FilterOptions, bool)>) -> Action {
-    let wanted = wanted
-        .map(|(selector, options, is_shared)| (selector.to_owned(), stored(options, is_shared)));
+fn end(filter: &str, keeps_ended: bool) -> Action {
     Action::of(Command::Subscribe(Subscribe {
         name: filter.to_owned(),
-        wanted,
-        keeps_ended: false,
+        wanted: None,
+        keeps_ended,
+        unprefixed_max: None,
     }))
 }
 
@@ -69,7 +68,14 @@ impl Conversation {
                     (Action::Decided(Err(Refusal::new(ErrorCode::InvalidSelector, text))), None)
                 }
                 Some(selector) => {
-                    let with = |is_member| subscribe(&filter, Some((selector, options, is_member)));
+                    let with = |is_member| {
+                        Action::of(Command::Subscribe(Subscribe {
+                            name: filter.clone(),
+                            wanted: Some((selector.to_owned(), stored(options, is_member))),
+                            keeps_ended: false,
+                            unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
+                        }))
+                    };
                     (with(is_shared && is_known), (is_shared && !is_known).then(|| with(true)))
                 }
             };
@@ -81,11 +87,9 @@ impl Conversation {
 
     pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<String>) {
         for filter in filters {
-            let (name, keeps_ended) = (filter.clone(), self.outgoing.has_unfinished(&filter));
+            let keeps_ended = self.outgoing.has_unfinished(&filter);
             let action = match self.outgoing.subscriptions.has(&filter) {
-                true => {
-                    Action::of(Command::Subscribe(Subscribe { name, wanted: None, keeps_ended }))
-                }
+                true => end(&filter, keeps_ended),
                 false => Action::Decided(Ok(())),
             };
             self.for_filter(action, FilterPurpose::Unsubscribe { filter, keeps_ended });
@@ -110,6 +114,15 @@ impl Conversation {
         output: &mut BytesMut,
     ) {
         let result = result.map_err(|refusal| {
+            let refusal = match &purpose {
+                FilterPurpose::Subscribe(filter, ..) => {
+                    self.incoming.quotas().explain_filter(refusal, filter)
+                }
+                _ => refusal,
+            };
+            if refusal.code == ErrorCode::TooMany {
+                self.report(&refusal.text);
+            }
             let (reason, text) = self.format.explain(refusal, reasons::of_filter);
             self.filters.explanation = text;
             reason
@@ -134,7 +147,7 @@ impl Conversation {
             (FilterPurpose::Join(..), Ok(())) => {}
             (FilterPurpose::Join(filter, place), Err(reason)) => {
                 reasons.get_mut(place).into_iter().for_each(|granted| *granted = reason);
-                self.commands.push(subscribe(&filter, None), Purpose::Left(filter));
+                self.commands.push(end(&filter, false), Purpose::Left(filter));
             }
             // Also waits for the end of one that its group has refused.
             (FilterPurpose::Answer { packet_id, is_subscribe }, _)

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use super::{Cause, Conversation, Exit, Purpose};
 use crate::domain::command::{
-    Command, PublishMessage, RecordReceipts, SetByPath, SetReconnectTimeout, SetWill,
+    Command, PublishMessage, RecordReceipts, SetByPath, SetReconnectTimeout, SetWill, TopicAction,
 };
 use crate::domain::machine::Machine;
 use crate::domain::session::messaging::receipts::Receipts;
@@ -60,12 +60,15 @@ impl Conversation {
         let former = view.sessions().wills().get(self.incoming.session());
         if let Some(former) = former {
             // The connection that was taken over has ended without a goodbye.
-            if let Will { path, value, delay_ms: 0, options } = Will::clone(&former.will) {
+            if let Will { path, value, delay_ms: 0, options, removes_topic } =
+                Will::clone(&former.will)
+            {
                 let update = SetByPath { path, value };
                 self.send(Command::PublishMessage(PublishMessage {
                     update,
                     options,
                     number: None,
+                    topic: if removes_topic { TopicAction::Remove } else { TopicAction::Keep },
                     is_will: !is_planted(PlantedFault::KeepsPublishedWill),
                 }));
                 metrics::will_published();
@@ -75,10 +78,12 @@ impl Conversation {
             }
             self.send(Command::SetWill(SetWill { will: None }));
         }
-        match plan {
-            Some(plan) => self.carry_out(plan, purpose),
-            None => self.in_turn(purpose),
+        if let Some(Plan { addition, action }) = plan {
+            // From the will on, no message removes its topic.
+            self.commands.push(action, Purpose::Will);
+            self.add_topic(addition);
         }
+        self.in_turn(purpose);
     }
 
     pub(in crate::gateway::mqtt) fn has_will(&self) -> bool {

@@ -24,7 +24,6 @@ use crate::domain::machine::Machine;
 use crate::domain::session::messaging::Messaging;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
-use crate::protocol::ErrorCode;
 use crate::telemetry::event;
 
 /// How a connection ends once its commands have been answered.
@@ -67,7 +66,9 @@ pub(super) enum Purpose {
     Nothing,
     /// This CONNACK, unless the will is refused.
     Connect(Box<ServerPacket>),
-    /// Nothing yet: a message or a will to this new topic follows.
+    /// Nothing yet: CONNACK follows.
+    Will,
+    /// Nothing yet: a message to this new topic follows, or CONNACK.
     Addition(TopicPath),
     /// PUBACK or PUBREC, if any.
     Message {
@@ -100,7 +101,7 @@ pub(super) struct Conversation {
     /// CONNACK has accepted the client.
     pub(super) is_accepted: bool,
     filters: FilterAnswers,
-    /// Why the addition before the next result was refused.
+    /// Why the will or the addition before the next result was refused.
     refusal: Option<Refusal>,
     /// The principal, until a refusal has been logged.
     unreported: Option<Box<str>>,
@@ -182,11 +183,10 @@ impl Conversation {
         self.commands.push(Action::Decided(Ok(())), purpose);
     }
 
-    fn carry_out(&mut self, Plan { addition, action }: Plan, purpose: Purpose) {
+    fn add_topic(&mut self, addition: Option<(TopicPath, Action)>) {
         if let Some((path, addition)) = addition {
             self.commands.push(addition, Purpose::Addition(path));
         }
-        self.commands.push(action, purpose);
     }
 
     fn publish(
@@ -201,8 +201,9 @@ impl Conversation {
             return Ok(());
         }
         let is_own = self.outgoing.subscriptions.has_no_local(&message.name);
-        let plan = self.incoming.publish(&message, view, now_ms, is_own);
-        self.carry_out(plan, Purpose::Message { qos, packet_id });
+        let Plan { addition, action } = self.incoming.publish(&message, view, now_ms, is_own);
+        self.add_topic(addition);
+        self.commands.push(action, Purpose::Message { qos, packet_id });
         Ok(())
     }
 
@@ -246,9 +247,10 @@ impl Conversation {
             (Purpose::Connect(answer), result) => return self.connected(&answer, result, output),
             (Purpose::Addition(path), result) => {
                 self.incoming.added(&path);
-                // Another client has added it first: the type of the value decides.
-                self.refusal = result.err().filter(|it| it.code != ErrorCode::ExistsMismatch);
+                let refusal = result.err().map(|it| self.incoming.quotas().explain_addition(it));
+                self.refusal = self.refusal.take().or(refusal);
             }
+            (Purpose::Will, result) => self.refusal = result.err(),
             (Purpose::Message { qos, packet_id }, result) => {
                 return self.published(qos, packet_id, result, output);
             }
@@ -283,7 +285,7 @@ impl Conversation {
                 session = %self.incoming.session(),
                 principal = &*principal,
                 text,
-                "a message or a will was refused"
+                "a message, a will or a filter was refused"
             );
         }
     }

@@ -1,10 +1,12 @@
 //! The messages of one client as commands: aliases, topics that are added on the way, and packet identifiers in use.
 
 pub(super) mod publish_rate;
+mod quotas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::quotas::Quotas;
 use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
@@ -12,15 +14,16 @@ use super::{message, names};
 use crate::config::settings::MissingTopic;
 use crate::domain::command::authorize::authorize;
 use crate::domain::command::{
-    AddTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill,
+    AddMessageTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill, TopicAction,
 };
 use crate::domain::id::SessionId;
 use crate::domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::domain::machine::Machine;
+use crate::domain::security::permission::PathPermission;
 use crate::domain::session::messaging::Messaging;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
+use crate::domain::topic::specification::TopicType;
 use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::TypedValue;
 use crate::gateway::context::GatewayContext;
@@ -33,7 +36,7 @@ pub(super) const ALIASES_MAX: u16 = 16;
 /// What is sent for a message or a will.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// Adds its topic first.
+    /// Adds its topic.
     pub(super) addition: Option<(TopicPath, Action)>,
     pub(super) action: Action,
 }
@@ -76,6 +79,10 @@ impl Incoming {
 
     pub(super) fn session(&self) -> SessionId {
         self.session
+    }
+
+    pub(super) fn quotas(&self) -> Quotas<'_> {
+        Quotas { context: &self.context, session: self.session }
     }
 
     pub(super) fn receive_maximum(&self) -> u32 {
@@ -160,10 +167,16 @@ impl Incoming {
             && message.qos == Qos::ExactlyOnce
             && !is_planted(PlantedFault::ForgetsReceived))
         .then_some(message.packet_id);
-        self.plan(message, view, |path, value| {
+        self.plan(message, view, |path, value, topic| {
             let options = options_of(message, &value, Some(now_ms), sender)?;
             let update = SetByPath { path, value };
-            Ok(Command::PublishMessage(PublishMessage { update, options, number, is_will: false }))
+            Ok(Command::PublishMessage(PublishMessage {
+                update,
+                options,
+                number,
+                is_will: false,
+                topic,
+            }))
         })
     }
 
@@ -171,10 +184,17 @@ impl Incoming {
     pub(super) fn will(&mut self, will: &Publish, view: &Machine) -> Plan {
         let delay_ms = u64::from(will.properties.number(id::WILL_DELAY).unwrap_or(0)) * 1_000;
         let permitted = path_for(will).and_then(|path| self.check_permission(&path, view));
-        self.plan(will, view, |path, value| {
+        self.plan(will, view, |path, value, topic| {
             permitted?;
             let options = options_of(will, &value, None, None)?;
-            Ok(Command::SetWill(SetWill { will: Some(Will { path, value, delay_ms, options }) }))
+            let will = Will {
+                path,
+                value,
+                delay_ms,
+                options,
+                removes_topic: topic == TopicAction::Remove,
+            };
+            Ok(Command::SetWill(SetWill { will: Some(will) }))
         })
     }
 
@@ -183,10 +203,11 @@ impl Incoming {
         &mut self,
         message: &Publish,
         view: &Machine,
-        command: impl FnOnce(TopicPath, TypedValue) -> Result<Command, Refusal>,
+        command: impl FnOnce(TopicPath, TypedValue, TopicAction) -> Result<Command, Refusal>,
     ) -> Plan {
-        let mqtt = self.context.limits.mqtt;
         let planned = path_for(message).and_then(|path| {
+            let (mqtt, topic) =
+                (&self.context.limits.mqtt, self.topic_action(message, &path, view));
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
             let topic_type =
@@ -194,6 +215,7 @@ impl Incoming {
             let value = message::value_of(topic_type, &message.payload);
             let missing = match known {
                 Some(_) => MissingTopic::Pass,
+                None if topic == TopicAction::Remove => MissingTopic::Pass,
                 None if message.retain => MissingTopic::Create,
                 None => mqtt.missing_topic,
             };
@@ -208,10 +230,13 @@ impl Incoming {
                 let text = format!("the payload is no value of the type {topic_type} of {path}");
                 Refusal::new(ErrorCode::IncompatibleValue, text)
             })?;
-            let added = (missing == MissingTopic::Create).then(|| path.clone());
-            let action = Action::of(command(path, value)?);
-            let addition = added.map(|path| self.add(path, topic_type));
-            Ok(Plan { addition, action })
+            let command = command(path.clone(), value, topic)?;
+            // A message may remove the topic of a will until the log has that will.
+            let may_vanish =
+                matches!((&command, topic), (Command::SetWill(_), TopicAction::Add { .. }));
+            let addition =
+                (missing == MissingTopic::Create || may_vanish).then(|| self.add(path, topic_type));
+            Ok(Plan { addition, action: Action::of(command) })
         });
         planned.unwrap_or_else(|refusal| Plan {
             addition: None,
@@ -231,10 +256,23 @@ impl Incoming {
         authorize(&update, &rights, session.principal(), view.topics()).map_err(|it| denied(&it))
     }
 
+    /// What a message does to its topic. An empty one clears the retained message \[MQTT-3.3.1-6\].
+    fn topic_action(&self, message: &Publish, path: &TopicPath, view: &Machine) -> TopicAction {
+        let may_modify = |session| {
+            self.context.rights.of(view, session).may(PathPermission::ModifyTopic, path.as_str())
+        };
+        match message.retain && view.session(self.session).is_some_and(may_modify) {
+            false => TopicAction::Keep,
+            true if message.payload.is_empty() => TopicAction::Remove,
+            true => TopicAction::Add { topics_max: self.context.limits.mqtt.topics_max },
+        }
+    }
+
     fn add(&mut self, path: TopicPath, topic_type: TopicType) -> (TopicPath, Action) {
         self.adding.insert(path.clone(), topic_type);
-        let add = AddTopic { path: path.clone(), specification: Specification::plain(topic_type) };
-        (path, Action::of(Command::AddTopic(add)))
+        let add =
+            AddMessageTopic::new(path.clone(), topic_type, self.context.limits.mqtt.topics_max);
+        (path, Action::of(Command::AddMessageTopic(add)))
     }
 }
 

@@ -213,7 +213,12 @@ impl Outgoing {
         }
         let acknowledged = self.subscriptions.has_kept().then(|| window.acknowledged_until())??;
         let name = self.subscriptions.take_kept(acknowledged.index).next()?;
-        Some(Command::Subscribe(Subscribe { name, wanted: None, keeps_ended: false }))
+        Some(Command::Subscribe(Subscribe {
+            name,
+            wanted: None,
+            keeps_ended: false,
+            unprefixed_max: None,
+        }))
     }
 
     /// Begins the next remainder of the client's groups, if it is the member to deliver one.
@@ -262,7 +267,11 @@ impl Outgoing {
 
     /// When [`write`](Self::write) has work that no event causes.
     pub(super) fn write_due(&self) -> Option<Instant> {
-        self.system_due.map(|(at, _)| at).into_iter().chain(self.remainder_due).min()
+        let retained = self.beginnings.current.as_ref().and_then(|it| it.paused_until);
+        [self.system_due.map(|(at, _)| at), self.remainder_due, retained]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The messages that were sent since the last call, and those in flight.
@@ -306,22 +315,8 @@ impl Outgoing {
                 let handled = self.sender.window.ledger.as_ref().map(|ledger| ledger.handled);
                 self.begin(None, handled.unwrap_or_default());
             }
-            if let Some(retained) = &mut self.beginnings.current {
-                if !self.sender.takes_any(output) {
-                    return Pause::Waits;
-                }
-                let view = self.context.replication.view();
-                if let Some(session) = view.session(self.session) {
-                    retained.follow(&self.context.interest_of(&view, session));
-                }
-                let Beginning { filter, renewed, .. } = &retained.subscription;
-                if !self.subscriptions.lasts_since(filter, *renewed)
-                    || !retained.write(&mut self.sender, output, now_ms)
-                {
-                    self.beginnings.current = None;
-                    self.sender.window.ledger.iter_mut().for_each(|ledger| ledger.settled());
-                }
-                return Pause::Yields;
+            if let Some(pause) = self.write_retained(output, now, now_ms) {
+                return pause;
             }
             let Some(mut chunk) = self.records.pop_front() else {
                 self.records = VecDeque::new();
@@ -338,6 +333,35 @@ impl Outgoing {
                 return pause;
             }
         }
+    }
+
+    /// Appends a page of retained messages; `None` if no subscription waits for any.
+    fn write_retained(
+        &mut self,
+        output: &mut BytesMut,
+        now: Instant,
+        now_ms: u64,
+    ) -> Option<Pause> {
+        let retained = self.beginnings.current.as_mut()?;
+        retained.paused_until.take_if(|until| *until <= now);
+        if retained.paused_until.is_some() || !self.sender.takes_any(output) {
+            return Some(Pause::Waits);
+        }
+        let view = self.context.replication.view();
+        let session = view.session(self.session);
+        if let Some(session) = session {
+            retained.follow(&self.context.interest_of(&view, session));
+        }
+        let Beginning { filter, renewed, .. } = &retained.subscription;
+        if self.subscriptions.lasts_since(filter, *renewed)
+            && retained.write(&mut self.sender, output, now_ms)
+        {
+            retained.count_turn(&self.context, session.map_or("", |it| it.principal()), now);
+        } else {
+            self.beginnings.current = None;
+            self.sender.window.ledger.iter_mut().for_each(|ledger| ledger.settled());
+        }
+        Some(Pause::Yields)
     }
 
     /// Takes records while the window has room and no retained messages are due.

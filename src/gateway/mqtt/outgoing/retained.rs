@@ -1,8 +1,10 @@
 //! The retained messages with which a subscription begins.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use bytes::BytesMut;
+use tokio::time::Instant;
 
 use super::packets::Addressed;
 use super::record::{Message, NEVER};
@@ -11,11 +13,17 @@ use super::window::Source;
 use crate::domain::id::Index;
 use crate::domain::machine::Machine;
 use crate::domain::selector::{Selections, Selector};
+use crate::gateway::context::{GatewayContext, RETAINED_PER_TURN};
 use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::topic_walk::{HeldState, TopicWalk};
+use crate::gateway::delivery::topic_walk::{HeldState, PAGE_VISITS, TopicWalk};
 use crate::gateway::mqtt::codec::FilterOptions;
 use crate::gateway::mqtt::message::{Envelope, payload_of};
 use crate::gateway::mqtt::names;
+
+/// A retained message costs as much as so many topics that are passed over.
+const VISITS_PER_MESSAGE: usize = PAGE_VISITS / RETAINED_PER_TURN as usize;
+/// The longest wait after a turn, however many subscriptions of a principal begin at once.
+const RETAINED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A subscription that begins with the retained messages.
 #[derive(Debug)]
@@ -37,6 +45,10 @@ pub(super) struct Retained {
     walk: TopicWalk,
     /// Values of later commands come as events.
     until: Index,
+    /// The cost of this turn so far.
+    visits: usize,
+    /// When the next turn begins, if the principal is over `mqtt.retained_rate_max`.
+    pub(super) paused_until: Option<Instant>,
     _held: HeldState,
 }
 
@@ -56,7 +68,16 @@ impl Retained {
         let selections = Arc::new(selections);
         let interest = access.with_selections(Arc::clone(&selections));
         let (walk, _held) = (TopicWalk::new(view, interest.ranges()), HeldState::new());
-        Self { subscription, selections, interest, walk, until, _held }
+        Self {
+            subscription,
+            selections,
+            interest,
+            walk,
+            until,
+            visits: 0,
+            paused_until: None,
+            _held,
+        }
     }
 
     /// Applies what the session may read now to the rest of the walk.
@@ -73,7 +94,7 @@ impl Retained {
         output: &mut BytesMut,
         now_ms: u64,
     ) -> bool {
-        let Self { subscription, interest, walk, until, .. } = self;
+        let Self { subscription, interest, walk, until, visits, .. } = self;
         let Beginning { renewed, filter, options, .. } = subscription;
         walk.page(|topic| {
             let value = topic.value().map(|value| &value[..]);
@@ -93,8 +114,23 @@ impl Retained {
                 let addressed = Addressed { name: &name, retain: true, subscription_ids, message };
                 let source = Source::Retained { version: topic.version(), renewed: *renewed };
                 sender.send(output, addressed, source, now_ms);
+                *visits += VISITS_PER_MESSAGE;
+            } else {
+                *visits += 1;
             }
-            sender.takes_any(output)
+            *visits < PAGE_VISITS && sender.takes_any(output)
         })
+    }
+
+    /// Counts a turn that is complete. So a subscription with few retained messages never waits.
+    pub(super) fn count_turn(&mut self, context: &GatewayContext, principal: &str, now: Instant) {
+        if self.visits < PAGE_VISITS {
+            return;
+        }
+        let principal = Arc::from(principal);
+        let mut turns = context.retained_turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.record_at_most(Arc::clone(&principal), RETAINED_PAUSE_MAX, now);
+        (self.visits, self.paused_until) =
+            (0, turns.waits(principal, now).map(|pause| now + pause));
     }
 }

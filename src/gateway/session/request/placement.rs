@@ -173,8 +173,13 @@ mod tests {
         let add =
             |text, specification| Command::AddTopic(AddTopic { path: path(text), specification });
         let will = |text| {
-            let will =
-                Will { path: path(text), value: value(), delay_ms: 0, options: Default::default() };
+            let will = Will {
+                path: path(text),
+                value: value(),
+                delay_ms: 0,
+                options: Default::default(),
+                removes_topic: false,
+            };
             Command::SetWill(SetWill { will: Some(will) })
         };
         let writer = |text: &str| {

@@ -286,6 +286,7 @@ fn domain_command(asked: ClientCommand) -> Result<Command, InvalidRequest> {
                 value: typed_value(wire)?,
                 delay_ms,
                 options: UpdateOptions::default(),
+                removes_topic: false,
             };
             Command::SetWill(SetWill { will: Some(will) })
         }

@@ -60,7 +60,7 @@ pub(in crate::gateway::web) async fn upgrade(
             tokio::time::interval_at(context.clock.now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stream = Box::new(ByteStream { socket, unread: Bytes::new(), pings });
-        mqtt::serve(&context, stream, remote, &connection.permit()).await;
+        mqtt::serve(&context, stream, None, remote, &connection.permit()).await;
     });
     switch_protocols(&headers, SUBPROTOCOL)
 }

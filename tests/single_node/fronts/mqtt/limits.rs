@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
-use crate::harness::{Node, soon};
+use crate::harness::{Counter, Node, soon};
 
 #[tokio::test]
 async fn packets_are_refused_by_their_announced_length() {
@@ -140,6 +140,7 @@ async fn the_clients_of_a_principal_share_its_rate_and_wait() {
     let script = r#"add principal "other" "secret" ["TOPIC_CONTROL"]"#;
     soon(client.change_security(script, ScriptOptions::default())).await.unwrap();
     let mut other = Device::connect(address, Login { user: "other", ..FIVE }).await;
+    let waits = Counter::of("quorate_mqtt_rate_limited_total", "");
     let (mut devices, began) = (Vec::new(), Clock::system().now());
     for _ in 0..8 {
         // The wait is longer than its Keep Alive.
@@ -160,4 +161,83 @@ async fn the_clients_of_a_principal_share_its_rate_and_wait() {
         }
     }
     assert!(began.elapsed() > Duration::from_millis(6_500));
+    waits.rises_by(50.0).await;
+}
+
+#[tokio::test]
+async fn the_topics_of_a_principal_are_limited_until_some_are_removed() {
+    let mqtt = MqttSettings { topics_max: 2, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    let mut device = Device::connect(address, Login { will: Some(("a", true)), ..FIVE }).await;
+    assert_eq!(device.publish("b", "1", true).await, 0);
+    device.send(&device.message(3, 1, "c", &[], "1")).await;
+    let (_, answer) = device.next().await.unwrap();
+    assert_eq!(answer[2], 0x97);
+    assert!(String::from_utf8_lossy(&answer).contains("mqtt.topics_max = 2"));
+    assert_eq!(
+        Device::try_connect(address, Login { will: Some(("c", true)), ..FIVE }).await.1,
+        0x97
+    );
+    assert_eq!(device.publish("c", "1", false).await, 0);
+    // The will keeps its topic.
+    for (name, payload, reason) in
+        [("b", "2", 0), ("a", "", 0), ("c", "1", 0x97), ("b", "", 0), ("c", "1", 0)]
+    {
+        assert_eq!(device.publish(name, payload, true).await, reason, "{name} {payload}");
+    }
+    soon(client.add_topic("native", TopicType::String)).await.unwrap();
+    soon(client.remove(">c")).await.unwrap();
+    assert_eq!(device.publish("d", "1", true).await, 0);
+}
+
+#[tokio::test]
+async fn the_sessions_of_a_principal_share_a_limit_of_leading_wildcards() {
+    let mqtt = MqttSettings { leading_wildcards_max: 2, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    let script = r#"add principal "other" "secret" ["TOPIC_CONTROL"]"#;
+    soon(client.change_security(script, ScriptOptions::default())).await.unwrap();
+    let mut first = Device::connect(address, Login { client_id: "first", ..FIVE }).await;
+    let mut second = Device::connect(address, FIVE).await;
+    for filter in ["#", "+/a", "#", "a/#", "/+", "$SYS/none/#", "spBv1.0/#", "a (b)|*/+"] {
+        assert_eq!(first.subscribe(filter, 0, &[]).await, 0, "{filter}");
+    }
+    for filter in ["#", "+", "$share/g/+/b"] {
+        second.send(&packet(0x82, &[&[0, 9, 0], &text(filter), &[0]])).await;
+        let (_, answer) = second.next().await.unwrap();
+        assert_eq!(answer.last(), Some(&0x97));
+        assert!(String::from_utf8_lossy(&answer).contains("mqtt.leading_wildcards_max = 2"));
+    }
+    let mut other = Device::connect(address, Login { user: "other", ..FIVE }).await;
+    assert_eq!(other.subscribe("#", 0, &[]).await, 0);
+    first.send(&packet(0xa2, &[&[0, 9, 0], &text("#")])).await;
+    first.next().await.unwrap();
+    assert_eq!(
+        (second.subscribe("#", 0, &[]).await, second.subscribe("+", 0, &[]).await),
+        (0, 0x97)
+    );
+    let _ends_the_first = Device::connect(address, Login { client_id: "first", ..FIVE }).await;
+    assert_eq!(second.subscribe("+", 0, &[]).await, 0);
+}
+
+#[tokio::test]
+async fn many_retained_messages_wait_for_the_rate_of_their_principal() {
+    let mqtt = MqttSettings { retained_rate_max: 256, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let address = serve_mqtt(&node).await;
+    let [mut sender, mut device] =
+        [Device::connect(address, FIVE).await, Device::connect(address, FIVE).await];
+    let names: Vec<_> = (0..800).map(|number| format!("a/{number:03}")).collect();
+    let messages = names.iter().flat_map(|name| sender.message(1, 0, name, &[], "1"));
+    sender.send(&messages.collect::<Vec<_>>()).await;
+    sender.expect_nothing().await;
+    let began = Clock::system().now();
+    device.subscribe("#", 0, &[]).await;
+    assert_eq!(sender.publish("later", "2", false).await, 0);
+    for name in names {
+        assert_eq!(device.receive().await.line, format!("{name} 1 0 retained"));
+    }
+    assert_eq!(device.receive().await.line, "later 2 0");
+    assert!(began.elapsed() >= Duration::from_secs(2));
 }

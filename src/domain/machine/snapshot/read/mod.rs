@@ -144,6 +144,7 @@ impl Reader {
             kind::MESSAGING => self.messaging(body),
             kind::SUBSCRIPTION => self.subscription(body),
             kind::REMAINDER => self.remainder(body),
+            kind::MESSAGE_TOPIC => self.message_topic(body),
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
                 let (hash, applied) = (body.u64()?, body.u64()?);
@@ -191,7 +192,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         kind::HANDLER
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE
-        | kind::UNUSED..=kind::REMAINDER => (WITH_VIEWS, kind::HEAD..=kind),
+        | kind::UNUSED..=kind::MESSAGE_TOPIC => (WITH_VIEWS, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
         kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
         _ => return false,

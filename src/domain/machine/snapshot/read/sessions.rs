@@ -165,11 +165,13 @@ impl Reader {
         let path = TopicPath::parse(&body.text()?).map_err(|_| body.illegal("path"))?;
         let (options, flags) =
             UpdateOptions::take(flags, &mut body.bytes).map_err(|_| body.illegal("headers"))?;
+        let (removes_topic, flags) =
+            (flags & Will::REMOVES_TOPIC != 0, flags & !Will::REMOVES_TOPIC);
         let value = TypedValue::of(flags, own(&body.rest())).map_err(|_| body.illegal("value"))?;
         if value.len() > limits::WILL_BYTES_MAX {
             return Err(body.illegal("value"));
         }
-        let will = Arc::new(Will { path, value, delay_ms, options });
+        let will = Arc::new(Will { path, value, delay_ms, options, removes_topic });
         match self.machine.sessions.restore_will(session, PendingWill { will, due_ms }) {
             true => Ok(()),
             false => Err(body.illegal("session")),

@@ -136,6 +136,16 @@ impl Reader {
         }
     }
 
+    pub(super) fn message_topic(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (topic, principal, topics) =
+            (TopicId(body.u64()?), body.text()?, &mut self.machine.topics);
+        if topics.get(topic).is_none() || topics.of_messages().principal_of(topic).is_some() {
+            return Err(body.illegal("topic"));
+        }
+        topics.of_messages_mut().insert(topic, &principal);
+        Ok(())
+    }
+
     pub(super) fn remote(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let (put, steps, resets) = (Index(body.u64()?), body.u64()?, body.u64()?);
         let flags = body.flags(3, "flags")?;

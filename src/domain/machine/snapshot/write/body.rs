@@ -198,7 +198,7 @@ pub(super) fn put_will(record: &mut BytesMut, session: SessionId, pending: &Pend
     record.put_u64_le(session.0);
     record.put_u64_le(due_ms.map_or(0, |due| due.saturating_add(1)));
     record.put_u64_le(will.delay_ms);
-    record.put_u8(will.value.flags() | will.options.bits());
+    record.put_u8(will.value.flags() | will.bits());
     put_text(record, will.path.as_str());
     will.options.put(record);
     record.put_slice(will.value.bytes.as_deref().unwrap_or_default());
@@ -234,6 +234,11 @@ pub(super) fn put_remainder(record: &mut BytesMut, remainder: &Remainder) {
     record.put_u64_le(*of_front);
     record.put_u32_le(*passes);
     put_text(record, name);
+    put_text(record, principal);
+}
+
+pub(super) fn put_message_topic(record: &mut BytesMut, topic: TopicId, principal: &str) {
+    record.put_u64_le(topic.0);
     put_text(record, principal);
 }
 

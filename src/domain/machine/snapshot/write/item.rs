@@ -63,6 +63,7 @@ pub(super) enum Item<'a> {
     Messaging(SessionId, &'a Messaging),
     Subscription(SessionId, &'a str, &'a Subscription),
     Remainder(&'a Remainder),
+    MessageTopic(TopicId, &'a str),
     End(&'a Machine),
 }
 
@@ -101,6 +102,7 @@ impl Item<'_> {
             Self::Messaging(..) => kind::MESSAGING,
             Self::Subscription(..) => kind::SUBSCRIPTION,
             Self::Remainder(_) => kind::REMAINDER,
+            Self::MessageTopic(..) => kind::MESSAGE_TOPIC,
             Self::End(_) => kind::END,
         }
     }
@@ -161,6 +163,9 @@ impl Item<'_> {
                 body::put_subscription(record, *session, name, one)
             }
             Self::Remainder(remainder) => body::put_remainder(record, remainder),
+            Self::MessageTopic(topic, principal) => {
+                body::put_message_topic(record, *topic, principal)
+            }
             Self::End(machine) => body::put_end(record, machine),
         }
     }

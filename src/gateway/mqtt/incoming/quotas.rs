@@ -1,0 +1,55 @@
+//! The limits of a principal that the state machine applies. Its refusal is only a code; this names the setting.
+
+use crate::domain::id::SessionId;
+use crate::gateway::context::GatewayContext;
+use crate::gateway::mqtt::names;
+use crate::gateway::mqtt::reasons::Refusal;
+use crate::protocol::ErrorCode;
+
+/// The limits of the principal of a session.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::gateway::mqtt) struct Quotas<'a> {
+    pub(super) context: &'a GatewayContext,
+    pub(super) session: SessionId,
+}
+
+impl Quotas<'_> {
+    pub(in crate::gateway::mqtt) fn leading_wildcards_max(self) -> u32 {
+        self.context.limits.mqtt.leading_wildcards_max
+    }
+
+    /// The refusal of a new topic.
+    pub(in crate::gateway::mqtt) fn explain_addition(self, refusal: Refusal) -> Refusal {
+        if refusal.code != ErrorCode::TooMany {
+            return refusal;
+        }
+        let text = format!(
+            "the messages of this principal have added mqtt.topics_max = {} topics; \
+             remove some, or raise the setting",
+            self.context.limits.mqtt.topics_max
+        );
+        Refusal { text, ..refusal }
+    }
+
+    /// The refusal of a filter, which has other limits too.
+    pub(in crate::gateway::mqtt) fn explain_filter(
+        self,
+        refusal: Refusal,
+        filter: &str,
+    ) -> Refusal {
+        let is_counted = names::without_share(filter).is_some_and(|it| it.starts_with(['+', '#']));
+        if refusal.code != ErrorCode::TooMany || !is_counted {
+            return refusal;
+        }
+        let (view, most) = (self.context.replication.view(), self.leading_wildcards_max());
+        let usage = view.session(self.session).map(|it| view.sessions().usage_of(it.principal()));
+        if usage.is_none_or(|usage| usage.unprefixed < most as usize) {
+            return refusal;
+        }
+        let text = format!(
+            "the sessions of this principal have mqtt.leading_wildcards_max = {most} filters that \
+             begin with + or #; begin with a name, or raise the setting"
+        );
+        Refusal { text, ..refusal }
+    }
+}
