@@ -1,8 +1,8 @@
 """Sections 3.1, 3.2, 3.12 and 3.14: connections, sessions and wills; and 4.12, enhanced authentication."""
 
-import string
 import os
 import signal
+import string
 import time
 
 import mqtt_packets as p
