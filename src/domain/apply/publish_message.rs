@@ -168,7 +168,7 @@ impl PublishMessage {
         let after = number.map(after).transpose()?;
         let SetByPath { path, value } = update;
         if *topic == TopicAction::Remove && is_removable(topics, sessions, path)
-            || options.transient && topics.at(path).is_none()
+            || (options.transient || *is_will) && topics.at(path).is_none()
         {
             check_writer(sessions.locks(), path, session, None)?;
             publish_last(topics, context, effects, path, value, options)?;

@@ -150,7 +150,8 @@ impl PublishWill {
                     publish_with(topics, sessions, context, effects, update);
                 }
             }
-            None if options.transient && !topics.remotes().holds(path) => {
+            // The subscribers of a message get it also if an operator has removed its topic.
+            None if (options.transient || options.always) && !topics.remotes().holds(path) => {
                 let _is_no_value = pass(topics, context, effects, path, value, options);
             }
             _ => {}

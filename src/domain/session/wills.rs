@@ -53,7 +53,7 @@ pub struct WillTable {
     by_due: OrdSet<(u64, SessionId)>,
     /// Those that are due at once, by path: thousands may wait when a node with many sessions is lost.
     at_once: OrdSet<(TopicPath, SessionId)>,
-    /// Those that would be lost without their topic, by path.
+    /// Those that need their topic, by path.
     with_topic: OrdSet<(TopicPath, SessionId)>,
     sum: ItemSum,
 }
@@ -66,7 +66,7 @@ impl Will {
         self.options.bits() | if self.removes_topic { Self::REMOVES_TOPIC } else { 0 }
     }
 
-    /// Whether it is published only if there is a topic at its path.
+    /// Whether its value is to stay in the topic at its path.
     #[must_use]
     pub fn needs_topic(&self) -> bool {
         !self.options.transient && !self.removes_topic

@@ -229,6 +229,17 @@ class Wills(Case):
         self.assertEqual([watcher.message().payload for _ in range(2)], [b"", b"gone"])
         self.assertEqual(self.subscriber().payloads(), ["gone"])
 
+    def test_a_retained_will_reaches_subscribers_after_the_removal_of_its_topic(self) -> None:
+        watcher = self.subscriber()
+        for is_taken_over in (False, True):
+            client = self.lasting(present=is_taken_over, will=p.will(self.topic, retain=True))
+            self.nodes.run("topics", "remove", self.topic)
+            if is_taken_over:
+                self.lasting(present=True)
+            else:
+                client.drop()
+            self.assertEqual(watcher.message().payload, b"gone")
+
     def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
         watcher = self.subscriber(options=p.AS_PUBLISHED)
         for content_type in ("a/b", "application/json"):

@@ -247,7 +247,8 @@ impl Conversation {
             (Purpose::Connect(answer), result) => return self.connected(&answer, result, output),
             (Purpose::Addition(path), result) => {
                 self.incoming.added(&path);
-                let refusal = result.err().map(|it| self.incoming.quotas().explain_addition(it));
+                let refusal =
+                    result.err().map(|it| self.incoming.quotas().explain_addition(it, &path));
                 self.refusal = self.refusal.take().or(refusal);
             }
             (Purpose::Will, result) => self.refusal = result.err(),

@@ -1,6 +1,7 @@
 //! The limits of a principal that the state machine applies. Its refusal is only a code; this names the setting.
 
 use crate::domain::id::SessionId;
+use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::mqtt::names;
 use crate::gateway::mqtt::reasons::Refusal;
@@ -19,12 +20,16 @@ impl Quotas<'_> {
     }
 
     /// The refusal of a new topic.
-    pub(in crate::gateway::mqtt) fn explain_addition(self, refusal: Refusal) -> Refusal {
+    pub(in crate::gateway::mqtt) fn explain_addition(
+        self,
+        refusal: Refusal,
+        path: &TopicPath,
+    ) -> Refusal {
         if refusal.code != ErrorCode::TooMany {
             return refusal;
         }
         let text = format!(
-            "the messages of this principal have added mqtt.topics_max = {} topics; \
+            "{path}: the messages of this principal have added mqtt.topics_max = {} topics; \
              remove some, or raise the setting",
             self.context.limits.mqtt.topics_max
         );
@@ -47,8 +52,8 @@ impl Quotas<'_> {
             return refusal;
         }
         let text = format!(
-            "the sessions of this principal have mqtt.leading_wildcards_max = {most} filters that \
-             begin with + or #; begin with a name, or raise the setting"
+            "{filter:.256}: the sessions of this principal have mqtt.leading_wildcards_max = {most} \
+             filters that begin with + or #; close unused sessions, or raise the setting"
         );
         Refusal { text, ..refusal }
     }
