@@ -23,7 +23,8 @@ use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::Specification;
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::domain::topic::value::{self, TypedValue};
+use crate::domain::views::ViewTable;
 
 /// Publish a message.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,7 +48,7 @@ pub enum TopicAction {
         /// See [`AddMessageTopic::new`].
         topics_max: u32,
     },
-    /// Removes it if a message has added it and no will needs it.
+    /// Removes it if a message has added it and no will or view needs it.
     Remove,
 }
 
@@ -153,6 +154,7 @@ impl PublishMessage {
         &self,
         topics: &mut TopicTree,
         sessions: &mut SessionTable,
+        views: &ViewTable,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
@@ -166,8 +168,10 @@ impl PublishMessage {
         let after =
             |number| sessions.messaging_after(session, |it| it.set_unreleased(number, true));
         let after = number.map(after).transpose()?;
-        let SetByPath { path, value } = update;
-        if *topic == TopicAction::Remove && is_removable(topics, sessions, path)
+        let will = is_will.then(|| retyped(topics, &update.path, &update.value)).flatten();
+        let will = will.map(|value| SetByPath { path: update.path.clone(), value });
+        let update @ SetByPath { path, value } = will.as_ref().unwrap_or(update);
+        if *topic == TopicAction::Remove && is_removable(topics, sessions, views, path)
             || (options.transient || *is_will) && topics.at(path).is_none()
         {
             check_writer(sessions.locks(), path, session, None)?;
@@ -195,11 +199,30 @@ impl PublishMessage {
     }
 }
 
-/// Whether a message may leave its path without a topic.
-pub(super) fn is_removable(topics: &TopicTree, sessions: &SessionTable, path: &TopicPath) -> bool {
+/// The payload of a will as a value of its topic, if that has been added with another type since.
+pub(super) fn retyped(
+    topics: &TopicTree,
+    path: &TopicPath,
+    value: &TypedValue,
+) -> Option<TypedValue> {
+    let value_type = topics.at(path)?.topic_type();
+    let has_same_bytes =
+        value_type != value.value_type && !value_type.is_number() && !value.value_type.is_number();
+    (has_same_bytes && value::check(value_type, value.bytes.as_deref()).is_ok())
+        .then(|| TypedValue { value_type, ..value.clone() })
+}
+
+/// Whether a message may leave its path without a topic. Views do not pass on the last value of a removed one.
+pub(super) fn is_removable(
+    topics: &TopicTree,
+    sessions: &SessionTable,
+    views: &ViewTable,
+    path: &TopicPath,
+) -> bool {
     topics.at(path).is_none_or(|topic| {
         topics.of_messages().principal_of(topic.info().id).is_some()
             && !sessions.wills().need_topic(path)
+            && !views.selects(path)
     })
 }
 

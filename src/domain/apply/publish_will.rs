@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::publish::{Publication, check_headers, check_value, check_writer, pass, publish_with};
-use super::publish_message::{is_removable, publish_last};
+use super::publish_message::{is_removable, publish_last, retyped};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
 use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
@@ -25,6 +25,7 @@ use crate::domain::session::table::SessionTable;
 use crate::domain::session::wills::Will;
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;
+use crate::domain::views::ViewTable;
 
 /// Publish a will that is due in log time. It contains the value, so that it is found in a topic's history as every
 /// other command that sets one.
@@ -108,10 +109,12 @@ impl CommandRules for PublishWill {
 }
 
 impl PublishWill {
+    #[expect(clippy::too_many_arguments, reason = "the parts of the machine that it uses")]
     pub(in crate::domain) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &mut SessionTable,
+        views: &ViewTable,
         rights: &mut KnownRights,
         configuration: &Configuration,
         context: &Context,
@@ -129,12 +132,14 @@ impl PublishWill {
         if !may_set || check_writer(sessions.locks(), path, *session, None).is_err() {
             return Ok(Outcome::Done);
         }
+        let retyped = options.always.then(|| retyped(topics, path, value)).flatten();
+        let value = retyped.as_ref().unwrap_or(value);
         // It is the session's own update.
         let origin = Origin { session: *session, ..context.origin };
         let context = &Context { origin, ..*context };
         if will.removes_topic
             && !topics.remotes().holds(path)
-            && is_removable(topics, sessions, path)
+            && is_removable(topics, sessions, views, path)
         {
             let _is_no_value = publish_last(topics, context, effects, path, value, options);
             return Ok(Outcome::Done);

@@ -111,7 +111,9 @@ pub(super) fn may_set_will(
     configuration: &Configuration,
     known: &mut KnownRights,
 ) -> bool {
-    let will = Command::SetWill(SetWill { will: Some(will.clone()) });
+    // The permission to remove its topic is needed only to leave it: without that, subscribers would keep a stale value.
+    let will =
+        Command::SetWill(SetWill { will: Some(Will { removes_topic: false, ..will.clone() }) });
     let rights = known.of(configuration.security(), &profile.roles);
     configuration.feature_level() < FeatureLevel::SECURITY
         || authorize(&will, &rights, &profile.principal, topics).is_ok()

@@ -240,6 +240,28 @@ class Wills(Case):
                 client.drop()
             self.assertEqual(watcher.message().payload, b"gone")
 
+    def test_a_will_takes_the_type_that_its_topic_has_by_then(self) -> None:
+        client = self.client(will=p.will(self.topic))
+        client.publish(self.topic, "here", retain=True, format=1)
+        watcher = self.subscriber()
+        client.drop()
+        self.assertEqual([watcher.message().payload for _ in range(2)], [b"here", b"gone"])
+
+    def test_an_empty_will_passes_a_view_and_outlasts_the_permission_to_remove(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.run("views", "put", "v", "map ?source// to shown/<path(1)>")
+        self.nodes.apply(
+            'add principal "d" "secret" ["D"]\nset "D" path "source" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
+        )
+        watcher = self.subscriber("shown/#")
+        client = self.client(user="d", password="secret", will=p.will("source/a", "", retain=True))
+        for payload in (b"1", b"", b"2"):
+            client.publish("source/a", payload, retain=True)
+            self.assertEqual(watcher.message().payload, payload)
+        self.nodes.apply('set "D" path "source" permissions [UPDATE_TOPIC]')
+        client.drop()
+        self.assertEqual(watcher.message().payload, b"")
+
     def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
         watcher = self.subscriber(options=p.AS_PUBLISHED)
         for content_type in ("a/b", "application/json"):

@@ -309,6 +309,11 @@ impl ViewTable {
         self.references
     }
 
+    /// Whether the selector of a view matches this path.
+    pub(in crate::domain) fn selects(&self, path: &TopicPath) -> bool {
+        self.iter().any(|view| view.definition.specification.selector().matches(path))
+    }
+
     pub(super) fn get(&self, number: u64) -> Option<&View> {
         self.views.get(&number)
     }

@@ -234,6 +234,9 @@ impl Incoming {
             // A message may remove the topic of a will until the log has that will.
             let may_vanish =
                 matches!((&command, topic), (Command::SetWill(_), TopicAction::Add { .. }));
+            if may_vanish {
+                self.quotas().check_room(&path, view)?;
+            }
             let addition =
                 (missing == MissingTopic::Create || may_vanish).then(|| self.add(path, topic_type));
             Ok(Plan { addition, action: Action::of(command) })

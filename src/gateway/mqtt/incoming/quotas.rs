@@ -1,6 +1,7 @@
 //! The limits of a principal that the state machine applies. Its refusal is only a code; this names the setting.
 
 use crate::domain::id::SessionId;
+use crate::domain::machine::Machine;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::mqtt::names;
@@ -17,6 +18,17 @@ pub(in crate::gateway::mqtt) struct Quotas<'a> {
 impl Quotas<'_> {
     pub(in crate::gateway::mqtt) fn leading_wildcards_max(self) -> u32 {
         self.context.limits.mqtt.leading_wildcards_max
+    }
+
+    /// Refuses a will whose topic would be refused, before it replaces the former will of its session.
+    pub(super) fn check_room(self, path: &TopicPath, view: &Machine) -> Result<(), Refusal> {
+        let own = view
+            .session(self.session)
+            .map_or(0, |it| view.topics().of_messages().count_of(it.principal()));
+        if view.topic_at(path).is_some() || own < self.context.limits.mqtt.topics_max as usize {
+            return Ok(());
+        }
+        Err(self.explain_addition(Refusal::new(ErrorCode::TooMany, ""), path))
     }
 
     /// The refusal of a new topic.
