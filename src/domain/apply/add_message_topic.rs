@@ -6,7 +6,7 @@ use rkyv::{Archive, Serialize};
 use super::add_topic::AddTopic;
 use crate::domain::command::archive::{Packed, SpecificationV1, StoredCommand, access, pack};
 use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
+use crate::domain::command::samples::{self, Choices};
 use crate::domain::command::target::Target;
 use crate::domain::command::{CommandError, Sender};
 use crate::domain::context::{Context, Decision, Effects};
@@ -51,7 +51,7 @@ impl StoredCommand for AddMessageTopic {
     }
 
     fn sample() -> Self {
-        Self::new(AddTopic::sample().path, TopicType::String, 100)
+        Self::new(samples::path(), TopicType::String, 100)
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
