@@ -222,7 +222,7 @@ fn identity_item(info: &TopicInfo) -> u64 {
         info.id.0,
         info.added.0,
         digest(info.path.as_str().as_bytes()),
-        digest(&super::tree::canonical(&info.specification)),
+        digest(&super::tree::specifications::canonical(&info.specification)),
     ];
     let identity = item(ItemKind::Topic, words);
     match info.derivation {

@@ -7,18 +7,20 @@ pub mod message_topics;
 pub mod remotes;
 pub mod removals;
 mod slots;
+pub(super) mod specifications;
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes};
-use imbl::{OrdMap, OrdSet};
+use bytes::Bytes;
+use imbl::OrdSet;
 
 use self::message_topics::MessageTopics;
 use self::remotes::{Remote, RemoteTable};
 use self::slots::Slots;
+use self::specifications::Specifications;
 use super::headers::Headers;
 use super::path::TopicPath;
 use super::path_range::PathRange;
@@ -39,7 +41,7 @@ pub struct TopicTree {
     next_id: u64,
     by_id: Slots<Topic>,
     by_path: OrdSet<ByPath>,
-    specifications: OrdMap<Box<[u8]>, Shared>,
+    specifications: Specifications,
     removals: RemovalTable,
     remotes: RemoteTable,
     of_messages: MessageTopics,
@@ -95,20 +97,13 @@ pub(in crate::domain) struct RestoredTopic {
     pub(in crate::domain) derivation: u8,
 }
 
-/// A specification and how many topics have it.
-#[derive(Debug, Clone)]
-struct Shared {
-    specification: Arc<Specification>,
-    topics: u64,
-}
-
 impl Default for TopicTree {
     fn default() -> Self {
         Self {
             next_id: 1,
             by_id: Slots::default(),
             by_path: OrdSet::new(),
-            specifications: OrdMap::new(),
+            specifications: Specifications::default(),
             removals: RemovalTable::default(),
             remotes: RemoteTable::default(),
             of_messages: MessageTopics::default(),
@@ -265,14 +260,10 @@ impl TopicTree {
 
     /// Checks the invariants of both orders and of every topic; gives the first that is broken.
     pub(in crate::domain) fn check(&self) -> Result<(), &'static str> {
-        let mut uses: OrdMap<Box<[u8]>, u64> = OrdMap::new();
         for entry in &self.by_path {
             let info = &entry.0;
             let topic = self.by_id.get(info.id.0).ok_or("a path leads to no topic")?;
             let specification = &info.specification;
-            let key = canonical(specification).into_boxed_slice();
-            let shared = self.specifications.get(&key).map(|shared| &shared.specification);
-            *uses.entry(key).or_default() += 1;
             let value_bytes = topic.value().map_or(0, Bytes::len);
             for (holds, what) in [
                 (Arc::ptr_eq(info, &topic.info), "the two orders hold different topics"),
@@ -283,10 +274,6 @@ impl TopicTree {
                     !(specification.dont_retain_value() && topic.value().is_some()),
                     "a topic that retains no value has one",
                 ),
-                (
-                    shared.is_some_and(|shared| Arc::ptr_eq(shared, specification)),
-                    "a specification is not shared",
-                ),
             ] {
                 if !holds {
                     return Err(what);
@@ -294,10 +281,7 @@ impl TopicTree {
             }
             topic.check_series()?;
         }
-        let counted = self.specifications.iter().map(|(key, shared)| (key, &shared.topics));
-        if !counted.eq(uses.iter()) {
-            return Err("the uses of specifications are miscounted");
-        }
+        self.specifications.check(self.by_path.iter().map(|entry| &entry.0.specification))?;
         let with_policy = self.iter().filter(|topic| topic.info.specification.removal().is_some());
         let recorded = self.removals.after(None).map(|(id, _)| id);
         let mut with_policy: Vec<TopicId> = with_policy.map(|topic| topic.info.id).collect();
@@ -340,7 +324,7 @@ impl TopicTree {
         specification: Specification,
         added: Index,
     ) -> Arc<TopicInfo> {
-        let (id, specification) = (TopicId(self.next_id), self.share(specification));
+        let (id, specification) = (TopicId(self.next_id), self.specifications.share(specification));
         let info = Arc::new(TopicInfo { id, path, specification, added, derivation: 0 });
         self.next_id = self.next_id.wrapping_add(1);
         self.by_path.insert(ByPath(Arc::clone(&info)));
@@ -359,11 +343,11 @@ impl TopicTree {
         value: Option<Bytes>,
         headers: &Headers,
     ) -> Option<Arc<TopicInfo>> {
-        let (id, specification) = (TopicId(self.next_id), self.share(specification));
+        let (id, specification) = (TopicId(self.next_id), self.specifications.share(specification));
         let info = Arc::new(TopicInfo { id, path, specification, added, derivation });
         if let Some(other) = self.by_path.insert(ByPath(Arc::clone(&info))) {
             self.by_path.insert(other);
-            self.unshare(&info.specification);
+            self.specifications.unshare(&info.specification);
             return None;
         }
         self.next_id = self.next_id.wrapping_add(1);
@@ -434,7 +418,7 @@ impl TopicTree {
             self.sum.remove(item);
         }
         self.by_path.remove(&topic.info.path);
-        self.unshare(&topic.info.specification);
+        self.specifications.unshare(&topic.info.specification);
         Some(Arc::clone(&topic.info))
     }
 
@@ -445,7 +429,7 @@ impl TopicTree {
         if self.get(id).is_some() {
             return false;
         }
-        let specification = self.share(specification);
+        let specification = self.specifications.share(specification);
         let info = Arc::new(TopicInfo { id, path, specification, added, derivation });
         let is_new = self.by_path.insert(ByPath(Arc::clone(&info))).is_none();
         self.hold(Topic::new(info, value, version, stream, headers));
@@ -476,29 +460,6 @@ impl TopicTree {
         self.of_high_priority += high_priority(&topic);
         self.by_id.insert(topic.info.id.0, topic);
     }
-
-    fn share(&mut self, specification: Specification) -> Arc<Specification> {
-        let key = canonical(&specification);
-        if let Some(shared) = self.specifications.get_mut(key.as_slice()) {
-            shared.topics += 1;
-            return Arc::clone(&shared.specification);
-        }
-        let specification = Arc::new(specification);
-        let shared = Shared { specification: Arc::clone(&specification), topics: 1 };
-        self.specifications.insert(key.into_boxed_slice(), shared);
-        specification
-    }
-
-    /// A topic that had a specification is gone.
-    fn unshare(&mut self, specification: &Specification) {
-        let key = canonical(specification);
-        if let Some(shared) = self.specifications.get_mut(key.as_slice()) {
-            shared.topics -= 1;
-            if shared.topics == 0 {
-                self.specifications.remove(key.as_slice());
-            }
-        }
-    }
 }
 
 /// Bytes of the topic's value if a view has made it, else none.
@@ -510,21 +471,6 @@ fn reference_bytes(topic: &Topic) -> usize {
 /// One if the topic has high priority, else none.
 fn high_priority(topic: &Topic) -> usize {
     usize::from(topic.info.specification.priority() == Priority::High)
-}
-
-/// One byte sequence per specification, for sharing and for the state hash.
-pub(super) fn canonical(specification: &Specification) -> Vec<u8> {
-    /// Room for a few properties, so that the vector seldom grows: it is made twice for each topic that is added or loaded.
-    const BYTES: usize = 128;
-    let mut bytes = Vec::with_capacity(BYTES);
-    bytes.push(specification.topic_type().code());
-    for (key, value) in specification.property_texts() {
-        for text in [key, value] {
-            bytes.put_u32_le(text.len() as u32);
-            bytes.extend_from_slice(text.as_bytes());
-        }
-    }
-    bytes
 }
 
 #[cfg(test)]
@@ -578,7 +524,7 @@ mod tests {
             assert_eq!(tree.remove(id), None);
             assert_eq!(tree.check(), Ok(()));
         }
-        assert!(tree.is_empty() && tree.specifications.is_empty());
+        assert!(tree.is_empty());
         assert_ne!(tree.hash(), empty.hash(), "identifiers are not reused");
         tree.restore_next_id(1);
         assert_eq!(tree.hash(), empty.hash());
