@@ -311,7 +311,7 @@ impl ViewTable {
 
     /// Whether the selector of a view matches this path.
     pub(in crate::domain) fn selects(&self, path: &TopicPath) -> bool {
-        self.iter().any(|view| view.definition.specification.selector().matches(path))
+        !self.selectors.compare(path).is_empty()
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&View> {
