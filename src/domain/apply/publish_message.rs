@@ -140,6 +140,8 @@ impl CommandRules for PublishMessage {
         self.update.authorize(session)?;
         match self.topic {
             TopicAction::Keep => Ok(()),
+            // That permission was checked when the will was set.
+            TopicAction::Remove if self.is_will => Ok(()),
             _ => session.may(PathPermission::ModifyTopic, self.update.path.as_str()),
         }
     }

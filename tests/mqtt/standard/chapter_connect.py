@@ -222,6 +222,14 @@ class Wills(Case):
         refused = self.open().connect(self.name, clean=False, session_expiry=300, will=p.will(CLOSED))
         self.assertEqual((refused.reason, watcher.message().payload), (p.NOT_AUTHORIZED, b"last"))
 
+    def test_the_log_names_the_client_of_a_refused_will(self) -> None:
+        self.use_own_nodes(1)
+        self.assertEqual(self.open().connect(self.name, will=p.will(CLOSED)).reason, p.NOT_AUTHORIZED)
+        log, deadline = self.nodes.directory / "n1" / "node.log", time.monotonic() + 10
+        while self.name not in log.read_text() and time.monotonic() < deadline:
+            time.sleep(0.05)
+        self.assertRegex(log.read_text(), f"Q-412.*client_id.*{self.name}")
+
     def test_a_retained_will_outlasts_the_clearing_of_its_topic(self) -> None:
         watcher, client = self.subscriber(), self.client(will=p.will(self.topic, retain=True))
         client.publish(self.topic, "", retain=True)
@@ -262,6 +270,25 @@ class Wills(Case):
         client.drop()
         self.assertEqual(watcher.message().payload, b"")
 
+    def test_a_takeover_publishes_an_empty_will_without_the_permission_to_remove(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.apply('add principal "d" "secret" ["D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]')
+        self.lasting(user="d", password="secret", will=p.will("a", "", retain=True)).publish("a", "1", retain=True)
+        watcher = self.subscriber("a")
+        self.nodes.apply('set "D" path "a" permissions [UPDATE_TOPIC]')
+        self.lasting(present=True, user="d", password="secret")
+        self.assertEqual(watcher.payloads(), ["1", ""])
+        self.assertEqual(self.subscriber("a").payloads(), [])
+
+    def test_the_history_has_a_will_in_the_type_of_its_topic(self) -> None:
+        client = self.client(will=p.will(self.topic, retain=True))
+        self.nodes.run("topics", "remove", self.topic)
+        self.nodes.run("topics", "add", self.topic, "string")
+        watcher = self.subscriber()
+        client.drop()
+        self.assertEqual(watcher.message().payload, b"gone")
+        self.assertIn("gone", self.nodes.run("topics", "history", self.topic))
+
     def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
         watcher = self.subscriber(options=p.AS_PUBLISHED)
         for content_type in ("a/b", "application/json"):
@@ -293,3 +320,15 @@ class Stop(Case):
             last = [client.until_closed()[-1] for client in clients]
             expected = {(0x9C, f"127.0.0.1:{self.nodes.mqtt(other)}") for other in ready} or {(0x8B, None)}
             self.assertEqual({(it.reason, it.properties.get("server")) for it in last}, expected)
+
+    def test_a_node_that_leaves_does_not_name_one_that_hangs(self) -> None:
+        self.use_own_nodes(3)
+        clients = [self.client() for _ in range(8)]
+        os.kill(self.nodes.pid(2), signal.SIGSTOP)
+        self.addCleanup(self.nodes.kill, 2)
+        # The other two have a leader.
+        self.client(node=1).publish(self.topic)
+        os.kill(self.nodes.pid(0), signal.SIGTERM)
+        named = {client.until_closed()[-1].properties.get("server") for client in clients}
+        # On a busy machine the healthy node may answer too late as well.
+        self.assertLessEqual(named, {f"127.0.0.1:{self.nodes.mqtt(1)}", None})

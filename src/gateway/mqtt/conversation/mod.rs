@@ -24,7 +24,6 @@ use crate::domain::machine::Machine;
 use crate::domain::session::messaging::Messaging;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
-use crate::telemetry::event;
 
 /// How a connection ends once its commands have been answered.
 #[derive(Debug)]
@@ -103,8 +102,6 @@ pub(super) struct Conversation {
     filters: FilterAnswers,
     /// Why the will or the addition before the next result was refused.
     refusal: Option<Refusal>,
-    /// The principal, until a refusal has been logged.
-    unreported: Option<Box<str>>,
 }
 
 impl Conversation {
@@ -124,7 +121,6 @@ impl Conversation {
             is_accepted: false,
             filters: FilterAnswers::default(),
             refusal: None,
-            unreported: view.session(welcome.session).map(|session| session.principal().into()),
         };
         new.greet(accepted, &view);
         new
@@ -278,19 +274,6 @@ impl Conversation {
         Ok(())
     }
 
-    /// Logs the first refusal of a connection: most devices cannot show its reason.
-    fn report(&mut self, text: &str) {
-        if let Some(principal) = self.unreported.take() {
-            tracing::warn!(
-                event = event::MQTT_REFUSED,
-                session = %self.incoming.session(),
-                principal = &*principal,
-                text,
-                "a message, a will or a filter was refused"
-            );
-        }
-    }
-
     fn published(
         &mut self,
         qos: Qos,
@@ -301,7 +284,7 @@ impl Conversation {
         let of_addition = self.refusal.take();
         let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
         let refusal = refusal.map(|refusal| {
-            self.report(&refusal.text);
+            self.incoming.report(&refusal.text);
             self.format.explain(refusal, reasons::of_publish)
         });
         let step = match qos {

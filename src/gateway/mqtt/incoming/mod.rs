@@ -29,6 +29,7 @@ use crate::domain::topic::value::TypedValue;
 use crate::gateway::context::GatewayContext;
 use crate::protocol::ErrorCode;
 use crate::simulated_host::{PlantedFault, is_planted};
+use crate::telemetry::event;
 
 /// Topic aliases that a client may use.
 pub(super) const ALIASES_MAX: u16 = 16;
@@ -56,6 +57,8 @@ pub(super) struct Incoming {
     unreleased_before: BTreeSet<u16>,
     /// The session records them.
     is_lasting: bool,
+    /// A refusal has been logged.
+    has_reported: bool,
 }
 
 impl Incoming {
@@ -74,6 +77,7 @@ impl Incoming {
             unreleased: BTreeSet::new(),
             unreleased_before: lasting.into_iter().flat_map(Messaging::unreleased).collect(),
             is_lasting: lasting.is_some(),
+            has_reported: false,
         }
     }
 
@@ -87,6 +91,23 @@ impl Incoming {
 
     pub(super) fn receive_maximum(&self) -> u32 {
         self.context.limits.mqtt.receive_maximum
+    }
+
+    /// Logs the first refusal of a connection: most devices cannot show its reason.
+    pub(super) fn report(&mut self, text: &str) {
+        if std::mem::replace(&mut self.has_reported, true) {
+            return;
+        }
+        let view = self.context.replication.view();
+        let session = view.session(self.session);
+        tracing::warn!(
+            event = event::MQTT_REFUSED,
+            session = %self.session,
+            principal = session.map(|session| session.principal()),
+            client_id = session.and_then(|session| session.client()),
+            text,
+            "a message, a will or a filter was refused"
+        );
     }
 
     /// Gives a message the name of its alias, and counts it. False: it has been received before \[MQTT-4.3.3-10\].

@@ -192,6 +192,21 @@ async fn the_topics_of_a_principal_are_limited_until_some_are_removed() {
 }
 
 #[tokio::test]
+async fn a_connect_over_the_limit_of_topics_leaves_the_former_will() {
+    let mqtt = MqttSettings { topics_max: 1, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("#", 0, &[]).await;
+    let with_will =
+        |name| Login { client_id: "pump", is_clean: false, will: Some((name, true)), ..THREE };
+    let _first = Device::connect(address, with_will("a")).await;
+    assert_eq!(Device::try_connect(address, with_will("b")).await.1, 3);
+    assert_eq!(watcher.receive().await.line, "a gone 0");
+    watcher.expect_nothing().await;
+}
+
+#[tokio::test]
 async fn the_sessions_of_a_principal_share_a_limit_of_leading_wildcards() {
     let mqtt = MqttSettings { leading_wildcards_max: 2, ..Default::default() };
     let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
