@@ -1,0 +1,83 @@
+"""Sections 3.1.2.5 and 3.3.1.3 where topics matter: wills and retained messages while these are added and removed."""
+
+import mqtt_packets as p
+from mqtt_nodes import Case
+
+
+class Topics(Case):
+    def test_a_retained_will_outlasts_the_clearing_of_its_topic(self) -> None:
+        watcher, client = self.subscriber(), self.client(will=p.will(self.topic, retain=True))
+        client.publish(self.topic, "", retain=True)
+        client.drop()
+        self.assertEqual([watcher.message().payload for _ in range(2)], [b"", b"gone"])
+        self.assertEqual(self.subscriber().payloads(), ["gone"])
+
+    def test_a_retained_will_reaches_subscribers_after_the_removal_of_its_topic(self) -> None:
+        watcher = self.subscriber()
+        for is_taken_over in (False, True):
+            client = self.lasting(present=is_taken_over, will=p.will(self.topic, retain=True))
+            self.nodes.run("topics", "remove", self.topic)
+            if is_taken_over:
+                self.lasting(present=True)
+            else:
+                client.drop()
+            self.assertEqual(watcher.message().payload, b"gone")
+
+    def test_a_will_takes_the_type_that_its_topic_has_by_then(self) -> None:
+        client = self.client(will=p.will(self.topic))
+        client.publish(self.topic, "here", retain=True, format=1)
+        watcher = self.subscriber()
+        client.drop()
+        self.assertEqual([watcher.message().payload for _ in range(2)], [b"here", b"gone"])
+
+    def test_an_empty_will_passes_a_view_and_outlasts_the_permission_to_remove(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.run("views", "put", "v", "map ?source// to shown/<path(1)>")
+        self.nodes.apply(
+            'add principal "d" "secret" ["D"]\nset "D" path "source" permissions [UPDATE_TOPIC MODIFY_TOPIC]'
+        )
+        watcher = self.subscriber("shown/#")
+        client = self.client(user="d", password="secret", will=p.will("source/a", "", retain=True))
+        for payload in (b"1", b"", b"2"):
+            client.publish("source/a", payload, retain=True)
+            self.assertEqual(watcher.message().payload, payload)
+        self.nodes.apply('set "D" path "source" permissions [UPDATE_TOPIC]')
+        client.drop()
+        self.assertEqual(watcher.message().payload, b"")
+
+    def test_a_takeover_publishes_an_empty_will_without_the_permission_to_remove(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.apply('add principal "d" "secret" ["D"]\nset "D" path "a" permissions [UPDATE_TOPIC MODIFY_TOPIC]')
+        self.lasting(user="d", password="secret", will=p.will("a", "", retain=True)).publish("a", "1", retain=True)
+        watcher = self.subscriber("a")
+        self.nodes.apply('set "D" path "a" permissions [UPDATE_TOPIC]')
+        self.lasting(present=True, user="d", password="secret")
+        self.assertEqual(watcher.payloads(), ["1", ""])
+        self.assertEqual(self.subscriber("a").payloads(), [])
+
+    def test_the_history_has_a_will_in_the_type_of_its_topic(self) -> None:
+        client = self.client(will=p.will(self.topic, retain=True))
+        self.nodes.run("topics", "remove", self.topic)
+        self.nodes.run("topics", "add", self.topic, "string")
+        watcher = self.subscriber()
+        client.drop()
+        self.assertEqual(watcher.message().payload, b"gone")
+        self.assertIn("gone", self.nodes.run("topics", "history", self.topic))
+
+    def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
+        watcher = self.subscriber(options=p.AS_PUBLISHED)
+        for content_type in ("a/b", "application/json"):
+            client = self.client(will=p.will(self.topic, "", retain=True))
+            client.publish(self.topic, "1", retain=True, content_type=content_type)
+            self.assertIn(self.topic, self.nodes.run("topics", "list", self.topic))
+            client.drop()
+            messages = [watcher.message() for _ in range(2)]
+            self.assertEqual([(it.payload, it.retain) for it in messages], [(b"1", True), (b"", True)])
+            self.assertNotIn(self.topic, self.nodes.run("topics", "list", self.topic))
+
+    def test_a_retained_message_follows_an_unanswered_empty_one(self) -> None:
+        client = self.client()
+        client.publish(self.topic, "old", retain=True)
+        client.send(p.publish(self.topic, "", 1, 1, retain=True), p.publish(self.topic, "new", 1, 2, retain=True))
+        self.assertEqual([client.expect(p.PUBACK).reason for _ in range(2)], [0, 0])
+        self.assertEqual(self.subscriber().payloads(), ["new"])
