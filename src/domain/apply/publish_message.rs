@@ -20,7 +20,7 @@ use crate::domain::security::authorizer::{Authorizer, Denied};
 use crate::domain::security::permission::PathPermission;
 use crate::domain::session::table::SessionTable;
 use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
+use crate::domain::topic::specification::{Specification, TopicType};
 use crate::domain::topic::tree::TopicTree;
 use crate::domain::topic::update_options::UpdateOptions;
 use crate::domain::topic::value::{self, TypedValue};
@@ -170,17 +170,18 @@ impl PublishMessage {
         let after =
             |number| sessions.messaging_after(session, |it| it.set_unreleased(number, true));
         let after = number.map(after).transpose()?;
-        let will = is_will.then(|| retyped(topics, &update.path, &update.value)).flatten();
-        let will = will.map(|value| SetByPath { path: update.path.clone(), value });
-        let update @ SetByPath { path, value } = will.as_ref().unwrap_or(update);
+        let topic_type = topics.at(&update.path).map(|topic| topic.topic_type());
+        let retyped = topic_type.and_then(|topic_type| retyped(topic_type, &update.value));
+        let retyped = retyped.map(|value| SetByPath { path: update.path.clone(), value });
+        let update @ SetByPath { path, value } = retyped.as_ref().unwrap_or(update);
         if *topic == TopicAction::Remove && is_removable(topics, sessions, views, path)
-            || (options.transient || *is_will) && topics.at(path).is_none()
+            || (options.transient || *is_will) && topic_type.is_none()
         {
             check_writer(sessions.locks(), path, session, None)?;
             publish_last(topics, context, effects, path, value, options)?;
         } else {
             if let TopicAction::Add { topics_max } = *topic
-                && topics.at(path).is_none()
+                && topic_type.is_none()
             {
                 // A refused message adds nothing.
                 check_writer(sessions.locks(), path, session, None)?;
@@ -201,13 +202,8 @@ impl PublishMessage {
     }
 }
 
-/// The payload of a will as a value of its topic, if that has been added with another type since.
-pub(super) fn retyped(
-    topics: &TopicTree,
-    path: &TopicPath,
-    value: &TypedValue,
-) -> Option<TypedValue> {
-    let value_type = topics.at(path)?.topic_type();
+/// A payload as a value of its topic, if that has another type than its host has expected.
+pub(super) fn retyped(value_type: TopicType, value: &TypedValue) -> Option<TypedValue> {
     let has_same_bytes =
         value_type != value.value_type && !value_type.is_number() && !value.value_type.is_number();
     (has_same_bytes && value::check(value_type, value.bytes.as_deref()).is_ok())
@@ -255,7 +251,6 @@ mod tests {
     use super::*;
     use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, plain, string};
     use crate::domain::command::{Command, ReleaseMessage};
-    use crate::domain::topic::specification::TopicType;
 
     fn message(transient: bool, number: Option<u16>) -> Command {
         let update = SetByPath { path: path("t"), value: string("x") };

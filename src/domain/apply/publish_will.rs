@@ -132,7 +132,8 @@ impl PublishWill {
         if !may_set || check_writer(sessions.locks(), path, *session, None).is_err() {
             return Ok(Outcome::Done);
         }
-        let retyped = options.always.then(|| retyped(topics, path, value)).flatten();
+        let retyped =
+            will.is_message().then(|| retyped(topics.at(path)?.topic_type(), value)).flatten();
         let value = retyped.as_ref().unwrap_or(value);
         // It is the session's own update.
         let origin = Origin { session: *session, ..context.origin };
@@ -156,7 +157,7 @@ impl PublishWill {
                 }
             }
             // The subscribers of a message get it also if an operator has removed its topic.
-            None if (options.transient || options.always) && !topics.remotes().holds(path) => {
+            None if will.is_message() && !topics.remotes().holds(path) => {
                 let _is_no_value = pass(topics, context, effects, path, value, options);
             }
             _ => {}
@@ -353,6 +354,27 @@ mod tests {
         assert_eq!(pass(&mut fixture), 1, "that of the topic that is still there");
         let text = |at: &str| fixture.text(fixture.machine.topic_at(&path(at)).unwrap().info().id);
         assert_eq!((text("w"), text("x").as_deref()), (None, Some("gone")));
+    }
+
+    #[test]
+    fn a_message_of_an_ended_session_outlasts_a_topic_without_an_owner() {
+        let own = with(TopicType::String, &[("OWNER", "$Principal is \"principal 1\"")]);
+        for (specification, published) in [(plain(TopicType::String), 1), (own, 0)] {
+            let (mut fixture, admin) = (Fixture::newest(), SessionId(9));
+            let roles = vec!["ADMINISTRATOR".to_owned()];
+            fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(admin) }));
+            fixture.add("w", specification);
+            let options = UpdateOptions { always: true, ..UpdateOptions::default() };
+            let will = Will { path: path("w"), value: string("gone"), options, ..Will::sample() };
+            fixture.send(admin, Command::SetWill(SetWill { will: Some(will) }));
+            let reason = CloseReason::Expired;
+            fixture.cluster(Command::CloseSession(CloseSession { session: admin, reason }));
+            let roles = vec!["ADMINISTRATOR".to_owned()];
+            fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(SessionId(10)) }));
+            let remove = RemoveTopics { selector: ">w".to_owned(), from: None };
+            fixture.send(SessionId(10), Command::RemoveTopics(remove));
+            assert_eq!((fixture.paths().len(), pass(&mut fixture)), (0, published));
+        }
     }
 
     #[test]

@@ -72,7 +72,7 @@ pub(super) fn withdraw(
 
 /// Takes the wills of sessions that these events have ended, if the sessions could not set them any more: nobody knows
 /// their rights when the wills are published. One that could only set the removed topic has no will for the next one at the
-/// path, so a removal takes the wills of all ended sessions for it: they would have been for the topic that is gone.
+/// path, so a removal takes wills of ended sessions too.
 pub(in crate::domain) fn withdraw_wills_of_ended(
     events: &[Event],
     topics: &TopicTree,
@@ -89,7 +89,7 @@ pub(in crate::domain) fn withdraw_wills_of_ended(
             Effect::TopicRemoved(topic)
                 if topic.added == event.position.index
                     && configuration.feature_level() >= FeatureLevel::CORRECTIONS => {}
-            Effect::TopicRemoved(topic) => sessions.withdraw_wills_for(&topic.path),
+            Effect::TopicRemoved(topic) => sessions.withdraw_wills_for(topic),
             Effect::Session(ended) if matches!(ended.change, SessionChange::Closed(_)) => {
                 let will = sessions.wills().get(ended.session).map(|it| Arc::clone(&it.will));
                 if let Some(will) = will

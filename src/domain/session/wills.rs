@@ -66,6 +66,11 @@ impl Will {
         self.options.bits() | if self.removes_topic { Self::REMOVES_TOPIC } else { 0 }
     }
 
+    /// Whether it is for the subscribers of its path, whichever topic is there by then. Other wills have no options.
+    pub(in crate::domain) fn is_message(&self) -> bool {
+        self.options.always || self.options.transient
+    }
+
     /// Whether its value is to stay in the topic at its path.
     #[must_use]
     pub fn needs_topic(&self) -> bool {

@@ -172,7 +172,7 @@ impl Connection {
     /// The first cause counts.
     fn leave(&mut self, exit: Exit) {
         if self.exit.is_none() {
-            self.conversation.take_leave(exit.cause);
+            self.conversation.take_leave(&exit);
             self.exit = Some(exit);
         }
     }

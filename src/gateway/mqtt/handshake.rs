@@ -28,7 +28,7 @@ use crate::gateway::session::refusal::OpenRefused;
 use crate::protocol::frame::PAYLOAD_BYTES_MAX;
 use crate::protocol::handshake::{Credentials, Hello};
 use crate::protocol::{ErrorCode, VERSION};
-use crate::telemetry::metrics;
+use crate::telemetry::{event, metrics};
 
 /// The largest packet of a client that has a session.
 pub(in crate::gateway) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
@@ -149,6 +149,7 @@ async fn accept(
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
     let identity = Identity { protocol: "MQTT", client_id, resumes: !connect.is_clean };
     let opened = open_session(context, client, &hello, identity, deadline).await;
+    let opened = opened.inspect_err(|refusal| log_refusal(client, &connect, refusal));
     let Identified { opened, resumed_at, took_over } = opened.map_err(refused)?;
     if took_over {
         metrics::mqtt_taken_over();
@@ -164,6 +165,20 @@ async fn accept(
         _ => connect.keep_alive_s,
     };
     Ok(Accepted { format, connect, opened, resumed_at, assigned_id, timeout_ms, keep_alive_s })
+}
+
+/// Logs a refusal that lasts until somebody changes the device or the rules.
+fn log_refusal(client: &ClientAddress, connect: &Connect, refusal: &OpenRefused) {
+    use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
+    if matches!(refusal.code, AnonymousRefused | BadCredentials | ClientIdTaken) {
+        tracing::warn!(
+            event = event::MQTT_REFUSED,
+            remote = %client.remote,
+            client_id = connect.client_id,
+            text = refusal.text,
+            "a packet of an MQTT client was refused"
+        );
+    }
 }
 
 /// It has 23 letters and digits at most, as every server allows \[MQTT-3.1.3-5\].

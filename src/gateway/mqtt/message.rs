@@ -34,8 +34,13 @@ const SENDER: &str = "mqtt-sender";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
 const USER_PROPERTIES: &str = "mqtt-user-properties";
-/// Marks the `null` of a JSON topic that was an empty payload.
+/// Marks the `null` of a JSON topic that was an empty payload. The topic may have another type when it is published.
 const EMPTY: &str = "mqtt-empty";
+
+/// Whether a message deletes the retained one.
+pub(super) fn clears(message: &Publish) -> bool {
+    message.retain && message.payload.is_empty()
+}
 
 /// The type of the topic that a message adds.
 pub(super) fn type_for(message: &Publish) -> TopicType {
@@ -76,7 +81,7 @@ pub(super) fn payload_of<'a>(
 ) -> Cow<'a, [u8]> {
     match (topic_type, value) {
         (_, None) => Cow::Borrowed(&[]),
-        (TopicType::Json, Some(b"null")) if headers.get(EMPTY).is_some() => Cow::Borrowed(&[]),
+        (_, Some(b"null")) if headers.get(EMPTY).is_some() => Cow::Borrowed(&[]),
         (TopicType::Int64 | TopicType::Double, _) => {
             Cow::Owned(value::to_text(topic_type, value).into_bytes())
         }

@@ -1,6 +1,7 @@
 """Sections 3.1, 3.2, 3.12 and 3.14: connections, sessions and wills; and 4.12, enhanced authentication."""
 
 import os
+import re
 import signal
 import string
 import time
@@ -222,13 +223,22 @@ class Wills(Case):
         refused = self.open().connect(self.name, clean=False, session_expiry=300, will=p.will(CLOSED))
         self.assertEqual((refused.reason, watcher.message().payload), (p.NOT_AUTHORIZED, b"last"))
 
-    def test_the_log_names_the_client_of_a_refused_will(self) -> None:
+
+class Refusals(Case):
+    def test_the_log_names_the_client(self) -> None:
         self.use_own_nodes(1)
-        self.assertEqual(self.open().connect(self.name, will=p.will(CLOSED)).reason, p.NOT_AUTHORIZED)
+        self.nodes.apply('add principal "d" "secret" ["CLIENT"]')
+        self.open().connect("of-will", will=p.will(CLOSED))
+        self.open().connect("of-password", user="d", password="wrong")
+        self.client("of-owner", user="admin", password=self.nodes.password())
+        self.open().connect("of-owner", user="d", password="secret")
+        self.client("of-filter").send(p.subscribe((CLOSED, 0)))
+        self.client("of-violation", session_expiry=300).send(p.connect("again"))
+        expected = {"will", "password", "owner", "filter", "violation"}
         log, deadline = self.nodes.directory / "n1" / "node.log", time.monotonic() + 10
-        while self.name not in log.read_text() and time.monotonic() < deadline:
+        while (found := set(re.findall(r"Q-412.*client_id=\S+of-(\w+)", log.read_text()))) != expected:
+            self.assertLess(time.monotonic(), deadline, found)
             time.sleep(0.05)
-        self.assertRegex(log.read_text(), f"Q-412.*client_id.*{self.name}")
 
 
 class Stop(Case):

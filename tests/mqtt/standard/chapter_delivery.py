@@ -65,6 +65,12 @@ class Receiving(Case):
         client.send(p.publish(self.topic, qos=2, packet_id=most + 1))
         self.assertEqual(client.dismissal(), 0x93)
 
+    def test_qos_1_above_the_servers_quota_waits(self) -> None:
+        """The bridge of Mosquitto 2.0 ignores that quota."""
+        client, numbers = self.client(), range(1, 1001)
+        client.send(*(p.publish(self.topic, qos=1, packet_id=number) for number in numbers))
+        self.assertEqual({client.expect(p.PUBACK, number).reason for number in numbers}, {0})
+
 
 class Sending(Case):
     def in_flight(self, *levels: int, **values: int) -> tuple[Client, list[Packet]]:

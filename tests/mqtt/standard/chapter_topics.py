@@ -81,3 +81,43 @@ class Topics(Case):
         client.send(p.publish(self.topic, "", 1, 1, retain=True), p.publish(self.topic, "new", 1, 2, retain=True))
         self.assertEqual([client.expect(p.PUBACK).reason for _ in range(2)], [0, 0])
         self.assertEqual(self.subscriber().payloads(), ["new"])
+
+    def test_an_empty_will_leaves_the_other_wills_to_its_name(self) -> None:
+        self.client().publish(self.topic, "here", retain=True)
+        watcher, payloads = self.subscriber(), ["", "gone"] * 8
+        watcher.message()
+        for client in [self.client(will=p.will(self.topic, it, retain=not it)) for it in payloads]:
+            client.socket.close()
+        self.assertCountEqual([watcher.message().payload.decode() for _ in payloads], payloads)
+
+    def test_messages_of_two_types_may_add_one_topic_at_once(self) -> None:
+        clients = [self.client(), self.client()]
+        for number in range(20):
+            for is_text, client in enumerate(clients):
+                client.send(p.publish(f"{self.topic}/{number}", "x", 1, 1, retain=True, format=is_text))
+            self.assertEqual([client.expect(p.PUBACK).reason for client in clients], [0, 0])
+
+    def test_a_message_after_an_unanswered_empty_one_meets_the_type_of_then(self) -> None:
+        client, added = self.client(), f"{self.topic}/added"
+        self.nodes.run("topics", "add", added, "json")
+        for name, reason, kept in ((self.topic, 0, "text"), (added, 0x99, "2")):
+            client.publish(name, "1", retain=True, content_type="application/json")
+            client.send(*(p.publish(name, it, 1, at + 1, retain=True) for at, it in enumerate(["", "", "2", "text"])))
+            self.assertEqual([client.expect(p.PUBACK).reason for _ in range(4)], [0, 0, 0, reason])
+            self.assertEqual(self.subscriber(name).payloads(), [kept])
+
+    def test_an_empty_will_stays_empty_in_another_type(self) -> None:
+        self.nodes.run("topics", "add", self.topic, "json")
+        watcher, client = self.subscriber(), self.client(will=p.will(self.topic, "", retain=True))
+        self.nodes.run("topics", "remove", self.topic)
+        self.nodes.run("topics", "add", self.topic, "string")
+        client.drop()
+        self.assertEqual((watcher.message().payload, self.subscriber().payloads()), (b"", []))
+
+    def test_a_will_to_a_reference_topic_is_refused(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.run("views", "put", "v", "map ?source// to shown/<path(1)>")
+        watcher = self.subscriber("shown/a")
+        watcher.publish("source/a", retain=True)
+        watcher.message()
+        self.assertEqual(self.open().connect(will=p.will("shown/a")).reason, p.NOT_AUTHORIZED)

@@ -6,7 +6,7 @@ use super::SessionTable;
 use crate::domain::id::SessionId;
 use crate::domain::outcome::Rejection;
 use crate::domain::session::wills::{PendingWill, Will, WillTable};
-use crate::domain::topic::path::TopicPath;
+use crate::domain::topic::info::TopicInfo;
 
 impl SessionTable {
     #[must_use]
@@ -49,10 +49,13 @@ impl SessionTable {
         is_due
     }
 
-    /// Deletes the wills of ended sessions for a topic that has been removed.
-    pub(in crate::domain) fn withdraw_wills_for(&mut self, path: &TopicPath) {
-        for session in self.wills.due_at_once(path) {
-            if self.get(session).is_none() {
+    /// Deletes the wills of ended sessions for a topic that has been removed. Messages are for a name, so they stay, unless
+    /// the right to publish them may have been that of the topic's owner.
+    pub(in crate::domain) fn withdraw_wills_for(&mut self, topic: &TopicInfo) {
+        let has_owner = topic.specification.owner().is_some();
+        for session in self.wills.due_at_once(&topic.path) {
+            let is_message = self.wills.get(session).is_some_and(|it| it.will.is_message());
+            if self.get(session).is_none() && (has_owner || !is_message) {
                 self.wills.set(session, None);
             }
         }

@@ -53,7 +53,7 @@ impl TopicType {
         matches!(self, Self::String | Self::Int64 | Self::Double)
     }
 
-    pub(in crate::domain) fn is_number(self) -> bool {
+    pub(crate) fn is_number(self) -> bool {
         matches!(self, Self::Int64 | Self::Double)
     }
 }

@@ -120,9 +120,7 @@ impl Conversation {
                 }
                 _ => refusal,
             };
-            if refusal.code == ErrorCode::TooMany {
-                self.incoming.report(&refusal.text);
-            }
+            self.incoming.report(&refusal.text);
             let (reason, text) = self.format.explain(refusal, reasons::of_filter);
             self.filters.explanation = text;
             reason

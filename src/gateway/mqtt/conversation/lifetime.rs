@@ -165,9 +165,13 @@ impl Conversation {
     }
 
     /// Sends the last commands of a connection.
-    pub(in crate::gateway::mqtt) fn take_leave(&mut self, cause: Cause) {
+    pub(in crate::gateway::mqtt) fn take_leave(&mut self, exit: &Exit) {
+        if let (Cause::Violation, Some((reason, text))) = (exit.cause, &exit.reason) {
+            metrics::mqtt_refused(reason.0);
+            self.incoming.log_refusal(text);
+        }
         self.free_finished(true);
-        if cause == Cause::Goodbye && self.lifetime.timeout_ms > 0 && self.lifetime.has_will {
+        if exit.cause == Cause::Goodbye && self.lifetime.timeout_ms > 0 && self.lifetime.has_will {
             self.send(Command::SetWill(SetWill { will: None }));
         }
         if self.is_accepted && self.outgoing.has_receipts() {

@@ -16,6 +16,7 @@ use super::commands::{Action, Commands};
 use super::format::Format;
 use super::handshake::Accepted;
 use super::incoming::{Incoming, Plan};
+use super::message::clears;
 use super::outgoing::Outgoing;
 use super::reasons::{self, Refusal};
 use crate::clock::milliseconds;
@@ -73,6 +74,8 @@ pub(super) enum Purpose {
     Message {
         qos: Qos,
         packet_id: u16,
+        /// It is empty and retained.
+        clears: bool,
     },
     /// PUBREC for a further copy of a message, unless the first was refused.
     Repeated(u16),
@@ -199,7 +202,7 @@ impl Conversation {
         let is_own = self.outgoing.subscriptions.has_no_local(&message.name);
         let Plan { addition, action } = self.incoming.publish(&message, view, now_ms, is_own);
         self.add_topic(addition);
-        self.commands.push(action, Purpose::Message { qos, packet_id });
+        self.commands.push(action, Purpose::Message { qos, packet_id, clears: clears(&message) });
         Ok(())
     }
 
@@ -248,7 +251,10 @@ impl Conversation {
                 self.refusal = self.refusal.take().or(refusal);
             }
             (Purpose::Will, result) => self.refusal = result.err(),
-            (Purpose::Message { qos, packet_id }, result) => {
+            (Purpose::Message { qos, packet_id, clears }, result) => {
+                if clears {
+                    self.incoming.cleared();
+                }
                 return self.published(qos, packet_id, result, output);
             }
             (Purpose::Repeated(packet_id), _) if self.incoming.is_unreleased(packet_id) => {
@@ -289,10 +295,7 @@ impl Conversation {
         });
         let step = match qos {
             Qos::AtMostOnce => return Ok(()),
-            Qos::AtLeastOnce => {
-                self.incoming.acknowledged();
-                Step::Acknowledged
-            }
+            Qos::AtLeastOnce => Step::Acknowledged,
             Qos::ExactlyOnce => Step::Received,
         };
         if refusal.is_some() && step == Step::Received {

@@ -49,8 +49,8 @@ pub(super) struct Incoming {
     aliases: BTreeMap<u32, String>,
     /// Topics whose addition is unanswered, and their types.
     adding: BTreeMap<TopicPath, TopicType>,
-    /// Messages with QoS 1 that are not acknowledged.
-    unacknowledged: usize,
+    /// Empty retained messages that are unanswered. Each may remove a topic.
+    clearing: usize,
     /// Messages with QoS 2 that the client has not released.
     unreleased: BTreeSet<u16>,
     /// The same of earlier connections. They do not count towards the Receive Maximum.
@@ -73,7 +73,7 @@ impl Incoming {
             session,
             aliases: BTreeMap::new(),
             adding: BTreeMap::new(),
-            unacknowledged: 0,
+            clearing: 0,
             unreleased: BTreeSet::new(),
             unreleased_before: lasting.into_iter().flat_map(Messaging::unreleased).collect(),
             is_lasting: lasting.is_some(),
@@ -95,9 +95,12 @@ impl Incoming {
 
     /// Logs the first refusal of a connection: most devices cannot show its reason.
     pub(super) fn report(&mut self, text: &str) {
-        if std::mem::replace(&mut self.has_reported, true) {
-            return;
+        if !std::mem::replace(&mut self.has_reported, true) {
+            self.log_refusal(text);
         }
+    }
+
+    pub(super) fn log_refusal(&self, text: &str) {
         let view = self.context.replication.view();
         let session = view.session(self.session);
         tracing::warn!(
@@ -106,7 +109,7 @@ impl Incoming {
             principal = session.map(|session| session.principal()),
             client_id = session.and_then(|session| session.client()),
             text,
-            "a message, a will or a filter was refused"
+            "a packet of an MQTT client was refused"
         );
     }
 
@@ -132,25 +135,24 @@ impl Incoming {
             return Err(Violation::of_protocol("a message has no name, or an unknown alias"));
         }
         match message.qos {
-            Qos::AtMostOnce => return Ok(true),
-            Qos::AtLeastOnce => self.unacknowledged += 1,
+            // The bridge of Mosquitto ignores the Receive Maximum. The limit of unanswered commands holds it back.
+            Qos::AtMostOnce | Qos::AtLeastOnce => return Ok(true),
             Qos::ExactlyOnce if self.unreleased_before.contains(&message.packet_id) => {
                 return Ok(false);
             }
             Qos::ExactlyOnce if self.unreleased.insert(message.packet_id) => {}
             Qos::ExactlyOnce => return Ok(false),
         }
-        let in_flight = self.unacknowledged + self.unreleased.len();
-        if version == Version::Five && in_flight > self.receive_maximum() as usize {
-            let text = "more messages are unacknowledged than the Receive Maximum allows";
+        if version == Version::Five && self.unreleased.len() > self.receive_maximum() as usize {
+            let text = "more messages with QoS 2 are unreleased than mqtt.receive_maximum allows";
             return Err(Violation::new(Reason::RECEIVE_MAXIMUM_EXCEEDED, text));
         }
         Ok(true)
     }
 
-    /// A message with QoS 1 has been acknowledged.
-    pub(super) fn acknowledged(&mut self) {
-        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+    /// An empty retained message has been answered.
+    pub(super) fn cleared(&mut self) {
+        self.clearing = self.clearing.saturating_sub(1);
     }
 
     pub(super) fn is_unreleased(&self, packet_id: u16) -> bool {
@@ -183,6 +185,7 @@ impl Incoming {
         now_ms: u64,
         is_own: bool,
     ) -> Plan {
+        self.clearing += usize::from(message::clears(message));
         let sender = is_own.then_some(self.session);
         let number = (self.is_lasting
             && message.qos == Qos::ExactlyOnce
@@ -207,6 +210,10 @@ impl Incoming {
         let permitted = path_for(will).and_then(|path| self.check_permission(&path, view));
         self.plan(will, view, |path, value, topic| {
             permitted?;
+            if view.topic_at(&path).is_some_and(|it| !view.topics().is_written(it.info())) {
+                let text = format!("{path} is written by a topic view or a remote server");
+                return Err(Refusal::new(ErrorCode::ReferenceTopic, text));
+            }
             let options = options_of(will, &value, None, None)?;
             let will = Will {
                 path,
@@ -231,8 +238,7 @@ impl Incoming {
                 (&self.context.limits.mqtt, self.topic_action(message, &path, view));
             let known = view.topic_at(&path).map(|topic| topic.topic_type());
             let known = known.or_else(|| self.adding.get(&path).copied());
-            let topic_type =
-                known.or(mqtt.topic_type).unwrap_or_else(|| message::type_for(message));
+            let topic_type = self.type_of(message, known);
             let value = message::value_of(topic_type, &message.payload);
             let missing = match known {
                 Some(_) => MissingTopic::Pass,
@@ -266,6 +272,15 @@ impl Incoming {
             addition: None,
             action: Action::Decided(Err(refusal)),
         })
+    }
+
+    /// The type of a message whose topic has this one now.
+    fn type_of(&self, message: &Publish, known: Option<TopicType>) -> TopicType {
+        let configured = self.context.limits.mqtt.topic_type;
+        // It may add the topic again. If that stays, the state machine converts the value, unless it is empty or a number.
+        let may_change = self.clearing > 0 && configured.is_none() && !message.payload.is_empty();
+        let known = known.filter(|known| !may_change || known.is_number());
+        known.or(configured).unwrap_or_else(|| message::type_for(message))
     }
 
     /// A client that may not update a topic learns neither its type nor that it is missing.
