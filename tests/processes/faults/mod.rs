@@ -244,7 +244,8 @@ async fn a_full_disk_makes_the_program_read_only_until_there_is_space() {
     fs::write(&filler, vec![1; 32 << 20]).unwrap();
     let node = LoneNode::new(dir.path(), &disk.0);
     let running = node.start(&[]).serves();
-    let patience = Patience { request: Duration::from_secs(3), ..Patience::default() };
+    // A node that may yet free space takes up to 10 s to report a full disk.
+    let patience = Patience { request: Duration::from_secs(15), ..Patience::default() };
     let client = running.client(patience).await;
     // Many topics, so that no snapshot makes room.
     let mut written = 0;
