@@ -39,6 +39,9 @@ pub struct Options {
     /// Retained values that `#` matches
     #[arg(long, default_value_t = 100_000)]
     values: usize,
+    /// A bad client closes its connection after so long, without waiting for the node
+    #[arg(long)]
+    patience_ms: Option<u64>,
     /// Only the attacks with this text in their name
     #[arg(long, default_value = "")]
     only: String,
@@ -65,6 +68,8 @@ pub async fn run(options: &Options) -> Result<()> {
     // Each with the number of its clients, and what is counted to show that it took place. The
     // retained values come last, because they stay.
     let attacks = [
+        // Without clients: its ratios are the noise of the machine.
+        (Attack::HalfConnects, "no attack", 0, "connections"),
         (Attack::HalfConnects, "half CONNECTs", 400, "connections"),
         (Attack::HugeLength, "remaining length of 256 MiB", 16, "packets"),
         (Attack::PropertyBombs, "property bombs", 16, "packets"),
@@ -87,7 +92,8 @@ pub async fn run(options: &Options) -> Result<()> {
     ];
     let mut servers = Servers::quorate(&options.setup, 1).await?;
     let (node, length) = (servers.nodes[0], Duration::from_secs(options.seconds));
-    println!("ms from PUBLISH to delivery   p99 without   p50 ×   p99 ×  node CPU %");
+    let patience = options.patience_ms.map_or(Duration::MAX, Duration::from_millis);
+    println!("ms from PUBLISH to delivery   p99 without   p50 ×   p99 ×   quartiles  node CPU %");
     for (attack, name, clients, unit) in attacks {
         if !name.contains(&options.only) {
             continue;
@@ -99,19 +105,22 @@ pub async fn run(options: &Options) -> Result<()> {
         for _ in 0..options.pairs.get() {
             let (p50, p99) = latencies_ms(node, length).await?;
             let (began, used_s) = (Instant::now(), servers.processor_s()?);
-            let with = attack.during(latencies_ms(node, length), node, clients, &count).await;
+            let with =
+                attack.during(latencies_ms(node, length), node, clients, patience, &count).await;
             servers.check()?;
             let share = (servers.processor_s()? - used_s) / began.elapsed().as_secs_f64();
             let (p50_with, p99_with) = with.context(name)?;
             pairs.push([p99, p50_with / p50, p99_with / p99, 100.0 * share]);
         }
-        let [without, p50, p99, percent] = std::array::from_fn(|column| {
+        let mut quartile = |column: usize, quarters: usize| {
             pairs.sort_by(|one, other| one[column].total_cmp(&other[column]));
-            pairs[pairs.len() / 2][column]
-        });
+            pairs[pairs.len() * quarters / 4][column]
+        };
+        let [without, p50, p99, percent] = std::array::from_fn(|column| quartile(column, 2));
+        let [low, high] = [1, 3].map(|quarters| quartile(2, quarters));
         let count = count.load(Relaxed);
         println!(
-            "{name:30}{without:11.2}{p50:8.2}{p99:8.2}{percent:12.0}  {clients} clients, {count} {unit}"
+            "{name:30}{without:11.2}{p50:8.2}{p99:8.2}{low:6.2}{high:6.2}{percent:12.0}  {clients} clients, {count} {unit}"
         );
     }
     Ok(())
@@ -174,6 +183,7 @@ impl Attack {
         measurement: impl Future<Output = Result<T>>,
         node: SocketAddr,
         clients: usize,
+        patience: Duration,
         count: &Arc<AtomicUsize>,
     ) -> Result<T> {
         let (stop, stopped) = oneshot::channel::<()>();
@@ -182,7 +192,7 @@ impl Attack {
         let thread = std::thread::spawn(move || {
             let tasks = LocalSet::new();
             for client in 0..clients {
-                tasks.spawn_local(self.repeat(node, client, Arc::clone(&count)));
+                tasks.spawn_local(self.repeat(node, client, patience, Arc::clone(&count)));
             }
             let _ = tasks.block_on(&runtime, stopped);
         });
@@ -192,10 +202,16 @@ impl Attack {
         measured
     }
 
-    async fn repeat(self, node: SocketAddr, client: usize, count: Arc<AtomicUsize>) {
+    async fn repeat(
+        self,
+        node: SocketAddr,
+        client: usize,
+        patience: Duration,
+        count: Arc<AtomicUsize>,
+    ) {
         loop {
             // That the node ends a connection is its defence, and no failure of the load.
-            let _ = self.once(node, client, &count).await;
+            let _ = timeout(patience, self.once(node, client, &count)).await;
             sleep(PAUSE).await;
         }
     }
