@@ -1,5 +1,5 @@
-//! Addresses whose clients connect and vanish at once, again and again. Each time costs several commands and a will, which
-//! subscribers receive. Their next connection with a will waits; it is not refused, since other devices may share the address.
+//! Addresses whose MQTT clients reconnect in a loop: they vanish with a will, or violate the protocol. Each time costs several
+//! commands. These clients wait; they are not refused, since other devices may share the address.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -13,13 +13,23 @@ use crate::rate_limit::{AddressRateLimiters, Quota};
 const FLAPS: Quota = Quota { count: 64, per_s: 8 };
 /// The longest wait of a new connection.
 const FLAP_PAUSE: Duration = Duration::from_secs(1);
+/// Violations of the protocol by one address that are answered without a wait.
+const VIOLATIONS: Quota = Quota { count: 16, per_s: 1 };
+/// The longest wait for the answer to a further one.
+const VIOLATION_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Flapping(Mutex<AddressRateLimiters>);
+pub(super) struct Flapping {
+    flaps: Mutex<AddressRateLimiters>,
+    violations: Mutex<AddressRateLimiters>,
+}
 
 impl Default for Flapping {
     fn default() -> Self {
-        Self(Mutex::new(AddressRateLimiters::new(FLAPS)))
+        Self {
+            flaps: Mutex::new(AddressRateLimiters::new(FLAPS)),
+            violations: Mutex::new(AddressRateLimiters::new(VIOLATIONS)),
+        }
     }
 }
 
@@ -27,14 +37,22 @@ impl Flapping {
     /// A connection with a will, which was accepted at `since`, has ended without a goodbye.
     pub(super) fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
         if now < since + FLAP_PAUSE {
-            let mut flaps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
             flaps.record_at_most(address, FLAP_PAUSE, now);
         }
     }
 
     /// How long a new connection with a will waits.
     pub(super) fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
+        self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
+    }
+
+    /// Records a violation, and returns how long its answer waits. The waits of an address end in turn, so that its clients do
+    /// not all reconnect at once.
+    pub(super) fn violated(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+        let mut violations = self.violations.lock().unwrap_or_else(PoisonError::into_inner);
+        violations.record_at_most(address, VIOLATION_PAUSE_MAX, now);
+        violations.waits(address, now)
     }
 }
 
@@ -55,5 +73,14 @@ mod tests {
             [few, many, long].map(|it| flapping.pause(it, now)),
             [None, Some(FLAP_PAUSE), None]
         );
+    }
+
+    #[test]
+    fn the_waits_after_violations_end_in_turn_and_are_limited() {
+        let (flapping, now) = (Flapping::default(), Clock::system().now());
+        let wait_s = |host| flapping.violated([10, 0, 0, host].into(), now).map(|it| it.as_secs());
+        assert_eq!([1; 16].map(wait_s), [None; 16]);
+        assert_eq!([1; 6].map(wait_s), [1, 2, 3, 4, 5, 5].map(Some));
+        assert_eq!(wait_s(2), None);
     }
 }

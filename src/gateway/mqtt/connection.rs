@@ -1,5 +1,6 @@
 //! One client's connection, from its accepted CONNECT to its end: the socket, the session, its events and the timers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -156,7 +157,7 @@ impl Connection {
             }
             _ => {}
         }
-        Box::pin(self.finish(exit, end)).await;
+        Box::pin(self.finish(exit, end, permit.network())).await;
     }
 
     /// The exit of a session that has ended. A client that has said goodbye before keeps its will unpublished.
@@ -388,7 +389,7 @@ impl Connection {
     }
 
     /// Informs the log and the client of the end.
-    async fn finish(&mut self, exit: Exit, end: Option<End>) {
+    async fn finish(&mut self, exit: Exit, end: Option<End>, address: Option<IpAddr>) {
         self.events = None;
         metrics::mqtt_delivery(0, -(self.in_flight as f64));
         let closing = self.session.end(end.unwrap_or_else(|| self.conversation.end_of(&exit)));
@@ -408,11 +409,23 @@ impl Connection {
             };
             self.conversation.format.put(&mut self.socket.output, &packet, &text);
         }
-        // A client that does not read is disconnected all the same.
+        close(&self.context, &mut self.socket, address.filter(|_| cause == Cause::Violation)).await;
+    }
+}
+
+/// Sends the last packets, and closes. `violator` is the address of a client that has violated the protocol.
+pub(super) async fn close(context: &GatewayContext, socket: &mut Socket, violator: Option<IpAddr>) {
+    if let Some(pause) = violator.and_then(|it| context.flapping.violated(it, context.clock.now()))
+    {
         tokio::select! {
-            () = self.socket.finish() => {}
-            () = self.context.close_timeout() => {}
+            () = context.pause(pause) => {}
+            () = socket.discard() => {}
         }
+    }
+    // A client that does not read is disconnected all the same.
+    tokio::select! {
+        () = socket.finish() => {}
+        () = context.close_timeout() => {}
     }
 }
 

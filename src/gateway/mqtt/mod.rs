@@ -41,6 +41,7 @@ use crate::gateway::context::GatewayContext;
 use crate::gateway::session::inbox::Inbox;
 use crate::gateway::session::open::ClientAddress;
 use crate::gateway::tcp::{self, ListenError, TcpClient, TcpPort};
+use crate::protocol::ErrorCode;
 use crate::supervisor::Task;
 use crate::telemetry::{event, metrics};
 use crate::transport::tls::Identity;
@@ -172,9 +173,7 @@ async fn connect(
     tracing::debug!(%remote, code = %refusal.code, text = refusal.text, "no session was opened");
     metrics::session_refused(refusal.code.number());
     context.count_refusal(&refusal, permit.network(), || permit.guessed(), || permit.penalize());
-    tokio::select! {
-        () = socket.finish() => {}
-        () = context.close_timeout() => {}
-    }
+    let violator = permit.network().filter(|_| refusal.code == ErrorCode::Malformed);
+    connection::close(context, &mut socket, violator).await;
     None
 }

@@ -12,7 +12,7 @@ use super::server_reference::Port;
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
-/// What is read and dropped after the last packet of the node.
+/// What is read and dropped in a wait for the client to close.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
 /// What carries the bytes of a connection.
@@ -134,10 +134,15 @@ impl Socket {
     }
 
     /// Writes the last packets, and waits until the client has closed: unread input would reset the connection, and the
-    /// client could lose them. For a client that keeps sending it never completes.
+    /// client could lose them.
     pub(super) async fn finish(&mut self) {
         poll_fn(|context| self.poll_write(context)).await;
         let _is_gone = self.stream.shutdown().await;
+        self.discard().await;
+    }
+
+    /// Drops the input until the client has closed. For a client that keeps sending it never completes.
+    pub(super) async fn discard(&mut self) {
         self.turn_bytes = 0;
         while !self.has_ended {
             self.input = BytesMut::new();

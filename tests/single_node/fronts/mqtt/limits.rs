@@ -256,3 +256,35 @@ async fn many_retained_messages_wait_for_the_rate_of_their_principal() {
     assert_eq!(device.receive().await.line, "later 2 0");
     assert!(began.elapsed() >= Duration::from_secs(2));
 }
+
+#[tokio::test]
+async fn a_client_that_repeats_violations_waits_and_others_at_its_address_do_not() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("a", 0, &[]).await;
+    let login = Login { client_id: "pump", will: Some(("a", false)), ..FIVE };
+    let mut device = Device::connect(address, login).await;
+    // Those that have closed their side do not wait.
+    let began = Clock::system().now();
+    for _ in 0..30 {
+        let mut unknown = TcpStream::connect(address).await.unwrap();
+        unknown.write_all(b"\0\0").await.unwrap();
+        unknown.shutdown().await.unwrap();
+        assert_eq!(soon(unknown.read(&mut [0])).await.unwrap(), 0);
+    }
+    assert!(began.elapsed() < Duration::from_secs(9));
+
+    let mut unknown = TcpStream::connect(address).await.unwrap();
+    unknown.write_all(b"\0\0").await.unwrap();
+    device.send(b"\0\0").await;
+    assert_eq!(watcher.receive().await.line, "a gone 0");
+    let mut successor = Device::connect(address, login).await;
+    for stream in [&unknown, &device.stream] {
+        assert!(stream.try_read(&mut [0]).is_err(), "the node has answered or closed");
+    }
+    assert_eq!(device.disconnected().await, 0x81);
+    assert_eq!(soon(unknown.read(&mut [0])).await.unwrap(), 0);
+    assert_eq!(successor.publish("b", "1", false).await, 0);
+    watcher.expect_nothing().await;
+}
