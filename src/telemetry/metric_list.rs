@@ -332,7 +332,7 @@ pub const ALL: &[Metric] = &[
                 "0x8c", "0x8f", "0x90", "0x97", "0x99",
             ],
         )],
-        "Refused connections, messages and filters, by reason code of MQTT 5.",
+        "Refused connections, messages and filters, and violations, by reason code of MQTT 5.",
     ),
     counter(
         "quorate_mqtt_takeovers_total",

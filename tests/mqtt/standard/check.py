@@ -27,7 +27,7 @@ def name_of(test: unittest.TestCase) -> str:
 
 def all_tests() -> list[unittest.TestCase]:
     """The slowest are first."""
-    modules = ["public_faults", *sorted(path.stem for path in HERE.glob("chapter_*.py")), __name__]
+    modules = ["public_faults", "operation", *sorted(path.stem for path in HERE.glob("chapter_*.py")), __name__]
     suites: list[Any] = [unittest.TestLoader().loadTestsFromModule(importlib.import_module(name)) for name in modules]
     return [test for suite in suites for tests in suite for test in tests]
 

@@ -120,7 +120,7 @@ impl Conversation {
                 }
                 _ => refusal,
             };
-            self.incoming.report(&refusal.text);
+            self.incoming.report_filter(&refusal.text);
             let (reason, text) = self.format.explain(refusal, reasons::of_filter);
             self.filters.explanation = text;
             reason

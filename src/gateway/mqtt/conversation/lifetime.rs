@@ -109,7 +109,7 @@ impl Conversation {
     ) -> Result<(), Exit> {
         // The cluster takes a retained will whose topic is missing, and would never publish it.
         if let Some(Refusal { code, text }) = self.refusal.take().or_else(|| result.err()) {
-            self.incoming.report(&text);
+            self.incoming.log_refusal(&text);
             let reason = reasons::of_connect(code);
             metrics::mqtt_refused(reason.0);
             self.format.put(output, &ServerPacket::Refused(reason), &text);

@@ -290,7 +290,7 @@ impl Conversation {
         let of_addition = self.refusal.take();
         let refusal = result.err().map(|refusal| of_addition.unwrap_or(refusal));
         let refusal = refusal.map(|refusal| {
-            self.incoming.report(&refusal.text);
+            self.incoming.report_message(&refusal.text);
             self.format.explain(refusal, reasons::of_publish)
         });
         let step = match qos {

@@ -57,8 +57,10 @@ pub(super) struct Incoming {
     unreleased_before: BTreeSet<u16>,
     /// The session records them.
     is_lasting: bool,
-    /// A refusal has been logged.
-    has_reported: bool,
+    /// The refusal of a message has been logged.
+    has_reported_message: bool,
+    /// That of a filter has.
+    has_reported_filter: bool,
 }
 
 impl Incoming {
@@ -77,7 +79,8 @@ impl Incoming {
             unreleased: BTreeSet::new(),
             unreleased_before: lasting.into_iter().flat_map(Messaging::unreleased).collect(),
             is_lasting: lasting.is_some(),
-            has_reported: false,
+            has_reported_message: false,
+            has_reported_filter: false,
         }
     }
 
@@ -93,9 +96,16 @@ impl Incoming {
         self.context.limits.mqtt.receive_maximum
     }
 
-    /// Logs the first refusal of a connection: most devices cannot show its reason.
-    pub(super) fn report(&mut self, text: &str) {
-        if !std::mem::replace(&mut self.has_reported, true) {
+    /// Logs the first refused message of a connection: most devices cannot show the reason.
+    pub(super) fn report_message(&mut self, text: &str) {
+        if !std::mem::replace(&mut self.has_reported_message, true) {
+            self.log_refusal(text);
+        }
+    }
+
+    /// Logs its first refused filter.
+    pub(super) fn report_filter(&mut self, text: &str) {
+        if !std::mem::replace(&mut self.has_reported_filter, true) {
             self.log_refusal(text);
         }
     }
