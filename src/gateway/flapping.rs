@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use crate::rate_limit::{AddressRateLimiters, Quota};
@@ -17,11 +18,14 @@ const FLAP_PAUSE: Duration = Duration::from_secs(1);
 const VIOLATIONS: Quota = Quota { count: 16, per_s: 1 };
 /// The longest wait for the answer to a further one.
 const VIOLATION_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Connections of all addresses that wait for such an answer; further ones get it at once.
+const VIOLATORS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Flapping {
     flaps: Mutex<AddressRateLimiters>,
     violations: Mutex<AddressRateLimiters>,
+    violators: Semaphore,
 }
 
 impl Default for Flapping {
@@ -29,6 +33,7 @@ impl Default for Flapping {
         Self {
             flaps: Mutex::new(AddressRateLimiters::new(FLAPS)),
             violations: Mutex::new(AddressRateLimiters::new(VIOLATIONS)),
+            violators: Semaphore::new(VIOLATORS_MAX),
         }
     }
 }
@@ -47,12 +52,16 @@ impl Flapping {
         self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
     }
 
-    /// Records a violation, and returns how long its answer waits. The waits of an address end in turn, so that its clients do
-    /// not all reconnect at once.
-    pub(super) fn violated(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+    /// Records a violation. Returns how long its answer waits, and a permit that is kept until the connection has ended. The
+    /// waits of an address end in turn, so that its clients do not all reconnect at once.
+    pub(super) fn violated(
+        &self,
+        address: IpAddr,
+        now: Instant,
+    ) -> Option<(Duration, SemaphorePermit<'_>)> {
         let mut violations = self.violations.lock().unwrap_or_else(PoisonError::into_inner);
         violations.record_at_most(address, VIOLATION_PAUSE_MAX, now);
-        violations.waits(address, now)
+        Some((violations.waits(address, now)?, self.violators.try_acquire().ok()?))
     }
 }
 
@@ -78,9 +87,12 @@ mod tests {
     #[test]
     fn the_waits_after_violations_end_in_turn_and_are_limited() {
         let (flapping, now) = (Flapping::default(), Clock::system().now());
-        let wait_s = |host| flapping.violated([10, 0, 0, host].into(), now).map(|it| it.as_secs());
+        let violated = |host| flapping.violated([10, 0, 0, host].into(), now);
+        let wait_s = |host| violated(host).map(|(pause, _)| pause.as_secs());
         assert_eq!([1; 16].map(wait_s), [None; 16]);
         assert_eq!([1; 6].map(wait_s), [1, 2, 3, 4, 5, 5].map(Some));
         assert_eq!(wait_s(2), None);
+        let waiting: Vec<_> = (0..999).filter_map(|_| violated(1)).collect();
+        assert_eq!(waiting.len(), VIOLATORS_MAX);
     }
 }

@@ -399,6 +399,13 @@ impl Connection {
         }
         let closing = closing.filter(|_| cause != Cause::Goodbye);
         let reason = reason.or_else(|| closing.map(|it| (reasons::of_end(it.code), it.text)));
+        let (context, violator) = (&self.context, address.filter(|_| cause == Cause::Violation));
+        let wait = violator.and_then(|it| context.flapping.violated(it, context.clock.now()));
+        if let Some((pause, _)) = wait {
+            // That time runs already, and the client needs most of it.
+            let most = self.conversation.time_to_resume(&context.replication.view()) / 10;
+            self.socket.linger(context.pause(pause.min(most))).await;
+        }
         if let Some((reason, text)) = reason {
             let packet = match self.conversation.is_accepted {
                 is_accepted if reason == Reason::SHUTTING_DOWN => {
@@ -409,23 +416,11 @@ impl Connection {
             };
             self.conversation.format.put(&mut self.socket.output, &packet, &text);
         }
-        close(&self.context, &mut self.socket, address.filter(|_| cause == Cause::Violation)).await;
-    }
-}
-
-/// Sends the last packets, and closes. `violator` is the address of a client that has violated the protocol.
-pub(super) async fn close(context: &GatewayContext, socket: &mut Socket, violator: Option<IpAddr>) {
-    if let Some(pause) = violator.and_then(|it| context.flapping.violated(it, context.clock.now()))
-    {
+        // A client that does not read is disconnected all the same.
         tokio::select! {
-            () = context.pause(pause) => {}
-            () = socket.discard() => {}
+            () = self.socket.finish() => {}
+            () = self.context.close_timeout() => {}
         }
-    }
-    // A client that does not read is disconnected all the same.
-    tokio::select! {
-        () = socket.finish() => {}
-        () = context.close_timeout() => {}
     }
 }
 

@@ -139,7 +139,8 @@ async fn accept(
     };
     let timeout_ms =
         asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
-    let hello = hello_of(format.version, &connect, timeout_ms);
+    let hello = hello_of(format.version, &connect, timeout_ms)
+        .inspect_err(|(_, text)| log_refusal(client, &connect, text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
     let assigned_id =
@@ -149,7 +150,14 @@ async fn accept(
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
     let identity = Identity { protocol: "MQTT", client_id, resumes: !connect.is_clean };
     let opened = open_session(context, client, &hello, identity, deadline).await;
-    let opened = opened.inspect_err(|refusal| log_refusal(client, &connect, refusal));
+    let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
+        use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
+        match code {
+            BadCredentials => log_refusal(client, &connect, &format!("{code}: {text}")),
+            AnonymousRefused | ClientIdTaken => log_refusal(client, &connect, text),
+            _ => {}
+        }
+    });
     let Identified { opened, resumed_at, took_over } = opened.map_err(refused)?;
     if took_over {
         metrics::mqtt_taken_over();
@@ -168,17 +176,14 @@ async fn accept(
 }
 
 /// Logs a refusal that lasts until somebody changes the device or the rules.
-fn log_refusal(client: &ClientAddress, connect: &Connect, refusal: &OpenRefused) {
-    use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
-    if matches!(refusal.code, AnonymousRefused | BadCredentials | ClientIdTaken) {
-        tracing::warn!(
-            event = event::MQTT_REFUSED,
-            remote = %client.remote,
-            client_id = connect.client_id,
-            text = refusal.text,
-            "a packet of an MQTT client was refused"
-        );
-    }
+fn log_refusal(client: &ClientAddress, connect: &Connect, text: &str) {
+    tracing::warn!(
+        event = event::MQTT_REFUSED,
+        remote = %client.remote,
+        client_id = connect.client_id.chars().take(CLIENT_ID_BYTES_MAX).collect::<String>(),
+        text,
+        "a packet of an MQTT client was refused"
+    );
 }
 
 /// It has 23 letters and digits at most, as every server allows \[MQTT-3.1.3-5\].

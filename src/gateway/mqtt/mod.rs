@@ -174,6 +174,17 @@ async fn connect(
     metrics::session_refused(refusal.code.number());
     context.count_refusal(&refusal, permit.network(), || permit.guessed(), || permit.penalize());
     let violator = permit.network().filter(|_| refusal.code == ErrorCode::Malformed);
-    connection::close(context, &mut socket, violator).await;
+    let wait = violator.and_then(|it| context.flapping.violated(it, context.clock.now()));
+    if let Some((pause, _)) = wait {
+        // As an unauthenticated connection it would count against its address a second time.
+        permit.authenticated();
+        let answer = socket.output.split();
+        socket.linger(context.pause(pause)).await;
+        socket.output = answer;
+    }
+    tokio::select! {
+        () = socket.finish() => {}
+        () = context.close_timeout() => {}
+    }
     None
 }

@@ -133,16 +133,27 @@ impl Socket {
         Poll::Ready(())
     }
 
+    /// Writes the output, and drops the input until the client has closed or `timeout` completes.
+    pub(super) async fn linger(&mut self, timeout: impl Future<Output = ()>) {
+        let lingering = async {
+            poll_fn(|context| self.poll_write(context)).await;
+            self.discard().await;
+        };
+        tokio::select! {
+            () = lingering => {}
+            () = timeout => {}
+        }
+    }
+
     /// Writes the last packets, and waits until the client has closed: unread input would reset the connection, and the
-    /// client could lose them.
+    /// client could lose them. For a client that keeps sending it never completes.
     pub(super) async fn finish(&mut self) {
         poll_fn(|context| self.poll_write(context)).await;
         let _is_gone = self.stream.shutdown().await;
         self.discard().await;
     }
 
-    /// Drops the input until the client has closed. For a client that keeps sending it never completes.
-    pub(super) async fn discard(&mut self) {
+    async fn discard(&mut self) {
         self.turn_bytes = 0;
         while !self.has_ended {
             self.input = BytesMut::new();

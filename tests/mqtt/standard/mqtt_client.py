@@ -17,10 +17,11 @@ def unique() -> str:
 
 
 class Client:
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, source: str = "") -> None:
         # Each has its own address, since a node limits one that breaks the rules.
         high, low = divmod(next(SOURCES), 250)
-        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_S, (f"127.1.{high}.{low + 1}", 0))
+        self.source = source or f"127.1.{high}.{low + 1}"
+        self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_S, (self.source, 0))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.version = 5
         self.asked: dict[str, Any] = {}

@@ -96,8 +96,8 @@ class Case(unittest.TestCase):
         self.addCleanup(SPARE_PORTS.put, offset)
         self.nodes = self.enterContext(started(Case.nodes.program, Case.nodes.port + offset, count))
 
-    def open(self, node: int = 0) -> Client:
-        client = Client(self.nodes.mqtt(node))
+    def open(self, node: int = 0, source: str = "") -> Client:
+        client = Client(self.nodes.mqtt(node), source)
         self.addCleanup(client.socket.close)
         return client
 

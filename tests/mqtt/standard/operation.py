@@ -6,6 +6,8 @@ import mqtt_packets as p
 from mqtt_client import PATIENCE_S
 from mqtt_nodes import CLOSED, Case
 
+MALFORMED = b"\0\0"
+
 
 class Operation(Case):
     def test_an_empty_will_removes_its_topic_after_the_death_of_its_node(self) -> None:
@@ -26,8 +28,10 @@ class Operation(Case):
             client.send(before, message)
             self.assertEqual(client.expect(p.PUBACK).reason, 0)
 
-    def test_the_first_refused_filter_and_the_first_refused_message_are_logged(self) -> None:
+    def test_the_first_refusal_of_each_kind_is_logged_with_its_reason(self) -> None:
         self.use_own_nodes(1)
+        self.open().connect(self.name, user="admin", password="wrong")
+        self.open().connect(self.name * 1000)
         client = self.client(self.name)
         for number in (1, 2):
             client.send(p.subscribe((f"{CLOSED}/filter{number}", 0)), p.publish(f"{CLOSED}/name{number}", "x", 1, 1))
@@ -38,5 +42,42 @@ class Operation(Case):
             self.assertLess(time.monotonic(), deadline)
             time.sleep(0.05)
         lines = [line for line in log.read_text().splitlines() if "Q-412" in line and self.name in line]
-        self.assertEqual(len(lines), 3, lines)
-        self.assertIn("name1", lines[1])
+        for line, reason in zip(lines, ("password", "256 bytes", "filter1", "name1", "CONNECT"), strict=True):
+            self.assertIn(reason, line)
+            self.assertLess(len(line), 1000)
+
+
+class RepeatedViolations(Case):
+    def violate(self, source: str, count: int) -> None:
+        """The connections stay open, except for the first 16, which do not wait."""
+        for number in range(count):
+            client = self.open(source=source)
+            client.send(MALFORMED)
+            if number < 16:
+                client.drop()
+            time.sleep(0.02)
+
+    def test_earlier_acknowledgements_do_not_wait(self) -> None:
+        client = self.client()
+        self.violate(client.source, 30)
+        client.send(p.publish(self.topic, "x", 1, 1), MALFORMED)
+        client.expect(p.PUBACK)
+        begin = time.monotonic()
+        client.dismissal()
+        self.assertGreater(time.monotonic() - begin, 1)
+
+    def test_the_wait_leaves_time_to_resume_the_session(self) -> None:
+        watcher = self.subscriber()
+        for number, options in enumerate(({"session_expiry": 4}, {"will": p.will(self.topic, delay=4)})):
+            client = self.lasting(present=number > 0, **options)
+            self.violate(client.source, 30)
+            client.send(MALFORMED)
+            client.dismissal()
+            self.lasting(present=True).leave()
+        self.assertEqual(watcher.payloads(), [])
+
+    def test_waiting_connections_do_not_count_against_their_address_again(self) -> None:
+        source = self.client().source
+        self.violate(source, 52)
+        for client in [self.open(source=source) for _ in range(6)]:
+            self.assertEqual(client.connect().reason, 0)

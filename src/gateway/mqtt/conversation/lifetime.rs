@@ -1,5 +1,7 @@
 //! What the log is sent when a connection begins, while its session has messages, and when it ends.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 
 use super::{Cause, Conversation, Exit, Purpose};
@@ -90,6 +92,17 @@ impl Conversation {
         self.lifetime.has_will
     }
 
+    /// The time after the connection in which the client loses neither its session nor its delayed will; unlimited if the
+    /// session ends with the connection.
+    pub(in crate::gateway::mqtt) fn time_to_resume(&self, view: &Machine) -> Duration {
+        let will = view.sessions().wills().get(self.incoming.session());
+        match (self.lifetime.timeout_ms, will.map_or(0, |it| it.will.delay_ms)) {
+            (0, _) => Duration::MAX,
+            (timeout_ms, 0) => Duration::from_millis(timeout_ms),
+            (timeout_ms, delay_ms) => Duration::from_millis(timeout_ms.min(delay_ms)),
+        }
+    }
+
     fn send(&mut self, command: Command) {
         self.commands.push(Action::of(command), Purpose::Nothing);
     }
@@ -109,7 +122,7 @@ impl Conversation {
     ) -> Result<(), Exit> {
         // The cluster takes a retained will whose topic is missing, and would never publish it.
         if let Some(Refusal { code, text }) = self.refusal.take().or_else(|| result.err()) {
-            self.incoming.log_refusal(&text);
+            self.incoming.log_refusal(&format!("the will of CONNECT: {text}"));
             let reason = reasons::of_connect(code);
             metrics::mqtt_refused(reason.0);
             self.format.put(output, &ServerPacket::Refused(reason), &text);
