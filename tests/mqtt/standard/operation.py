@@ -68,8 +68,8 @@ class RepeatedViolations(Case):
 
     def test_the_wait_leaves_time_to_resume_the_session(self) -> None:
         watcher = self.subscriber()
-        for number, options in enumerate(({"session_expiry": 4}, {"will": p.will(self.topic, delay=4)})):
-            client = self.lasting(present=number > 0, **options)
+        for number, (expiry_s, delay_s) in enumerate(((4, 300), (300, 4))):
+            client = self.lasting(number > 0, session_expiry=expiry_s, will=p.will(self.topic, delay=delay_s))
             self.violate(client.source, 30)
             client.send(MALFORMED)
             client.dismissal()
