@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 import time
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,13 @@ isolate path "{CLOSED}"
 SPARE_PORTS: queue.SimpleQueue[int] = queue.SimpleQueue()
 SPARE_PORTS.put(10)
 SPARE_PORTS.put(40)
+
+
+def until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "the condition did not come true"
+        time.sleep(0.05)
 
 
 class Nodes:
@@ -95,6 +102,20 @@ class Case(unittest.TestCase):
         offset = SPARE_PORTS.get()
         self.addCleanup(SPARE_PORTS.put, offset)
         self.nodes = self.enterContext(started(Case.nodes.program, Case.nodes.port + offset, count))
+
+    def restart(self, node: int, **settings: str) -> subprocess.Popen[bytes]:
+        """Kills one of the test's own nodes, and starts it with further settings, named as in variables."""
+        pid = self.nodes.pid(node)
+        self.nodes.kill(node)
+        until(lambda: not Path(f"/proc/{pid}").exists())
+        environment = os.environ | {f"QUORATE_{key.upper()}": value for key, value in settings.items()}
+        command = [self.nodes.program, "run", f"--config={self.nodes.directory}/n{node + 1}/node.toml"]
+        log = self.nodes.directory / f"restart{node}.log"
+        with log.open("w") as output:
+            process = self.enterContext(subprocess.Popen(command, env=environment, stdout=output, stderr=output))
+        self.addCleanup(process.kill)
+        until(lambda: "ready  clients" in log.read_text())
+        return process
 
     def open(self, node: int = 0, source: str = "") -> Client:
         client = Client(self.nodes.mqtt(node), source)

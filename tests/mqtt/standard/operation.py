@@ -1,10 +1,14 @@
 """What docs/mqtt.md promises beyond the standard."""
 
+import os
+import signal
+import ssl
 import time
 
 import mqtt_packets as p
-from mqtt_client import PATIENCE_S
-from mqtt_nodes import CLOSED, Case
+from chapter_websocket import WebSocketClient
+from mqtt_client import Client
+from mqtt_nodes import CLOSED, Case, until
 
 MALFORMED = b"\0\0"
 
@@ -37,14 +41,36 @@ class Operation(Case):
             client.send(p.subscribe((f"{CLOSED}/filter{number}", 0)), p.publish(f"{CLOSED}/name{number}", "x", 1, 1))
             client.expect(p.PUBACK)
         client.send(p.connect())
-        log, deadline = self.nodes.directory / "n1" / "node.log", time.monotonic() + PATIENCE_S
-        while "a second CONNECT" not in log.read_text():
-            self.assertLess(time.monotonic(), deadline)
-            time.sleep(0.05)
+        log = self.nodes.directory / "n1" / "node.log"
+        until(lambda: "a second CONNECT" in log.read_text())
         lines = [line for line in log.read_text().splitlines() if "Q-412" in line and self.name in line]
         for line, reason in zip(lines, ("password", "256 bytes", "filter1", "name1", "CONNECT"), strict=True):
             self.assertIn(reason, line)
             self.assertLess(len(line), 1000)
+
+    def test_the_count_of_added_topics_outlasts_the_death_of_the_node(self) -> None:
+        self.use_own_nodes(1)
+        for name in "ab":
+            self.client().publish(name, retain=True)
+        self.restart(0, mqtt_topics_max="3")
+        client = self.client()
+        client.publish("c", retain=True)
+        client.send(p.publish("d", "x", 1, 1, retain=True))
+        self.assertEqual(client.expect(p.PUBACK).reason, 0x97)
+        client.publish("a", "", retain=True)
+        client.publish("d", retain=True)
+
+    def test_a_client_with_tls_is_referred_to_a_port_with_tls(self) -> None:
+        self.use_own_nodes(3)
+        addresses = [f"127.0.0.1:{self.nodes.mqtt(node) + 1}" for node in (0, 1)]
+        first, _ = (self.restart(node, mqtt_tls_listen=it, mqtt_tls_advertise=it) for node, it in enumerate(addresses))
+        tls = ssl.create_default_context(cafile=self.nodes.directory / "ca.pem")
+        clients = [Client(self.nodes.mqtt() + 1) for _ in range(4)]
+        for client in clients:
+            client.socket = self.enterContext(tls.wrap_socket(client.socket, server_hostname="127.0.0.1"))
+            self.assertEqual(client.connect().reason, 0)
+        first.terminate()
+        self.assertEqual({client.until_closed()[-1].properties.get("server") for client in clients}, {addresses[1]})
 
 
 class RepeatedViolations(Case):
@@ -81,3 +107,35 @@ class RepeatedViolations(Case):
         self.violate(source, 52)
         for client in [self.open(source=source) for _ in range(6)]:
             self.assertEqual(client.connect().reason, 0)
+
+    def test_the_answer_waits_on_a_websocket_too(self) -> None:
+        client = WebSocketClient(self.nodes.port + 3)
+        self.addCleanup(client.socket.close)
+        client.upgrade("mqtt")
+        self.addCleanup(client.frames.close)
+        client.connect()
+        self.violate(client.source, 30)
+        begin = time.monotonic()
+        client.send(MALFORMED)
+        self.assertEqual(client.dismissal(), p.MALFORMED)
+        self.assertGreater(time.monotonic() - begin, 1)
+
+    def end_node_during_the_wait(self, how: signal.Signals) -> list[int]:
+        """The session continues, and its will comes once. Returns the reasons of the last packets."""
+        self.use_own_nodes(3)
+        watcher, client = self.subscriber(options=0, node=1), self.lasting(will=p.will(self.topic, "gone"))
+        self.violate(client.source, 30)
+        client.send(MALFORMED)
+        self.assertEqual(watcher.message().payload, b"gone")
+        os.kill(self.nodes.pid(0), how)
+        last = client.until_closed()
+        watcher.publish(self.name)
+        self.lasting(present=True, node=2).leave()
+        self.assertEqual(watcher.payloads(), [])
+        return [found.reason for found in last]
+
+    def test_a_node_that_stops_sends_the_answers_that_wait(self) -> None:
+        self.assertEqual(self.end_node_during_the_wait(signal.SIGTERM), [p.MALFORMED])
+
+    def test_a_node_that_dies_during_the_wait_costs_no_session(self) -> None:
+        self.assertEqual(self.end_node_during_the_wait(signal.SIGKILL), [])
