@@ -28,7 +28,7 @@ pub struct Options {
     /// The program `nats-server`
     #[arg(long)]
     nats: Option<PathBuf>,
-    /// The folder of `rabbitmq-server` 4 and of Erlang; for the scenarios of publishing
+    /// The folder of `rabbitmq-server` 4 and of Erlang
     #[arg(long)]
     rabbitmq: Option<PathBuf>,
     /// Length of a measurement
@@ -88,14 +88,11 @@ pub async fn run(options: &Options) -> Result<()> {
     scenarios.retain(|scenario| scenario.name().contains(&options.only));
     println!(
         "128 bytes, plain TCP; medians of {} rounds of {} s; × is Quorate / the other, by round\n\
-         NATS: JetStream, 3 replicas, sync_interval always; it stores nothing of QoS 0",
+         NATS: JetStream, 3 replicas, sync_interval always; it stores nothing of QoS 0\n\
+         RabbitMQ: quorum queues; it stores nothing of the fan-out, whose sessions are clean",
         options.rounds, options.seconds
     );
     for scenario in scenarios {
-        if matches!(scenario, Scenario::FanOut { .. }) {
-            // It stores nothing for these sessions, and is slow to start.
-            brokers.retain(|broker| !matches!(broker, Broker::RabbitMq(_)));
-        }
         let mut results: Vec<Result<Vec<Figures>>> = brokers.iter().map(|_| Ok(vec![])).collect();
         for round in 0..options.rounds {
             for (broker, result) in brokers.iter().zip(&mut results) {
@@ -298,7 +295,7 @@ fn report(scenario: Scenario, brokers: &[Broker], results: &[Result<Vec<Figures>
         let name = match broker {
             Broker::Quorate => "Quorate, 3 nodes, durable",
             Broker::Nats(_) => "NATS, 3 nodes",
-            Broker::RabbitMq(_) => "RabbitMQ, 3 nodes, quorum queue",
+            Broker::RabbitMq(_) => "RabbitMQ, 3 nodes",
             Broker::Mosquitto(_) => "Mosquitto, 1 node, not durable",
         };
         let rounds = match result {

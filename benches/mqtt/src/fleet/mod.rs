@@ -39,6 +39,9 @@ pub struct Options {
     /// Length of the load; a node is killed in each minute
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
+    /// Nodes that are killed in turn; the others show the memory of a long run
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=3))]
+    killed_nodes: u32,
 }
 
 /// What all members share.
@@ -73,14 +76,14 @@ pub async fn run(options: &Options) -> Result<()> {
     for device in (0..fleet.devices).map(Some).chain([None]) {
         members.spawn_local(Member::new(&fleet, device).run());
     }
-    let outcome = direct(&fleet, &mut servers, options.minutes).await;
+    let outcome = direct(&fleet, &mut servers, options).await;
     for (incident, count) in &fleet.ledger.borrow().incidents {
         println!("{count:8} × {incident}");
     }
     outcome.with_context(|| format!("logs and data are left in {}", servers.keep().display()))
 }
 
-async fn direct(fleet: &Fleet, servers: &mut Servers, minutes: u32) -> Result<()> {
+async fn direct(fleet: &Fleet, servers: &mut Servers, options: &Options) -> Result<()> {
     let begun = Instant::now();
     let has_gathered = until(|| fleet.ledger.borrow().subscribed > fleet.devices).await;
     ensure!(has_gathered, "only {} have subscribed", fleet.ledger.borrow().subscribed);
@@ -88,8 +91,8 @@ async fn direct(fleet: &Fleet, servers: &mut Servers, minutes: u32) -> Result<()
 
     let start = Instant::now();
     fleet.end.set(Some(start + fleet.length));
-    for minute in 0..minutes {
-        let node = minute as usize % fleet.nodes.len();
+    for minute in 0..options.minutes {
+        let node = (minute % options.killed_nodes) as usize;
         sleep_until(start + minute * MINUTE + Duration::from_secs(fastrand::u64(20..40))).await;
         servers.check()?;
         servers.kill(node);
