@@ -121,6 +121,12 @@ impl<K: Hash + Eq> RateLimiters<K> {
         rate_limiter.waits_until(quota, now).is_none()
     }
 
+    /// As [`RateLimiter::admit`].
+    pub(crate) fn admit(&mut self, key: K, now: Instant) -> bool {
+        let quota = self.quota;
+        self.limiter(key, now).is_none_or(|rate_limiter| rate_limiter.admit(quota, now))
+    }
+
     /// As [`RateLimiter::record_up_to_burst`].
     pub(crate) fn record_up_to_burst(&mut self, key: K, now: Instant) {
         let quota = self.quota;

@@ -20,12 +20,15 @@ const VIOLATIONS: Quota = Quota { count: 16, per_s: 1 };
 const VIOLATION_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Connections of all addresses that wait for such an answer; further ones get it at once.
 const VIOLATORS_MAX: usize = 256;
+/// Refused CONNECTs of one address that are logged as warnings: fewer than the log takes, so that those of others appear.
+const LOGGED_REFUSALS: Quota = Quota { count: 32, per_s: 1 };
 
 #[derive(Debug)]
 pub(super) struct Flapping {
     flaps: Mutex<AddressRateLimiters>,
     violations: Mutex<AddressRateLimiters>,
     violators: Semaphore,
+    refusals: Mutex<AddressRateLimiters>,
 }
 
 impl Default for Flapping {
@@ -34,6 +37,7 @@ impl Default for Flapping {
             flaps: Mutex::new(AddressRateLimiters::new(FLAPS)),
             violations: Mutex::new(AddressRateLimiters::new(VIOLATIONS)),
             violators: Semaphore::new(VIOLATORS_MAX),
+            refusals: Mutex::new(AddressRateLimiters::new(LOGGED_REFUSALS)),
         }
     }
 }
@@ -50,6 +54,11 @@ impl Flapping {
     /// How long a new connection with a will waits.
     pub(super) fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
+    }
+
+    /// Whether a refused CONNECT may be logged; if so, it is counted.
+    pub(super) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
     }
 
     /// Records a violation. Returns how long its answer waits, and a permit that is kept until the connection has ended. The
@@ -82,6 +91,16 @@ mod tests {
             [few, many, long].map(|it| flapping.pause(it, now)),
             [None, Some(FLAP_PAUSE), None]
         );
+    }
+
+    #[test]
+    fn an_address_with_many_refusals_is_logged_once_a_second() {
+        let (flapping, begin) = (Flapping::default(), Clock::system().now());
+        let logged = |(host, after_s)| {
+            let now = begin + Duration::from_secs(after_s);
+            (0..999).filter(|_| flapping.may_log_refusal([10, 0, 0, host].into(), now)).count()
+        };
+        assert_eq!([(1, 60), (1, 61), (2, 61)].map(logged), [32, 1, 32]);
     }
 
     #[test]

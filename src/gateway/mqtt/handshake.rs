@@ -86,9 +86,12 @@ pub(super) async fn open(
     };
     let version = version_of(first, &body).map_err(broken)?.map_err(|nearest| {
         let refusal = OpenRefused::new(ErrorCode::Version, "the versions are 3.1.1 and 5");
+        log_refusal(context, client, None, &refusal.text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
     })?;
-    let connect = match ClientPacket::decode(version, first, body) {
+    let decoded = ClientPacket::decode(version, first, body)
+        .inspect_err(|it| log_refusal(context, client, None, &format!("CONNECT: {}", it.text)));
+    let connect = match decoded {
         Ok(ClientPacket::Connect(connect)) => connect,
         Err(violation) if version == Version::Five => {
             return Err(refuse(
@@ -139,8 +142,8 @@ async fn accept(
     };
     let timeout_ms =
         asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
-    let hello = hello_of(format.version, &connect, timeout_ms)
-        .inspect_err(|(_, text)| log_refusal(client, &connect, text));
+    let log = |text: &str| log_refusal(context, client, Some(&connect.client_id), text);
+    let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
     let assigned_id =
@@ -153,8 +156,8 @@ async fn accept(
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
         match code {
-            BadCredentials => log_refusal(client, &connect, &format!("{code}: {text}")),
-            AnonymousRefused | ClientIdTaken => log_refusal(client, &connect, text),
+            BadCredentials => log(&format!("{code}: {text}")),
+            AnonymousRefused | ClientIdTaken => log(text),
             _ => {}
         }
     });
@@ -176,11 +179,19 @@ async fn accept(
 }
 
 /// Logs a refusal that lasts until somebody changes the device or the rules.
-fn log_refusal(client: &ClientAddress, connect: &Connect, text: &str) {
+fn log_refusal(
+    context: &GatewayContext,
+    client: &ClientAddress,
+    client_id: Option<&str>,
+    text: &str,
+) {
+    if client.network.is_some_and(|it| !context.flapping.may_log_refusal(it, context.clock.now())) {
+        return;
+    }
     tracing::warn!(
         event = event::MQTT_REFUSED,
         remote = %client.remote,
-        client_id = connect.client_id.chars().take(CLIENT_ID_BYTES_MAX).collect::<String>(),
+        client_id = client_id.map(|it| it.chars().take(CLIENT_ID_BYTES_MAX).collect::<String>()),
         text,
         "a packet of an MQTT client was refused"
     );

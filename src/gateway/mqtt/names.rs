@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use crate::domain::limits::PATH_BYTES_MAX;
 use crate::domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
@@ -76,6 +77,19 @@ pub(super) fn selector_of(filter: &str) -> Option<String> {
     };
     let patterns: Vec<String> = levels.split('/').map(pattern).collect::<Option<_>>()?;
     Some(format!("?{}{below}", patterns.join("/")))
+}
+
+/// The rule that a filter without a selector breaks.
+pub(super) fn broken_rule(filter: &str) -> String {
+    match without_share(filter) {
+        None => format!(
+            "a share has a name of 1 to {SHARE_NAME_BYTES_MAX} bytes without + or #, and a filter"
+        ),
+        Some(filter) if filter.contains(['+', '#']) => {
+            "+ and # are whole levels, and # is the last".to_owned()
+        }
+        Some(_) => format!("a filter without wildcards has 1 to {PATH_BYTES_MAX} bytes"),
+    }
 }
 
 /// The pattern that matches only this segment.

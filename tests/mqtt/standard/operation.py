@@ -32,22 +32,6 @@ class Operation(Case):
             client.send(before, message)
             self.assertEqual(client.expect(p.PUBACK).reason, 0)
 
-    def test_the_first_refusal_of_each_kind_is_logged_with_its_reason(self) -> None:
-        self.use_own_nodes(1)
-        self.open().connect(self.name, user="admin", password="wrong")
-        self.open().connect(self.name * 1000)
-        client = self.client(self.name)
-        for number in (1, 2):
-            client.send(p.subscribe((f"{CLOSED}/filter{number}", 0)), p.publish(f"{CLOSED}/name{number}", "x", 1, 1))
-            client.expect(p.PUBACK)
-        client.send(p.connect())
-        log = self.nodes.directory / "n1" / "node.log"
-        until(lambda: "a second CONNECT" in log.read_text())
-        lines = [line for line in log.read_text().splitlines() if "Q-412" in line and self.name in line]
-        for line, reason in zip(lines, ("password", "256 bytes", "filter1", "name1", "CONNECT"), strict=True):
-            self.assertIn(reason, line)
-            self.assertLess(len(line), 1000)
-
     def test_the_count_of_added_topics_outlasts_the_death_of_the_node(self) -> None:
         self.use_own_nodes(1)
         for name in "ab":
@@ -71,6 +55,60 @@ class Operation(Case):
             self.assertEqual(client.connect().reason, 0)
         first.terminate()
         self.assertEqual({client.until_closed()[-1].properties.get("server") for client in clients}, {addresses[1]})
+
+
+class Refusals(Case):
+    def logged(self, last: str) -> list[str]:
+        """The lines of Q-412, once the log has this text."""
+        log = self.nodes.directory / "n1" / "node.log"
+        until(lambda: last in log.read_text())
+        return [line for line in log.read_text().splitlines() if "Q-412" in line]
+
+    def test_the_first_refusal_of_each_kind_is_logged_with_its_reason(self) -> None:
+        self.use_own_nodes(1)
+        self.open().connect(self.name, user="admin", password="wrong")
+        self.open().connect(self.name * 1000)
+        client = self.client(self.name)
+        for number in (1, 2):
+            client.send(p.subscribe((f"{CLOSED}/filter{number}", 0)), p.publish(f"{CLOSED}/name{number}", "x", 1, 1))
+            client.expect(p.PUBACK)
+        client.send(p.connect())
+        lines = [line for line in self.logged("a second CONNECT") if self.name in line]
+        for line, reason in zip(lines, ("password", "256 bytes", "filter1", "name1", "CONNECT"), strict=True):
+            self.assertIn(reason, line)
+            self.assertLess(len(line), 1000)
+
+    def test_a_connect_that_can_never_succeed_is_logged(self) -> None:
+        self.use_own_nodes(1)
+        cases = [
+            (p.packet(0x10, p.text("MQIsdp") + bytes([3, 2, 0, 0]) + p.text("old")), "3.1.1 and 5"),
+            (p.connect(packet_max=8), "Maximum Packet Size"),
+            (p.connect(will=p.will("a/#")), "name"),
+            (p.connect(version=4, will=p.will("a/#", version=4)), "name"),
+            (p.connect(self.name, user="admin", password="wrong"), "password"),
+        ]
+        for packet, _ in cases:
+            client = self.open()
+            client.send(packet)
+            client.receive()
+        for line, (_, reason) in zip(self.logged(self.name), cases, strict=True):
+            self.assertIn(reason, line)
+
+    def test_one_address_does_not_crowd_the_refusals_of_others_out_of_the_log(self) -> None:
+        self.use_own_nodes(1)
+        source = self.client().source
+        for _ in range(150):
+            client = self.open(source=source)
+            self.assertEqual(client.connect(version=4, clean=False).reason, 2)
+            client.drop()
+        self.open().connect(self.name, user="admin", password="wrong")
+        self.assertIn(len(self.logged(self.name)), range(33, 100))
+
+    def test_a_filter_that_is_too_long_is_refused_with_its_limit(self) -> None:
+        client = self.client()
+        for name, limit in (("a" * 2000, "1024 bytes"), (f"$share/{'g' * 300}/a", "256 bytes")):
+            client.send(p.subscribe((name, 0)))
+            self.assertIn(limit, str(client.expect(p.SUBACK).properties))
 
 
 class RepeatedViolations(Case):

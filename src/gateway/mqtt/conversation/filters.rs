@@ -64,7 +64,7 @@ impl Conversation {
             let selector = names::without_share(&filter).and_then(names::selector_of);
             let (action, join) = match selector.as_deref() {
                 None => {
-                    let text = "+ and # are whole levels, # is the last, and a share has a name";
+                    let text = names::broken_rule(&filter);
                     (Action::Decided(Err(Refusal::new(ErrorCode::InvalidSelector, text))), None)
                 }
                 Some(selector) => {

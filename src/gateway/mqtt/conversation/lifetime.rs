@@ -131,6 +131,8 @@ impl Conversation {
         let before = output.len();
         self.format.put(output, answer, "");
         if output.len() == before {
+            self.incoming.log_refusal("CONNACK exceeds the Maximum Packet Size of CONNECT");
+            metrics::mqtt_refused(Reason::PACKET_TOO_LARGE.0);
             self.format.put(output, &ServerPacket::Refused(Reason::PACKET_TOO_LARGE), "");
             return Err(self.refused());
         }
