@@ -8,7 +8,8 @@ import tempfile
 import time
 import unittest
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,14 @@ class Nodes:
 
     def apply(self, rules: str) -> None:
         self.run("security", "apply", "-", stdin=rules)
+
+    def is_ready(self, node: int) -> bool:
+        with closing(HTTPConnection("127.0.0.1", self.port + 10 * node + 2, timeout=5)) as health:
+            try:
+                health.request("GET", "/ready")
+                return health.getresponse().status == 200
+            except OSError:
+                return False
 
     def pid(self, node: int) -> int:
         return int((self.directory / f"n{node + 1}" / "pid").read_text())
@@ -114,7 +123,7 @@ class Case(unittest.TestCase):
         with log.open("w") as output:
             process = self.enterContext(subprocess.Popen(command, env=environment, stdout=output, stderr=output))
         self.addCleanup(process.kill)
-        until(lambda: "ready  clients" in log.read_text())
+        until(lambda: self.nodes.is_ready(node))
         return process
 
     def open(self, node: int = 0, source: str = "") -> Client:
