@@ -331,14 +331,16 @@ pub(crate) fn wait<T>(timeout: Duration, mut poll: impl FnMut() -> Option<T>) ->
 /// Ports that were free a moment ago; each cluster of this process looks at another range.
 pub(crate) fn free_base_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = 20_000 + (std::process::id() % 200) as u16 * 40;
+    // They end below 32768: Linux gives higher ports to outgoing connections.
+    const RANGES: u16 = 420;
+    let first = (std::process::id() % u32::from(RANGES)) as u16;
     loop {
-        let base = start + NEXT.fetch_add(30, Ordering::Relaxed);
+        let base = 20_000 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % RANGES * 30;
         let free = |port| {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
         };
-        if (0..30).all(|offset| offset % 10 > 3 || free(base + offset)) {
+        if (0..30).all(|offset| offset % 10 > 4 || free(base + offset)) {
             return base;
         }
     }

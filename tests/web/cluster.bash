@@ -4,7 +4,8 @@
 quorate=$(realpath "${1:?the program}")
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 dir=$(mktemp -d)
-base=$((20000 + RANDOM % 20000))
+# Below 32768: Linux gives higher ports to outgoing connections, which hold them for a minute after their end.
+base=$((20000 + RANDOM % 120 * 100))
 dev=
 
 # Starts the cluster, with these options.
