@@ -20,7 +20,7 @@ const VIOLATIONS: Quota = Quota { count: 16, per_s: 1 };
 const VIOLATION_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Connections of all addresses that wait for such an answer; further ones get it at once.
 const VIOLATORS_MAX: usize = 256;
-/// Refused CONNECTs of one address that are logged as warnings: fewer than the log takes, so that those of others appear.
+/// Refusals of one address that are logged as warnings: fewer than the log takes, so that those of others appear.
 const LOGGED_REFUSALS: Quota = Quota { count: 32, per_s: 1 };
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Flapping {
         self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
     }
 
-    /// Whether a refused CONNECT may be logged; if so, it is counted.
+    /// Whether a refusal may be logged; if so, it is counted.
     pub(super) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
     }

@@ -8,10 +8,11 @@ use tokio::time::Instant;
 
 use super::codec::{
     ClientPacket, Connect, Properties, PropertyValue, Reason, ServerPacket, Version, Violation, id,
-    version_of,
+    is_connect, version_of,
 };
 use super::format::Format;
 use super::incoming::ALIASES_MAX;
+use super::incoming::refusal_log::{RefusalLog, RefusedClient};
 use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::server_reference::last_packet;
@@ -28,7 +29,7 @@ use crate::gateway::session::refusal::OpenRefused;
 use crate::protocol::frame::PAYLOAD_BYTES_MAX;
 use crate::protocol::handshake::{Credentials, Hello};
 use crate::protocol::{ErrorCode, VERSION};
-use crate::telemetry::{event, metrics};
+use crate::telemetry::metrics;
 
 /// The largest packet of a client that has a session.
 pub(in crate::gateway) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
@@ -55,6 +56,7 @@ pub(super) struct Accepted {
     pub(super) timeout_ms: u64,
     /// 0: the client promises no packets.
     pub(super) keep_alive_s: u16,
+    pub(super) refusal_log: RefusalLog,
 }
 
 /// Reads CONNECT and opens a session. The output of the socket has the CONNACK of a refusal, if there is one.
@@ -68,9 +70,21 @@ pub(super) async fn open(
 ) -> Result<Accepted, OpenRefused> {
     let deadline = context.clock.now() + context.limits.handshake_timeout;
     let late = || OpenRefused::new(ErrorCode::HelloTimeout, "no CONNECT came in time");
-    let broken = |violation: Violation| OpenRefused::new(ErrorCode::Malformed, violation.text);
+    let log = |text: &str| RefusalLog::of(client).write(context, RefusedClient::Unknown, text);
+    // Other first packets are not logged: most are of other protocols.
+    let broken = |first: Option<u8>, Violation { reason, text }| {
+        match (first.is_some_and(is_connect), reason) {
+            (true, Reason::PACKET_TOO_LARGE) => {
+                log(&format!("CONNECT has more than {CONNECT_BYTES_MAX} bytes"));
+            }
+            (true, _) => log(&format!("CONNECT: {text}")),
+            (false, _) => {}
+        }
+        OpenRefused::new(ErrorCode::Malformed, text)
+    };
     let (first, body) = loop {
-        if let Some(packet) = socket.packet(CONNECT_BYTES_MAX).map_err(broken)? {
+        let packet = socket.packet(CONNECT_BYTES_MAX);
+        if let Some(packet) = packet.map_err(|it| broken(socket.next_byte(), it))? {
             break packet;
         }
         if socket.has_ended() {
@@ -84,25 +98,23 @@ pub(super) async fn open(
         ServerPacket::Refused(reason).put(&mut socket.output, version, &refusal.text, bytes_max);
         refusal
     };
-    let version = version_of(first, &body).map_err(broken)?.map_err(|nearest| {
-        let refusal = OpenRefused::new(ErrorCode::Version, "the versions are 3.1.1 and 5");
-        log_refusal(context, client, None, &refusal.text);
+    let version = version_of(first, &body).map_err(|it| broken(Some(first), it))?;
+    let version = version.map_err(|nearest| {
+        let text = "the versions are 3.1.1 and 5; a bridge with 3.1.1 needs `try_private false`";
+        log(text);
+        let refusal = OpenRefused::new(ErrorCode::Version, text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
     })?;
-    let decoded = ClientPacket::decode(version, first, body)
-        .inspect_err(|it| log_refusal(context, client, None, &format!("CONNECT: {}", it.text)));
-    let connect = match decoded {
+    let connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
-        Err(violation) if version == Version::Five => {
-            return Err(refuse(
-                socket,
-                version,
-                violation.reason,
-                broken(violation),
-                CONNACK_BYTES_MIN,
-            ));
+        Ok(_) => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
+        Err(violation) => {
+            let (reason, refusal) = (violation.reason, broken(Some(first), violation));
+            return Err(match version {
+                Version::Five => refuse(socket, version, reason, refusal, CONNACK_BYTES_MIN),
+                Version::Three => refusal,
+            });
         }
-        _ => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
     };
     let format = Format::of(version, &connect, context.limits.mqtt.hide_refusals);
     if context.server_references.get().is_some() {
@@ -142,7 +154,9 @@ async fn accept(
     };
     let timeout_ms =
         asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
-    let log = |text: &str| log_refusal(context, client, Some(&connect.client_id), text);
+    let refusal_log = RefusalLog::of(client);
+    let log =
+        |text: &str| refusal_log.write(context, RefusedClient::ClientId(&connect.client_id), text);
     let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
@@ -175,26 +189,16 @@ async fn accept(
         }
         _ => connect.keep_alive_s,
     };
-    Ok(Accepted { format, connect, opened, resumed_at, assigned_id, timeout_ms, keep_alive_s })
-}
-
-/// Logs a refusal that lasts until somebody changes the device or the rules.
-fn log_refusal(
-    context: &GatewayContext,
-    client: &ClientAddress,
-    client_id: Option<&str>,
-    text: &str,
-) {
-    if client.network.is_some_and(|it| !context.flapping.may_log_refusal(it, context.clock.now())) {
-        return;
-    }
-    tracing::warn!(
-        event = event::MQTT_REFUSED,
-        remote = %client.remote,
-        client_id = client_id.map(|it| it.chars().take(CLIENT_ID_BYTES_MAX).collect::<String>()),
-        text,
-        "a packet of an MQTT client was refused"
-    );
+    Ok(Accepted {
+        format,
+        connect,
+        opened,
+        resumed_at,
+        assigned_id,
+        timeout_ms,
+        keep_alive_s,
+        refusal_log,
+    })
 }
 
 /// It has 23 letters and digits at most, as every server allows \[MQTT-3.1.3-5\].

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use crate::domain::limits::PATH_BYTES_MAX;
+use crate::domain::limits::{PATH_BYTES_MAX, SELECTOR_BYTES_MAX};
 use crate::domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
@@ -76,7 +76,7 @@ pub(super) fn selector_of(filter: &str) -> Option<String> {
         _ => (!level.contains(['+', '#'])).then(|| quoted(&segment_of(level))),
     };
     let patterns: Vec<String> = levels.split('/').map(pattern).collect::<Option<_>>()?;
-    Some(format!("?{}{below}", patterns.join("/")))
+    Some(format!("?{}{below}", patterns.join("/"))).filter(|it| it.len() <= SELECTOR_BYTES_MAX)
 }
 
 /// The rule that a filter without a selector breaks.
@@ -85,11 +85,16 @@ pub(super) fn broken_rule(filter: &str) -> String {
         None => format!(
             "a share has a name of 1 to {SHARE_NAME_BYTES_MAX} bytes without + or #, and a filter"
         ),
-        Some(filter) if filter.contains(['+', '#']) => {
+        Some(filter) if filter.contains(['+', '#']) && filter.len() <= PATH_BYTES_MAX => {
             "+ and # are whole levels, and # is the last".to_owned()
         }
-        Some(_) => format!("a filter without wildcards has 1 to {PATH_BYTES_MAX} bytes"),
+        Some(_) => length_rule(),
     }
+}
+
+/// The rule that a name without a path breaks.
+pub(super) fn length_rule() -> String {
+    format!("a topic name has 1 to {PATH_BYTES_MAX} bytes, and an empty level counts as one")
 }
 
 /// The pattern that matches only this segment.

@@ -86,6 +86,11 @@ impl Socket {
         Ok(packet)
     }
 
+    /// The first byte that no packet has taken.
+    pub(super) fn next_byte(&self) -> Option<u8> {
+        self.input.first().copied()
+    }
+
     /// Writes, and reads if `reads`, until either has made progress. Cancel-safe.
     pub(super) async fn next(&mut self, reads: bool) -> Progress {
         let reads = reads && !self.has_ended;

@@ -82,6 +82,9 @@ class Refusals(Case):
         self.use_own_nodes(1)
         cases = [
             (p.packet(0x10, p.text("MQIsdp") + bytes([3, 2, 0, 0]) + p.text("old")), "3.1.1 and 5"),
+            (p.packet(0x10, p.text("MQTT") + bytes([0x84, 2, 0, 0]) + p.text("bridge")), "try_private"),
+            (p.packet(0x10, p.text("MQTX")), "no CONNECT of MQTT"),
+            (b"\x10\xff\xff\x7f", "131072 bytes"),
             (p.connect(packet_max=8), "Maximum Packet Size"),
             (p.connect(will=p.will("a/#")), "name"),
             (p.connect(version=4, will=p.will("a/#", version=4)), "name"),
@@ -93,6 +96,7 @@ class Refusals(Case):
             client.receive()
         for line, (_, reason) in zip(self.logged(self.name), cases, strict=True):
             self.assertIn(reason, line)
+            self.assertIn("remote=127.", line)
 
     def test_one_address_does_not_crowd_the_refusals_of_others_out_of_the_log(self) -> None:
         self.use_own_nodes(1)
@@ -104,9 +108,26 @@ class Refusals(Case):
         self.open().connect(self.name, user="admin", password="wrong")
         self.assertIn(len(self.logged(self.name)), range(33, 100))
 
+    def test_refusals_in_sessions_count_towards_the_lines_of_their_address(self) -> None:
+        self.use_own_nodes(1)
+        source, begin = self.client().source, time.monotonic()
+        for _ in range(60):
+            client = self.open(source=source)
+            client.connect()
+            client.send(p.subscribe((CLOSED, 0)), p.publish(CLOSED, "x", 1, 1))
+            client.expect(p.PUBACK)
+            client.leave()
+        self.open().connect(self.name, user="admin", password="wrong")
+        self.assertIn(len(self.logged(self.name)), range(33, 35 + int(time.monotonic() - begin)))
+
     def test_a_filter_that_is_too_long_is_refused_with_its_limit(self) -> None:
         client = self.client()
-        for name, limit in (("a" * 2000, "1024 bytes"), (f"$share/{'g' * 300}/a", "256 bytes")):
+        for name, limit in (
+            ("a" * 2000, "1024 bytes"),
+            ("." * 5000 + "/+", "1024 bytes"),
+            ("/" * 600, "empty level"),
+            (f"$share/{'g' * 300}/a", "256 bytes"),
+        ):
             client.send(p.subscribe((name, 0)))
             self.assertIn(limit, str(client.expect(p.SUBACK).properties))
 

@@ -82,6 +82,11 @@ pub(in crate::gateway::mqtt) fn take_packet(
 
 const CONNECT: u8 = 0x10;
 
+/// Whether a first byte is that of CONNECT. Its flags count: a handshake of TLS begins with 0x16.
+pub(in crate::gateway::mqtt) fn is_connect(first: u8) -> bool {
+    first == CONNECT
+}
+
 /// The version that the first packet of a connection asks for; for an unknown version of MQTT the nearest one, as `Err`.
 pub(in crate::gateway::mqtt) fn version_of(
     first: u8,

@@ -2,11 +2,13 @@
 
 pub(super) mod publish_rate;
 mod quotas;
+pub(super) mod refusal_log;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::quotas::Quotas;
+use self::refusal_log::{RefusalLog, RefusedClient};
 use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
@@ -29,7 +31,6 @@ use crate::domain::topic::value::TypedValue;
 use crate::gateway::context::GatewayContext;
 use crate::protocol::ErrorCode;
 use crate::simulated_host::{PlantedFault, is_planted};
-use crate::telemetry::event;
 
 /// Topic aliases that a client may use.
 pub(super) const ALIASES_MAX: u16 = 16;
@@ -57,6 +58,7 @@ pub(super) struct Incoming {
     unreleased_before: BTreeSet<u16>,
     /// The session records them.
     is_lasting: bool,
+    refusal_log: RefusalLog,
     /// The refusal of a message has been logged.
     has_reported_message: bool,
     /// That of a filter has.
@@ -69,6 +71,7 @@ impl Incoming {
         context: &Arc<GatewayContext>,
         session: SessionId,
         lasting: Option<&Messaging>,
+        refusal_log: RefusalLog,
     ) -> Self {
         Self {
             context: Arc::clone(context),
@@ -79,6 +82,7 @@ impl Incoming {
             unreleased: BTreeSet::new(),
             unreleased_before: lasting.into_iter().flat_map(Messaging::unreleased).collect(),
             is_lasting: lasting.is_some(),
+            refusal_log,
             has_reported_message: false,
             has_reported_filter: false,
         }
@@ -111,16 +115,7 @@ impl Incoming {
     }
 
     pub(super) fn log_refusal(&self, text: &str) {
-        let view = self.context.replication.view();
-        let session = view.session(self.session);
-        tracing::warn!(
-            event = event::MQTT_REFUSED,
-            session = %self.session,
-            principal = session.map(|session| session.principal()),
-            client_id = session.and_then(|session| session.client()),
-            text,
-            "a packet of an MQTT client was refused"
-        );
+        self.refusal_log.write(&self.context, RefusedClient::Session(self.session), text);
     }
 
     /// Gives a message the name of its alias, and counts it. False: it has been received before \[MQTT-4.3.3-10\].
@@ -346,8 +341,7 @@ fn path_for(message: &Publish) -> Result<TopicPath, Refusal> {
         let text = format!("a payload has at most {VALUE_BYTES_MAX} bytes");
         return Err(Refusal::new(ErrorCode::ValueTooLarge, text));
     }
-    names::path_of(&message.name).filter(|_| !message.name.is_empty()).ok_or_else(|| {
-        let text = format!("a topic name has 1 to {PATH_BYTES_MAX} bytes");
-        Refusal::new(ErrorCode::InvalidPath, text)
-    })
+    names::path_of(&message.name)
+        .filter(|_| !message.name.is_empty())
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidPath, names::length_rule()))
 }
