@@ -21,7 +21,7 @@ use self::matching::{GroupId, SubscriberIndex};
 use self::outbox::Outbox;
 use self::session_queue::{Pushed, ReadOrder};
 use crate::domain::effect::{ChangedSession, Effect};
-use crate::domain::id::{SessionId, TopicId};
+use crate::domain::id::{Position, SessionId, TopicId};
 use crate::domain::topic::info::TopicInfo;
 use crate::entropy::HashMap;
 use crate::gateway::delivery::interest::Interest;
@@ -132,7 +132,11 @@ impl Fanout {
         debug_assert!(former.is_none(), "an outbox joined twice");
         let takes_deltas = outbox.lock().takes_deltas();
         self.with_deltas += usize::from(takes_deltas);
-        members.push(Member { outbox: Arc::clone(outbox), live_after: entry, takes_deltas });
+        // A block can be read a moment before the journal announces its entry.
+        let cursor = outbox.lock().cursor();
+        let read = cursor.index.entry();
+        let live_after = if cursor == Position::end_of_entry(read) { read } else { entry };
+        members.push(Member { outbox: Arc::clone(outbox), live_after, takes_deltas });
         Joined::Live
     }
 
@@ -359,7 +363,7 @@ fn place_key(outbox: &Arc<Outbox>) -> (SessionId, usize) {
 mod tests {
     use super::*;
     use crate::domain::effect::Event;
-    use crate::domain::id::{Index, Position};
+    use crate::domain::id::Index;
     use crate::domain::limits::{LISTENERS_MAX, PATH_BYTES_MAX};
     use crate::domain::selector::{Selections, Selector};
     use crate::domain::topic::path::TopicPath;
@@ -405,6 +409,22 @@ mod tests {
     /// The topic `a`, added or removed by this entry.
     fn block(entry: u64, effect: fn(Arc<TopicInfo>) -> Effect) -> Arc<Block> {
         block_of(entry, vec![effect(topic("a"))])
+    }
+
+    #[test]
+    fn a_block_that_was_read_before_its_entry_was_announced_is_not_pushed_again() {
+        let mut fanout = Fanout::new(0);
+        let interest = Arc::new(Interest::new(selections([">a"]), Vec::new()));
+        let queue = SessionQueue::new(Position::end_of_entry(1), interest, Position::START);
+        let outbox = Arc::new(Outbox::new(SessionId(1), queue));
+        let Next::Read(order) = outbox.lock().next(&mut WriteBuffer::new(NOTHING)) else {
+            panic!("a session begins by catching up");
+        };
+        assert_eq!(fanout.join(&outbox, &order, 0), Joined::Live);
+        fanout.fan_out(&block(1, Effect::TopicAdded), 0);
+        assert!(outbox.lock().is_drained());
+        fanout.fan_out(&block(2, Effect::TopicRemoved), 0);
+        assert!(!outbox.lock().is_drained());
     }
 
     #[test]
