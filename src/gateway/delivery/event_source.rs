@@ -33,6 +33,8 @@ use crate::telemetry::{event, metrics};
 
 /// Blocks that are read from the journal at once.
 const BLOCKS_PER_READ: usize = 64;
+/// Unwanted events that are read before other tasks of the thread run. A session catches up only if fewer arrive meanwhile.
+const EVENTS_PER_TURN: usize = 1_024;
 /// A stream that takes longer than this for the last bytes is slower than the node; microseconds.
 const SLOW_WRITE_US: u64 = 1_000;
 
@@ -48,6 +50,8 @@ pub struct EventSource {
     journal: JournalReader,
     applied: watch::Receiver<u64>,
     cursor: JournalCursor,
+    /// Events of the journal that were read since the last yield.
+    events_in_turn: usize,
     write_buffer: WriteBuffer,
     /// The newest position that was sent in a progress item.
     progress: Position,
@@ -104,6 +108,7 @@ impl EventSource {
             applied: subscriber.delivery().journal().applied(),
             journal: subscriber.delivery().journal_reader(),
             cursor,
+            events_in_turn: 0,
             write_buffer: WriteBuffer::new(encoding),
             progress: Position::START,
             heartbeat,
@@ -244,6 +249,7 @@ impl EventSource {
                     return self.await_change().await;
                 }
                 let read = self.cursor.read(order, &blocks, &view, &mut self.write_buffer);
+                self.events_in_turn += blocks.iter().map(|it| it.events.len()).sum::<usize>();
                 drop((blocks, view));
                 let narrowed = (!read.unsubscribed.is_empty())
                     .then(|| Arc::new(order.interest.without(read.unsubscribed)));
@@ -259,10 +265,25 @@ impl EventSource {
                 if read.awaits_change && self.write_buffer.is_empty() {
                     return self.await_change().await;
                 }
-                tokio::task::yield_now().await;
+                if order.may_join && read.skipped == 0 {
+                    self.join_at_end(order, read.to).await;
+                }
+                if !self.write_buffer.is_empty() || self.events_in_turn >= EVENTS_PER_TURN {
+                    self.events_in_turn = 0;
+                    tokio::task::yield_now().await;
+                }
             }
             Read::CaughtUp => self.caught_up(order, applied).await,
             Read::Gone { .. } => self.subscriber.start_over(ResetReason::Purged),
+        }
+    }
+
+    /// Joins the fan-out if no event follows `position`. It cannot wait for the next read: on a busy worker each read finds
+    /// new blocks, and each session that has not joined makes the worker busier.
+    async fn join_at_end(&mut self, order: &ReadOrder, position: Position) {
+        let applied = *self.applied.borrow_and_update();
+        if matches!(self.subscriber.delivery().journal().after(position, 1), Read::CaughtUp) {
+            self.caught_up(order, applied).await;
         }
     }
 
@@ -386,7 +407,8 @@ impl EventSource {
         // Blocks are pushed before the fan-out counts them: what it has counted and is not in the
         // queue was not wanted.
         let fanned = self.subscriber.fanout().lock().fanned();
-        let position = Position::end_of_entry(fanned);
+        // A session that has just joined may be ahead of the fan-out.
+        let position = Position::end_of_entry(fanned).max(self.outbox.lock().cursor());
         if self.outbox.lock().is_drained() && position > self.progress {
             self.progress = position;
             self.write_buffer.put(&Item::Progress { position });

@@ -207,7 +207,10 @@ async fn have_mappings_changed(context: &GatewayContext, mut after: Position) ->
         }
         let Some(last) = blocks.last() else { return false };
         after = Position::end_of_entry(last.entry);
-        tokio::task::yield_now().await;
+        // On a busy worker, a reader that yields after the last block never reaches the end.
+        if blocks.len() == CHANGES_READ_BLOCKS {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
 use quorate::clock::Clock;
 use quorate::domain::id::{Index, Lineage, Position, SessionId};
 use quorate::domain::topic::specification::TopicType;
@@ -281,4 +282,52 @@ async fn a_front_of_another_protocol_opens_sets_selects_receives_and_resumes() {
         drop(client);
     };
     tokio::join!(second, serve(&node.gateway, end));
+}
+
+/// As on a busy worker, entries are applied between any two polls of the event source. Progress shows that it has joined.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_joins_the_fan_out_while_entries_keep_coming() {
+    const POLLS: usize = 12;
+    let node = Node::start().await;
+    let publisher = node.client().await;
+    soon(publisher.add_topic("busy", TopicType::String)).await.unwrap();
+    for (selector, entries) in [(">quiet", 1), (">quiet", 70), (">busy", 1)] {
+        let remote = "127.0.0.1:1".parse().unwrap();
+        let client = ClientAddress { remote, network: None, certificate: None };
+        let hello = hello(r#"{ "password": "secret" }"#);
+        let Opened { mut session, mut inbox, .. } =
+            node.gateway.open_session(client, &hello, FRONT).await.unwrap();
+        let (clock, mut responses) = (Clock::system(), Vec::new());
+        session.begin(&mut responses);
+        let select = request(&json!({ "request": 1, "select": selector }).to_string());
+        assert!(session.handle(select, clock.now(), &mut responses).is_ok());
+        session.submit(&mut responses);
+        let source = loop {
+            match responses.pop() {
+                Some(Response::Events(source)) => break source,
+                Some(_) => {}
+                None => {
+                    let event = soon(inbox.next(true, true)).await;
+                    assert!(session.handle(event, clock.now(), &mut responses).is_ok());
+                }
+            }
+        };
+        let (sender, mut chunks) = mpsc::channel(1_000);
+        let (mut sending, mut sent) = (Box::pin(send_events(source, sender)), String::new());
+        for number in 0..POLLS {
+            for entry in 0..entries {
+                let value = format!("{selector} {number}.{entry}");
+                soon(publisher.set("busy", quorate::client::Value::String(&value))).await.unwrap();
+            }
+            assert!((&mut sending).now_or_never().is_none());
+            while let Ok(chunk) = chunks.try_recv() {
+                sent.push_str(&String::from_utf8_lossy(&chunk));
+            }
+        }
+        assert!(sent.contains("progress"), "{selector} has not joined: {sent}");
+        for number in 0..POLLS / 2 {
+            let count = sent.matches(&format!("{selector} {number}.")).count();
+            assert_eq!(count, usize::from(selector == ">busy"), "{sent}");
+        }
+    }
 }

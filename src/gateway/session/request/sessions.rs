@@ -229,9 +229,9 @@ pub(super) async fn events(
         let newest = *applied.borrow_and_update();
         match reader.after(next, BLOCKS_PER_READ).await {
             Read::Blocks(blocks) => {
-                for block in blocks {
+                for block in &blocks {
                     let view = || context.replication.view();
-                    next = collect(&block, next, filter.as_ref(), view, &mut events, &mut bytes);
+                    next = collect(block, next, filter.as_ref(), view, &mut events, &mut bytes);
                     if is_full(&events, bytes) {
                         return Ok(Answer::SessionEvents { events, next });
                     }
@@ -240,7 +240,10 @@ pub(super) async fn events(
                 if context.clock.now() >= waits_until {
                     return Ok(Answer::SessionEvents { events, next });
                 }
-                tokio::task::yield_now().await;
+                // On a busy worker, a reader that yields after the last block never reaches the end.
+                if blocks.len() == BLOCKS_PER_READ {
+                    tokio::task::yield_now().await;
+                }
             }
             Read::CaughtUp => {
                 next = next.max(Position::end_of_entry(newest));
