@@ -265,7 +265,11 @@ impl EventSource {
                 if read.awaits_change && self.write_buffer.is_empty() {
                     return self.await_change().await;
                 }
-                if order.may_join && read.skipped == 0 {
+                // In the queue, the values for a slow session would wait without being conflated.
+                let is_slow =
+                    read.to > order.conflate_after || self.write_buffer.events_max().is_some();
+                if order.may_join && (self.write_buffer.is_empty() || !is_slow && read.skipped == 0)
+                {
                     self.join_at_end(order, read.to).await;
                 }
                 if !self.write_buffer.is_empty() || self.events_in_turn >= EVENTS_PER_TURN {

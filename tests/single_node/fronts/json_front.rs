@@ -291,10 +291,17 @@ async fn a_session_joins_the_fan_out_while_entries_keep_coming() {
     let node = Node::start().await;
     let publisher = node.client().await;
     soon(publisher.add_topic("busy", TopicType::String)).await.unwrap();
-    for (selector, entries) in [(">quiet", 1), (">quiet", 70), (">busy", 1)] {
+    // A session with a rate stays with the journal, where its waiting values are replaced by newer ones.
+    for (selector, entries, rate) in [
+        (">quiet", 1, None),
+        (">quiet", 70, None),
+        (">busy", 1, None),
+        (">busy", 1, Some("100000")),
+    ] {
         let remote = "127.0.0.1:1".parse().unwrap();
         let client = ClientAddress { remote, network: None, certificate: None };
-        let hello = hello(r#"{ "password": "secret" }"#);
+        let mut hello = hello(r#"{ "password": "secret" }"#);
+        hello.properties.extend(rate.map(|it| ("$EventsPerSecond".to_owned(), it.to_owned())));
         let Opened { mut session, mut inbox, .. } =
             node.gateway.open_session(client, &hello, FRONT).await.unwrap();
         let (clock, mut responses) = (Clock::system(), Vec::new());
@@ -324,8 +331,8 @@ async fn a_session_joins_the_fan_out_while_entries_keep_coming() {
                 sent.push_str(&String::from_utf8_lossy(&chunk));
             }
         }
-        assert!(sent.contains("progress"), "{selector} has not joined: {sent}");
-        for number in 0..POLLS / 2 {
+        assert_eq!(sent.contains("progress"), rate.is_none(), "{selector}, {rate:?}: {sent}");
+        for number in (0..POLLS / 2).filter(|_| rate.is_none()) {
             let count = sent.matches(&format!("{selector} {number}.")).count();
             assert_eq!(count, usize::from(selector == ">busy"), "{sent}");
         }
