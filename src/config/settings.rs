@@ -160,7 +160,7 @@ settings! { written;
         /// Messages a second that the clients of one principal may publish at this node; further ones wait.
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// Retained messages a second that this node sends to the new subscriptions of one principal; further ones wait.
-        retained_rate_max: u32 = 200_000, from 128 => 100_000_000;
+        retained_rate_max: u32 = 100_000, from 128 => 100_000_000;
         /// Topics in the cluster that the messages and wills of one principal may have added.
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
         /// Filters that begin with a wildcard, in all sessions of one principal.
