@@ -194,13 +194,34 @@ class Filters(Case):
 
 
 class RetainedBeginnings(Case):
-    def first_of_three(self) -> tuple[Client, p.Packet]:
+    def first_of_three(self, client: Client | None = None) -> tuple[Client, p.Packet]:
         """A subscriber whose other retained messages wait for its acknowledgement."""
         sender = self.client()
         for number in range(3):
             sender.publish(f"{self.topic}/{number}", retain=True)
-        client = self.subscriber(f"{self.topic}/#", 1, receive_max=1)
+        client = client or self.client(receive_max=1)
+        client.subscribe(f"{self.topic}/#", 1)
         return client, client.message()
+
+    def test_unfinished_retained_messages_include_later_values_with_qos_0(self) -> None:
+        self.first_of_three(self.lasting(receive_max=1))[0].drop()
+        sender = self.client()
+        for payload, qos, retain in ("queued", 1, True), ("replaced", 0, True), ("new", 0, True), ("live", 0, False):
+            sender.publish(f"{self.topic}/1", payload, qos, retain=retain)
+        sender.publish(f"{self.topic}/2", "", 0, retain=True)
+        sender.drain()
+        found = [(message.payload, message.qos, message.retain) for message in self.lasting(True).drain()]
+        self.assertEqual(found, [(b"x", 1, True), (b"queued", 1, False), (b"new", 0, True)])
+
+    def test_finished_retained_messages_exclude_later_values_with_qos_0(self) -> None:
+        client, first = self.first_of_three(self.lasting())
+        for message in [first, *client.drain()]:
+            client.acknowledge(message)
+        client.leave()
+        sender = self.client()
+        sender.publish(f"{self.topic}/1", "new", 0, retain=True)
+        sender.drain()
+        self.assertEqual(self.lasting(True).payloads(), [])
 
     def test_retained_messages_end_with_their_subscription(self) -> None:
         client, first = self.first_of_three()

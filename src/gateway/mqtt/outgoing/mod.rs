@@ -4,6 +4,7 @@ mod ledger;
 mod packets;
 pub(super) mod record;
 mod remainder;
+mod resumed;
 mod retained;
 mod sender;
 pub(super) mod subscriptions;
@@ -21,6 +22,7 @@ use self::ledger::Ledger;
 use self::packets::{Addressed, Packets};
 use self::record::{Message, NEVER, Record, ValueRecord};
 use self::remainder::Redelivery;
+use self::resumed::ResumedBeginnings;
 use self::retained::{Beginning, Retained};
 use self::sender::Sender;
 use self::subscriptions::{Subscriptions, Wanted};
@@ -66,6 +68,8 @@ pub(super) enum Pause {
 struct Beginnings {
     waiting: VecDeque<Beginning>,
     current: Option<Box<Retained>>,
+    /// Kept until the events have passed the start of this connection.
+    resumed: Option<Box<ResumedBeginnings>>,
     /// The newest command that has made or renewed a subscription.
     newest: Index,
 }
@@ -140,6 +144,7 @@ impl Outgoing {
         if let Some((messaging, session)) = lasting.zip(view.session(welcome.session)) {
             new.interest = Arc::new(context.interest_of(view, session));
             new.restore(messaging);
+            new.beginnings.resumed = ResumedBeginnings::new(&new.beginnings.waiting, resumed_at);
         }
         new
     }
@@ -286,7 +291,7 @@ impl Outgoing {
 
     /// The receipts that are recorded now; `None` if the session needs none.
     pub(super) fn take_receipts(&mut self) -> Option<Receipts> {
-        let Beginnings { waiting, current, newest } = &self.beginnings;
+        let Beginnings { waiting, current, newest, .. } = &self.beginnings;
         let first = current.as_ref().map(|walk| &walk.subscription).or_else(|| waiting.front());
         let retained = first.map_or(*newest, |first| Index(first.renewed.0.saturating_sub(1)));
         self.sender.window.take_receipts(retained)
@@ -413,6 +418,14 @@ impl Outgoing {
             metrics::mqtt_topic_hidden();
             return true;
         };
+        self.beginnings.resumed.take_if(|resumed| resumed.until < position);
+        if let Some(resumed) = &self.beginnings.resumed
+            && let Some((addressed, source)) =
+                resumed.message(&self.context, &self.subscriptions, &name, position.index, value)
+        {
+            return self.sender.takes_more(output)
+                && self.sender.send(output, addressed, source, now_ms);
+        }
         let ledger = self.sender.window.ledger.as_ref();
         let may_be_repeated = ledger.is_some_and(|it| position <= it.repeats_until);
         let is_own = value.sender == self.session;

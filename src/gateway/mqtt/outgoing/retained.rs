@@ -26,7 +26,7 @@ const VISITS_PER_MESSAGE: usize = PAGE_VISITS / RETAINED_PER_TURN as usize;
 const RETAINED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A subscription that begins with the retained messages.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Beginning {
     /// The request that has asked for them; `None`: that was on an earlier connection.
     pub(super) request: Option<u64>,
