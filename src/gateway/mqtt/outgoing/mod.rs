@@ -1,5 +1,6 @@
 //! A session's events as messages for its client, and the retained messages of new subscriptions among them.
 
+mod in_flight;
 mod ledger;
 mod packets;
 pub(super) mod record;

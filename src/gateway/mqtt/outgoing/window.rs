@@ -1,7 +1,6 @@
 //! The messages on their way to one client: its Receive Maximum, packet identifiers, and the steps of QoS 1 and 2. Pure.
 
-use std::collections::BTreeMap;
-
+use super::in_flight::InFlight;
 use super::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use crate::domain::id::{Index, Position};
 use crate::domain::limits::EXCHANGES_MAX;
@@ -71,7 +70,7 @@ enum Bound {
 pub(in crate::gateway::mqtt) struct Window {
     in_flight_max: usize,
     /// The step that is expected of the client for each packet identifier.
-    in_flight: BTreeMap<u16, (Step, Bound)>,
+    in_flight: InFlight<(Step, Bound)>,
     last_id: u16,
     /// `None` if the session ends with its connection, and shares no subscription.
     pub(super) ledger: Option<Box<Ledger>>,
@@ -138,7 +137,7 @@ impl Window {
         let ledger = self.ledger.as_deref();
         let earlier = ledger.filter(|ledger| position <= ledger.resumed_at);
         let is_unmet =
-            |it: &Exchange| it.stage == Stage::Sent && !self.in_flight.contains_key(&it.number);
+            |it: &Exchange| it.stage == Stage::Sent && !self.in_flight.contains(it.number);
         let mut exchanges = earlier.into_iter().flat_map(|ledger| &ledger.exchanges);
         if let Some(former) = exchanges
             .find(|it| (it.position, it.copy) == (position, copy) && (is_event || is_unmet(it)))
@@ -155,7 +154,7 @@ impl Window {
             (Qos::AtMostOnce, _) => return Ok(Ticket::AT_MOST_ONCE),
             (Qos::AtLeastOnce, Some(ledger)) if is_event => {
                 let packet_id = positional_id(position, copy);
-                if self.in_flight.contains_key(&packet_id) {
+                if self.in_flight.contains(packet_id) {
                     return Err(Withheld::Waits);
                 }
                 (packet_id, position <= ledger.repeats_until)
@@ -177,7 +176,7 @@ impl Window {
             self.last_id = next;
             let is_recorded =
                 self.ledger.as_mut().is_some_and(|it| it.open_exchange(next).is_some());
-            if !is_recorded && !self.in_flight.contains_key(&next) {
+            if !is_recorded && !self.in_flight.contains(next) {
                 return next;
             }
         }
@@ -218,7 +217,7 @@ impl Window {
         let is_passed =
             |it: &&Exchange| it.position <= ledger.handled || it.position.ordinal == u32::MAX;
         let sent = ledger.exchanges.iter().filter(|it| it.stage == Stage::Sent).filter(is_passed);
-        let unmet = sent.map(|it| it.number).filter(|number| !self.in_flight.contains_key(number));
+        let unmet = sent.map(|it| it.number).filter(|number| !self.in_flight.contains(*number));
         for number in unmet.collect::<Vec<_>>() {
             self.advance(number, Stage::Received);
         }
@@ -231,7 +230,7 @@ impl Window {
             return;
         };
         exchange.stage = stage;
-        self.unmet -= usize::from(self.in_flight.remove(&number).is_none());
+        self.unmet -= usize::from(self.in_flight.remove(number).is_none());
         ledger.settled();
         if stage == Stage::Received {
             self.in_flight.insert(number, (Step::Completed, Bound::None));
@@ -259,10 +258,10 @@ impl Window {
             }
             return None;
         }
-        let expected = self.in_flight.get(&packet_id).map(|(step, _)| *step);
+        let expected = self.in_flight.get(packet_id).map(|(step, _)| *step);
         if !is_receipt {
             if expected == Some(step) {
-                self.in_flight.remove(&packet_id);
+                self.in_flight.remove(packet_id);
                 self.ledger.iter_mut().for_each(|ledger| ledger.settled());
             }
             return None;
@@ -289,7 +288,7 @@ impl Window {
 }
 
 /// The position up to which no event has to be sent again.
-fn acknowledged_until(in_flight: &BTreeMap<u16, (Step, Bound)>, ledger: &Ledger) -> Position {
+fn acknowledged_until(in_flight: &InFlight<(Step, Bound)>, ledger: &Ledger) -> Position {
     in_flight.values().fold(ledger.handled, |least, (_, bound)| match bound {
         Bound::Position(before) => least.min(*before),
         _ => least,
