@@ -31,7 +31,7 @@ impl<T> InFlight<T> {
     /// Adds or replaces.
     pub(super) fn insert(&mut self, packet_id: u16, value: T) {
         match self.search(packet_id) {
-            Ok(place) => self.0[place].1 = value,
+            Ok(place) => self.0.get_mut(place).expect("the search has found it").1 = value,
             Err(place) if place == self.0.len() => self.0.push_back((packet_id, value)),
             Err(place) => self.0.insert(place, (packet_id, value)),
         }
