@@ -213,6 +213,39 @@ class RetainedBeginnings(Case):
         found = [(message.payload, message.qos, message.retain) for message in self.lasting(True).drain()]
         self.assertEqual(found, [(b"x", 1, True), (b"queued", 1, False), (b"new", 0, True)])
 
+    def test_retain_handling_1_keeps_unfinished_retained_messages_and_adds_none(self) -> None:
+        client = self.first_of_three(self.lasting(receive_max=1))[0]
+        client.subscribe(f"{self.topic}/#", 0x11)
+        client.drop()
+        client = self.lasting(True)
+        for message in [client.message() for _ in range(3)]:
+            client.acknowledge(message)
+        client.subscribe(f"{self.topic}/#", 0x11)
+        self.assertEqual(client.payloads(), [])
+        client.leave()
+        self.assertEqual(self.lasting(True).payloads(), [])
+
+    def test_unfinished_retained_messages_end_with_the_newest_value(self) -> None:
+        client, sender = self.lasting(receive_max=1), self.client()
+        client.subscribe(self.topic, 1)
+        sender.publish(self.topic, "old", retain=True)
+        client.message()
+        sender.publish(self.topic, "new", 0, retain=True)
+        sender.drain()
+        client.subscribe(self.topic, 1)
+        client.drop()
+        self.assertEqual(self.lasting(True).payloads()[-2:], ["old", "new"])
+
+    def test_later_values_with_qos_0_follow_the_options_of_all_unfinished_subscriptions(self) -> None:
+        client = self.first_of_three(self.lasting(receive_max=1))[0]
+        for number, name, options in (1, "+", 1), (2, "2", 1), (3, "2/#", 0x05):
+            client.subscribe(f"{self.topic}/{name}", options, subscription_ids=[number])
+        client.publish(f"{self.topic}/2", "own", 0, retain=True)
+        client.publish(f"{self.topic}-other")
+        client.drop()
+        found = [message.properties for message in self.lasting(True).drain() if message.payload == b"own"]
+        self.assertEqual(found, [{"subscription_ids": [1, 2]}])
+
     def test_finished_retained_messages_exclude_later_values_with_qos_0(self) -> None:
         client, first = self.first_of_three(self.lasting())
         for message in [first, *client.drain()]:

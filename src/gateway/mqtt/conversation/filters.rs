@@ -56,10 +56,17 @@ impl Conversation {
         for (filter, mut options) in filters {
             let (is_shared, is_known) =
                 (names::is_shared(&filter), self.outgoing.subscriptions.has(&filter));
+            let awaits_retained = options.retain_handling == RetainHandling::IfNew
+                && self.outgoing.awaits_retained(&filter);
             options.retain_handling = match options.retain_handling {
                 RetainHandling::IfNew if !is_known && !is_shared => RetainHandling::Always,
                 RetainHandling::Always if !is_shared => RetainHandling::Always,
                 _ => RetainHandling::Never,
+            };
+            // A renewal asks for no further retained messages, but must not cancel those that are not acknowledged.
+            let recorded = match awaits_retained {
+                true => FilterOptions { retain_handling: RetainHandling::Always, ..options },
+                false => options,
             };
             let selector = names::without_share(&filter).and_then(names::selector_of);
             let (action, join) = match selector.as_deref() {
@@ -71,7 +78,7 @@ impl Conversation {
                     let with = |is_member| {
                         Action::of(Command::Subscribe(Subscribe {
                             name: filter.clone(),
-                            wanted: Some((selector.to_owned(), stored(options, is_member))),
+                            wanted: Some((selector.to_owned(), stored(recorded, is_member))),
                             keeps_ended: false,
                             unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
                         }))

@@ -145,7 +145,8 @@ impl Outgoing {
         if let Some((messaging, session)) = lasting.zip(view.session(welcome.session)) {
             new.interest = Arc::new(context.interest_of(view, session));
             new.restore(messaging);
-            new.beginnings.resumed = ResumedBeginnings::new(&new.beginnings.waiting, resumed_at);
+            new.beginnings.resumed =
+                ResumedBeginnings::new(new.session, &new.beginnings.waiting, resumed_at);
         }
         new
     }
@@ -156,7 +157,7 @@ impl Outgoing {
         for (filter, subscription) in all {
             let (mut options, renewed) =
                 (subscriptions::restored(subscription.options.of_front), subscription.renewed);
-            if renewed <= messaging.receipts().retained || options.qos == Qos::AtMostOnce {
+            if !subscriptions::awaits_retained(messaging, subscription) {
                 options.retain_handling = RetainHandling::Never;
             }
             let filter = given_name(filter);
@@ -195,6 +196,15 @@ impl Outgoing {
             self.sender.window.ledger.get_or_insert_with(|| Box::new(new()));
             self.remainder_due = Some(self.context.clock.now() + REMAINDER_INTERVAL);
         }
+    }
+
+    /// Whether the log has no receipt for the retained messages of a subscription.
+    pub(super) fn awaits_retained(&self, filter: &str) -> bool {
+        let view = self.context.replication.view();
+        let Some(messaging) = view.sessions().messaging(self.session) else { return false };
+        messaging
+            .subscription(filter)
+            .is_some_and(|it| subscriptions::awaits_retained(messaging, it))
     }
 
     /// Whether a subscription that ends now may have messages that another connection or member has to deliver.

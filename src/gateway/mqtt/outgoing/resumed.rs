@@ -10,7 +10,7 @@ use super::record::ValueRecord;
 use super::retained::Beginning;
 use super::subscriptions::Subscriptions;
 use super::window::Source;
-use crate::domain::id::{Index, Position};
+use crate::domain::id::{Index, Position, SessionId};
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::mqtt::codec::Qos;
@@ -18,6 +18,7 @@ use crate::gateway::mqtt::names;
 
 #[derive(Debug)]
 pub(super) struct ResumedBeginnings {
+    session: SessionId,
     unfinished: VecDeque<Beginning>,
     /// Where this connection begins in the log.
     pub(super) until: Position,
@@ -25,8 +26,13 @@ pub(super) struct ResumedBeginnings {
 
 impl ResumedBeginnings {
     /// `None` without unfinished subscriptions.
-    pub(super) fn new(unfinished: &VecDeque<Beginning>, until: Position) -> Option<Box<Self>> {
-        (!unfinished.is_empty()).then(|| Box::new(Self { unfinished: unfinished.clone(), until }))
+    pub(super) fn new(
+        session: SessionId,
+        unfinished: &VecDeque<Beginning>,
+        until: Position,
+    ) -> Option<Box<Self>> {
+        (!unfinished.is_empty())
+            .then(|| Box::new(Self { session, unfinished: unfinished.clone(), until }))
     }
 
     /// The retained message in place of an event of the command `version`, if its topic still has that value.
@@ -46,13 +52,15 @@ impl ResumedBeginnings {
         if context.replication.view().topic_at(&path)?.version() != version {
             return None;
         }
-        let Beginning { renewed, options, .. } = self.unfinished.iter().find(|it| {
-            it.renewed < version
+        // Also a value that the walk has sent: older events may have followed it.
+        let wanting = self.unfinished.iter().filter(|it| {
+            !(it.options.no_local && value.sender == self.session && it.renewed < version)
                 && names::matches(&it.filter, name)
                 && subscriptions.lasts_since(&it.filter, it.renewed)
-        })?;
-        let subscription_ids = options.subscription_id.into_iter().collect();
+        });
+        let renewed = wanting.clone().next()?.renewed;
+        let subscription_ids = wanting.filter_map(|it| it.options.subscription_id).collect();
         let addressed = Addressed { name, retain: true, subscription_ids, message };
-        Some((addressed, Source::Retained { version, renewed: *renewed }))
+        Some((addressed, Source::Retained { version, renewed }))
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::packets::Addressed;
 use super::record::{Message, ValueRecord};
 use crate::domain::id::Index;
-use crate::domain::session::messaging::{SubscriptionOptions, ended_name};
+use crate::domain::session::messaging::{self, Messaging, SubscriptionOptions, ended_name};
 use crate::gateway::mqtt::codec::{FilterOptions, Qos, RetainHandling};
 use crate::gateway::mqtt::names;
 
@@ -92,6 +92,13 @@ pub(super) fn restored(of_front: u64) -> FilterOptions {
         retain_handling: if has(4) { RetainHandling::Always } else { RetainHandling::Never },
         subscription_id: Some((of_front >> 32) as u32).filter(|number| *number > 0),
     }
+}
+
+/// Whether the next connection would begin a stored subscription with its retained messages.
+pub(super) fn awaits_retained(messaging: &Messaging, stored: &messaging::Subscription) -> bool {
+    stored.renewed > messaging.receipts().retained
+        && stored.options.is_queued
+        && restored(stored.options.of_front).retain_handling == RetainHandling::Always
 }
 
 impl Subscriptions {
