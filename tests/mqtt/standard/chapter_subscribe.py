@@ -225,6 +225,15 @@ class RetainedBeginnings(Case):
         client.leave()
         self.assertEqual(self.lasting(True).payloads(), [])
 
+    def test_unfinished_retained_messages_survive_a_killed_node(self) -> None:
+        self.use_own_nodes(1)
+        client = self.first_of_three(self.lasting(receive_max=1))[0]
+        client.subscribe(f"{self.topic}/#", 0x11)
+        client.publish(f"{self.topic}/2", "new", 0, retain=True)
+        client.publish(f"{self.topic}-other")
+        self.restart(0)
+        self.assertEqual(self.lasting(True).payloads(), ["x", "x", "new"])
+
     def test_unfinished_retained_messages_end_with_the_newest_value(self) -> None:
         client, sender = self.lasting(receive_max=1), self.client()
         client.subscribe(self.topic, 1)
