@@ -225,6 +225,13 @@ class RetainedBeginnings(Case):
         client.leave()
         self.assertEqual(self.lasting(True).payloads(), [])
 
+    def test_retain_handling_1_doubles_no_waiting_message(self) -> None:
+        client = self.first_of_three(self.lasting(receive_max=1))[0]
+        self.client().publish(f"{self.topic}/2", "new", retain=True)
+        client.subscribe(f"{self.topic}/#", 0x11)
+        client.drop()
+        self.assertEqual(self.lasting(True).payloads(), ["x", "x", "new"])
+
     def test_unfinished_retained_messages_survive_a_killed_node(self) -> None:
         self.use_own_nodes(1)
         client = self.first_of_three(self.lasting(receive_max=1))[0]

@@ -1,11 +1,15 @@
 //! SUBSCRIBE and UNSUBSCRIBE: a command for each filter, and one answer for all.
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 
 use super::{Conversation, Purpose};
 use crate::domain::command::{Command, Subscribe};
 use crate::domain::id::Index;
-use crate::gateway::mqtt::codec::{FilterOptions, Reason, RetainHandling, ServerPacket, Violation};
+use crate::gateway::mqtt::codec::{
+    FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation,
+};
 use crate::gateway::mqtt::commands::Action;
 use crate::gateway::mqtt::names;
 use crate::gateway::mqtt::outgoing::subscriptions::stored;
@@ -17,6 +21,8 @@ use crate::protocol::ErrorCode;
 pub(in crate::gateway::mqtt) enum FilterPurpose {
     /// One reason of SUBACK; with the action that makes a new shared subscription a member of its group.
     Subscribe(String, FilterOptions, Option<Action>),
+    /// One reason of SUBACK, for a subscription that stays as it is.
+    Unchanged(Qos),
     /// The reason at this place changes if that action is refused.
     Join(String, usize),
     /// One reason of UNSUBACK.
@@ -53,20 +59,23 @@ impl Conversation {
         if filters.iter().any(|(filter, options)| options.no_local && names::is_shared(filter)) {
             return Err(Violation::of_protocol("a shared subscription has the option No Local"));
         }
+        let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
+            // A command would cancel the retained messages that are not acknowledged.
+            if options.retain_handling == RetainHandling::IfNew
+                && !changed.contains(&filter)
+                && self.outgoing.awaits_retained(&filter, options)
+            {
+                self.for_filter(Action::Decided(Ok(())), FilterPurpose::Unchanged(options.qos));
+                continue;
+            }
+            changed.insert(filter.clone());
             let (is_shared, is_known) =
                 (names::is_shared(&filter), self.outgoing.subscriptions.has(&filter));
-            let awaits_retained = options.retain_handling == RetainHandling::IfNew
-                && self.outgoing.awaits_retained(&filter);
             options.retain_handling = match options.retain_handling {
                 RetainHandling::IfNew if !is_known && !is_shared => RetainHandling::Always,
                 RetainHandling::Always if !is_shared => RetainHandling::Always,
                 _ => RetainHandling::Never,
-            };
-            // A renewal asks for no further retained messages, but must not cancel those that are not acknowledged.
-            let recorded = match awaits_retained {
-                true => FilterOptions { retain_handling: RetainHandling::Always, ..options },
-                false => options,
             };
             let selector = names::without_share(&filter).and_then(names::selector_of);
             let (action, join) = match selector.as_deref() {
@@ -78,7 +87,7 @@ impl Conversation {
                     let with = |is_member| {
                         Action::of(Command::Subscribe(Subscribe {
                             name: filter.clone(),
-                            wanted: Some((selector.to_owned(), stored(recorded, is_member))),
+                            wanted: Some((selector.to_owned(), stored(options, is_member))),
                             keeps_ended: false,
                             unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
                         }))
@@ -149,6 +158,7 @@ impl Conversation {
             (FilterPurpose::Subscribe(..) | FilterPurpose::Unsubscribe { .. }, Err(reason)) => {
                 reasons.push(reason)
             }
+            (FilterPurpose::Unchanged(qos), _) => reasons.push(Reason(qos as u8)),
             (FilterPurpose::Join(..), Ok(())) => {}
             (FilterPurpose::Join(filter, place), Err(reason)) => {
                 reasons.get_mut(place).into_iter().for_each(|granted| *granted = reason);

@@ -198,12 +198,14 @@ impl Outgoing {
         }
     }
 
-    /// Whether the log has no receipt for the retained messages of a subscription.
-    pub(super) fn awaits_retained(&self, filter: &str) -> bool {
+    /// Whether the log has no receipt for the retained messages of a subscription with these options.
+    pub(super) fn awaits_retained(&self, filter: &str, options: FilterOptions) -> bool {
+        let options = FilterOptions { retain_handling: RetainHandling::Always, ..options };
         let view = self.context.replication.view();
         let Some(messaging) = view.sessions().messaging(self.session) else { return false };
         messaging
             .subscription(filter)
+            .filter(|it| it.options == subscriptions::stored(options, false))
             .is_some_and(|it| subscriptions::awaits_retained(messaging, it))
     }
 
