@@ -5,10 +5,10 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { describe, test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 
-import { connect } from '../../src/client/javascript/quorate.mjs';
+import { connect } from '../../clients/javascript/quorate.mjs';
 import { FakeNode } from './fake_node.mjs';
 
-const CLIENT = new URL('../../src/client/javascript/quorate.mjs', import.meta.url);
+const CLIENT = new URL('../../clients/javascript/quorate.mjs', import.meta.url);
 const SELECTOR_CASES = new URL('../language/selector_cases/', import.meta.url);
 
 /** Runs a test with a session on a node. */

@@ -11,7 +11,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { connect } from '../../src/client/javascript/quorate.mjs';
+import { connect } from '../../clients/javascript/quorate.mjs';
 import { isAfter } from './positions.mjs';
 
 const { QUORATE_URLS, QUORATE_PRINCIPAL = 'admin', QUORATE_PASSWORD, QUORATE_SECONDS = '20' } = process.env;

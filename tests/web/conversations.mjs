@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
 import { describe, test } from 'node:test';
 
-import { connect } from '../../src/client/javascript/quorate.mjs';
+import { connect } from '../../clients/javascript/quorate.mjs';
 import { FakeNode } from './fake_node.mjs';
 
 const FOLDER = new URL('../fixtures/protocol/conversations/', import.meta.url);

@@ -5,11 +5,13 @@ import { load } from './browser.mjs';
 const { browser, nodeBuiltin: node } = load('globals');
 
 export default [
+  // Links to the files of clients/javascript.
+  { ignores: ['src/gateway/web/client/'] },
   load('@eslint/js').configs.recommended,
   // A member beside `...rest` is named to leave it out.
   { rules: { 'no-unused-vars': ['error', { ignoreRestSiblings: true }] } },
-  { files: ['src/**/*.mjs'], languageOptions: { globals: browser } },
-  { files: ['src/client/**/*.mjs'], languageOptions: { globals: { Buffer: 'readonly' } } },
+  { files: ['src/**/*.mjs', 'clients/**/*.mjs'], languageOptions: { globals: browser } },
+  { files: ['clients/**/*.mjs'], languageOptions: { globals: { Buffer: 'readonly' } } },
   { files: ['tests/**/*.mjs'], languageOptions: { globals: node } },
   // These have functions that run in the page.
   { files: ['tests/web/console/{load,run,values}.mjs'], languageOptions: { globals: { ...browser, axe: 'readonly' } } },

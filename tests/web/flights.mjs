@@ -15,7 +15,7 @@ const { QUORATE_PROGRAM, QUORATE_PASSWORD, QUORATE_WEB } = process.env;
 const FILE = 'tests/data/flights-2013-01.ndjson.gz';
 /** Updates a second: the file lasts for a minute. */
 const RATE = '1400';
-const CLIENT = new URL('../../src/client/javascript/quorate.mjs', import.meta.url).href;
+const CLIENT = new URL('../../clients/javascript/quorate.mjs', import.meta.url).href;
 
 /** Follows all topics up to the one named `end`. It runs here and in the page, so it uses nothing else of this file. */
 async function follow({ client, urls, options }) {

@@ -10,7 +10,7 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { setTimeout as pause } from 'node:timers/promises';
 
-import { connect } from '../../src/client/javascript/quorate.mjs';
+import { connect } from '../../clients/javascript/quorate.mjs';
 import { launch } from './browser.mjs';
 import { Writer } from './console/values.mjs';
 

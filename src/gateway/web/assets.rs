@@ -32,13 +32,13 @@ struct Asset {
     bytes: &'static [u8],
 }
 
-/// `PATH MEDIA_TYPE FILE;`, the file below `src/`.
+/// `PATH MEDIA_TYPE FILE;`, the file in this folder. Those in `client/` are links to `clients/javascript`.
 macro_rules! assets {
     ($($path:literal $media_type:ident $file:literal;)+) => {
         static ASSETS: &[Asset] = &[$(Asset {
             path: $path,
             media_type: $media_type,
-            bytes: include_bytes!(concat!("../../", $file)),
+            bytes: include_bytes!($file),
         }),+];
 
         #[cfg(test)]
@@ -47,29 +47,29 @@ macro_rules! assets {
 }
 
 assets! {
-    "/" HTML "gateway/web/console/index.html";
-    "/client/quorate.d.ts" TEXT "client/javascript/quorate.d.ts";
-    "/client/quorate.mjs" SCRIPT "client/javascript/quorate.mjs";
-    "/console/app.mjs" SCRIPT "gateway/web/console/app.mjs";
-    "/console/pages/acts.mjs" SCRIPT "gateway/web/console/pages/acts.mjs";
-    "/console/pages/log.mjs" SCRIPT "gateway/web/console/pages/log.mjs";
-    "/console/pages/metrics.mjs" SCRIPT "gateway/web/console/pages/metrics.mjs";
-    "/console/pages/network.mjs" SCRIPT "gateway/web/console/pages/network.mjs";
-    "/console/pages/security.mjs" SCRIPT "gateway/web/console/pages/security.mjs";
-    "/console/pages/sessions.mjs" SCRIPT "gateway/web/console/pages/sessions.mjs";
-    "/console/pages/settings.mjs" SCRIPT "gateway/web/console/pages/settings.mjs";
-    "/console/pages/topic.mjs" SCRIPT "gateway/web/console/pages/topic.mjs";
-    "/console/pages/topics.mjs" SCRIPT "gateway/web/console/pages/topics.mjs";
-    "/console/parts/chart.mjs" SCRIPT "gateway/web/console/parts/chart.mjs";
-    "/console/parts/dialog.mjs" SCRIPT "gateway/web/console/parts/dialog.mjs";
-    "/console/parts/dom.mjs" SCRIPT "gateway/web/console/parts/dom.mjs";
-    "/console/parts/records.mjs" SCRIPT "gateway/web/console/parts/records.mjs";
-    "/console/parts/route.mjs" SCRIPT "gateway/web/console/parts/route.mjs";
-    "/console/parts/samples.mjs" SCRIPT "gateway/web/console/parts/samples.mjs";
-    "/console/parts/table.mjs" SCRIPT "gateway/web/console/parts/table.mjs";
-    "/console/parts/tree.mjs" SCRIPT "gateway/web/console/parts/tree.mjs";
-    "/console/parts/value.mjs" SCRIPT "gateway/web/console/parts/value.mjs";
-    "/console/style.css" STYLE "gateway/web/console/style.css";
+    "/" HTML "console/index.html";
+    "/client/quorate.d.ts" TEXT "client/quorate.d.ts";
+    "/client/quorate.mjs" SCRIPT "client/quorate.mjs";
+    "/console/app.mjs" SCRIPT "console/app.mjs";
+    "/console/pages/acts.mjs" SCRIPT "console/pages/acts.mjs";
+    "/console/pages/log.mjs" SCRIPT "console/pages/log.mjs";
+    "/console/pages/metrics.mjs" SCRIPT "console/pages/metrics.mjs";
+    "/console/pages/network.mjs" SCRIPT "console/pages/network.mjs";
+    "/console/pages/security.mjs" SCRIPT "console/pages/security.mjs";
+    "/console/pages/sessions.mjs" SCRIPT "console/pages/sessions.mjs";
+    "/console/pages/settings.mjs" SCRIPT "console/pages/settings.mjs";
+    "/console/pages/topic.mjs" SCRIPT "console/pages/topic.mjs";
+    "/console/pages/topics.mjs" SCRIPT "console/pages/topics.mjs";
+    "/console/parts/chart.mjs" SCRIPT "console/parts/chart.mjs";
+    "/console/parts/dialog.mjs" SCRIPT "console/parts/dialog.mjs";
+    "/console/parts/dom.mjs" SCRIPT "console/parts/dom.mjs";
+    "/console/parts/records.mjs" SCRIPT "console/parts/records.mjs";
+    "/console/parts/route.mjs" SCRIPT "console/parts/route.mjs";
+    "/console/parts/samples.mjs" SCRIPT "console/parts/samples.mjs";
+    "/console/parts/table.mjs" SCRIPT "console/parts/table.mjs";
+    "/console/parts/tree.mjs" SCRIPT "console/parts/tree.mjs";
+    "/console/parts/value.mjs" SCRIPT "console/parts/value.mjs";
+    "/console/style.css" STYLE "console/style.css";
 }
 
 /// A route for each file.
@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn every_file_of_the_client_and_the_console_is_served() {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        for folder in ["client/javascript", "gateway/web/console"] {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/gateway/web");
+        for folder in ["client", "console"] {
             for file in files_below(&source.join(folder)) {
                 let is_served = FILES.iter().any(|served| file.ends_with(served));
                 assert!(is_served, "{file} is not in the table of assets.rs");

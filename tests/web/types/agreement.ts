@@ -1,7 +1,7 @@
 // The check that `quorate.mjs` is what `quorate.d.ts` declares: a line here is an error if it is not.
 
-import type * as Declared from '../../../src/client/javascript/quorate.d.ts';
-import type * as Source from '../../../src/client/javascript/quorate.mjs';
+import type * as Declared from '../../../clients/javascript/quorate.d.ts';
+import type * as Source from '../../../clients/javascript/quorate.mjs';
 
 type Fits<Type extends Wanted, Wanted> = Type;
 

@@ -1,6 +1,6 @@
 // Types inside of `quorate.mjs`. They are global, so that the served file imports nothing.
 
-import type * as Declared from '../../../src/client/javascript/quorate.d.ts';
+import type * as Declared from '../../../clients/javascript/quorate.d.ts';
 
 declare global {
   type Timer = ReturnType<typeof setTimeout> | undefined;

@@ -1,0 +1,1 @@
+../../../../clients/javascript/quorate.d.ts
