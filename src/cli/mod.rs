@@ -23,6 +23,9 @@ use clap::{Parser, Subcommand};
 
 use crate::supervisor::ExitCode;
 
+/// Flights and meteorological readings of New York's airports in January 2013 (CC0).
+const FLIGHTS: &[u8] = include_bytes!("../../tests/data/flights-2013-01.ndjson.gz");
+
 /// The build of a release names its commit.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("QUORATE_COMMIT") {
     Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
@@ -127,7 +130,7 @@ pub fn main() -> std::process::ExitCode {
     let result = match arguments.command {
         Subcommands::Run(arguments) => nodes::run::run(arguments),
         Subcommands::Dev(arguments) => nodes::dev::run(arguments),
-        Subcommands::Demo(arguments) => nodes::demo::run(arguments),
+        Subcommands::Demo(arguments) => nodes::demo::run(arguments, FLIGHTS),
         Subcommands::Chaos(arguments) => nodes::chaos::run(arguments),
         Subcommands::Node(arguments) => nodes::control::run(&arguments),
         Subcommands::Topics(arguments) => topics::run(arguments),

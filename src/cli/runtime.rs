@@ -1,15 +1,18 @@
 //! The async runtime of the client-side subcommands, and the signals that end them.
 
 use std::future::Future;
+use std::io::{self, Read as _};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::FutureExt as _;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 
 use super::output;
 use crate::clock::Clock;
+use crate::supervisor::Supervisor;
 
 /// After this time a command prints that it waits, and again at this interval.
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
@@ -90,6 +93,23 @@ pub(super) async fn stop_signal() {
         // Without a handler SIGTERM ends the process anyway.
         Err(_) => drop(tokio::signal::ctrl_c().await),
     }
+}
+
+/// Completes when standard input ends; its content is discarded.
+pub(super) async fn end_of_stdin() {
+    let (ended, end) = oneshot::channel::<()>();
+    // A separate thread: a read cannot be cancelled, and must not delay the end of the process.
+    let started = Supervisor::new("parent").spawn_thread("standard input", move |_| {
+        let _ended = ended;
+        let mut buffer = [0_u8; 256];
+        // An input that cannot be read has ended.
+        while io::stdin().read(&mut buffer).is_ok_and(|read| read > 0) {}
+    });
+    if started.is_err() {
+        return std::future::pending().await;
+    }
+    // The sender is only ever dropped.
+    let _ = end.await;
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::settings::{LogFormat, OnQuorumLoss, StartWhen, known_keys};
+use super::settings::{LogFormat, OnQuorumLoss, StartWhen};
 use super::{NodeSettings, RunFlags};
 
 const DESIGN: &str = r#"
@@ -372,32 +372,3 @@ fn a_file_that_is_not_there_is_named() {
     assert!(error.unwrap_err().to_string().contains("cannot read /nowhere/node.toml"));
 }
 
-/// Every setting has an effect: the node hands it to the part that it belongs to.
-#[test]
-fn every_setting_has_a_reader() {
-    fn source(path: &Path) -> String {
-        match std::fs::read_dir(path) {
-            Ok(files) => files.map(|file| source(&file.unwrap().path())).collect(),
-            Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
-        }
-    }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut readers =
-        ["node", "cli/nodes", "gateway/mqtt"].map(|folder| source(&root.join(folder))).concat();
-    // The gateway has the section whole.
-    for rest in source(&root.join("gateway")).split("limits.configured.").skip(1) {
-        readers.extend("limits.".chars().chain(rest.chars().take(64)));
-    }
-    readers.retain(|letter| !letter.is_whitespace());
-    // `quorum` is not read where `quorum_timeout` is.
-    let is_read = |key: &str| {
-        // A section may be passed on by itself.
-        let key = if key.contains('.') { key.to_owned() } else { format!("settings.{key}") };
-        let mut found = readers.match_indices(&key);
-        found.any(|(at, text)| !readers[at + text.len()..].starts_with('_'))
-    };
-    // The three files with certificates are handed on together.
-    for key in known_keys().into_iter().filter(|key| !key.starts_with("tls.")).chain(["tls"]) {
-        assert!(is_read(key), "no part of the node reads {key}");
-    }
-}

@@ -46,6 +46,7 @@ mod context;
 #[cfg(feature = "machine")]
 #[expect(missing_docs, reason = "no interface for applications")]
 pub mod effect;
+pub mod encoding;
 #[cfg(feature = "machine")]
 pub mod fetch;
 #[cfg(feature = "machine")]

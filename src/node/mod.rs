@@ -45,7 +45,7 @@ use self::error::file_error;
 pub use self::files::check;
 pub use self::offline::{
     AcceptedLoss, Backup, BackupError, BackupFileError, Explained, LogDifference, OfflineError,
-    Subject, accept_loss, backup, clear_doubts, compare_logs, explain, is_backup, members, restore,
+    Subject, accept_loss, backup, clear_doubts, compare_logs, explain, members, restore,
     state_after,
 };
 pub(crate) use self::part_settings::workers;

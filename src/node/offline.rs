@@ -100,12 +100,6 @@ pub enum BackupFileError {
     },
 }
 
-/// Whether a file that begins with these bytes, at least eight, is a backup.
-#[must_use]
-pub fn is_backup(head: &[u8]) -> bool {
-    head.starts_with(&quorate_storage::snapshot::format::MAGIC)
-}
-
 /// Writes the state of the cluster that a node's directory belongs to into a new file. With `whole_log`
 /// it includes what is in the log and not known to be committed.
 ///

@@ -10,7 +10,6 @@ macro_rules! refusals {
         /// Why a node closed the connection to another, as both see it: the number is the close
         /// code on the wire and never changes its meaning.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
-        #[non_exhaustive]
         pub enum Refusal {
             $($(#[doc = $doc])+ #[error($text)] $name,)+
         }

@@ -346,31 +346,6 @@ impl Hello {
     }
 }
 
-macro_rules! as_text {
-    ($($name:ident),+) => {
-        $(
-            impl<C> Encode<C> for $name {
-                fn encode<W: Write>(
-                    &self,
-                    encoder: &mut Encoder<W>,
-                    _: &mut C,
-                ) -> Result<(), WriteError<W::Error>> {
-                    encoder.str(self.as_str())?.ok()
-                }
-            }
-
-            impl<'b, C> Decode<'b, C> for $name {
-                fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<Self, ReadError> {
-                    let at = decoder.position();
-                    Self::parse(decoder.str()?).map_err(|error| ReadError::message(error).at(at))
-                }
-            }
-        )+
-    };
-}
-
-as_text!(NodeName, NodeAddress, WebAddress);
-
 #[cfg(test)]
 mod tests {
     use super::*;

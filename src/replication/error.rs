@@ -34,7 +34,6 @@ pub enum ReadError {
 
 /// Leadership has not moved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransferError {
     /// The member does not vote.
     #[error("{successor} is {}, and only voters can lead", with_article(*role))]

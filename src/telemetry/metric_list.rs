@@ -51,7 +51,7 @@ const fn seconds(name: &'static str, help: &'static str) -> Metric {
 /// The side of the node: clients or the other nodes.
 const EDGE: Values = ("edge", &["client", "peer"]);
 /// The error codes of `docs/errors.md`.
-const CODE: Values = (
+pub const CODE: Values = (
     "code",
     &[
         "0", "101", "102", "103", "104", "105", "106", "110", "201", "202", "203", "204", "205",
@@ -87,7 +87,7 @@ const CAUSE: Values = (
     ],
 );
 /// Why a connection between nodes was refused.
-const REFUSAL: Values = (
+pub const REFUSAL: Values = (
     "reason",
     &[
         "certificate",
@@ -491,30 +491,6 @@ mod tests {
             page.lines().filter(|line| line.starts_with("| `quorate_")).collect();
         let expected: Vec<String> = ALL.iter().map(row).collect();
         assert_eq!(found, expected, "the page should have\n{}", expected.join("\n"));
-    }
-
-    /// The entries `Name = NUMBER, "word"…` that a macro of another file is given: numbers and words.
-    fn entries<'a>(source: &'a str, list: &str) -> Vec<(&'a str, &'a str)> {
-        let (_, list) = source.split_once(list).unwrap();
-        let (list, _) = list.split_once("\n}\n").unwrap();
-        let lines = list.lines().filter(|line| !line.trim_start().starts_with("//"));
-        let entry = |line: &'a str| {
-            let (number, word) = line.split_once(" = ")?.1.split_once(", \"")?;
-            Some((number, word.split('"').next()?))
-        };
-        lines.filter_map(entry).collect()
-    }
-
-    #[test]
-    fn every_error_code_and_refusal_has_its_counters() {
-        let codes = entries(include_str!("../protocol/error_code.rs"), "\nerror_codes! {");
-        let codes: Vec<&str> = codes.into_iter().map(|(number, _)| number).collect();
-        assert_eq!(CODE.1, codes);
-        let refusals = entries(include_str!("../peer/error.rs"), "\nrefusals! {");
-        let refusals = refusals.into_iter().map(|(_, label)| label);
-        // The handshake fails before there is a reason in the protocol.
-        let refusals: Vec<&str> = std::iter::once("certificate").chain(refusals).collect();
-        assert_eq!(REFUSAL.1, refusals);
     }
 
     #[test]

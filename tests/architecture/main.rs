@@ -4,6 +4,7 @@
 //! The checker is a function over (path, text) pairs, so the tests in `planted.rs` plant each kind
 //! of offence in a small tree and see it found; the test here runs it over the real one.
 
+mod agreement;
 mod checks;
 mod links;
 mod planted;

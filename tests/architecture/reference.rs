@@ -44,11 +44,11 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("retained messages a second from a node", &["mqtt.retained_rate_max"]),
 ];
 
-fn root() -> &'static Path {
+pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn page(path: &str) -> String {
+pub(crate) fn page(path: &str) -> String {
     fs::read_to_string(root().join(path)).expect("the page exists")
 }
 
@@ -62,7 +62,7 @@ fn rows(text: &str) -> Vec<Vec<String>> {
 }
 
 /// Each key with its default, as `quorate config print` shows them.
-fn defaults() -> Vec<(String, String)> {
+pub(crate) fn defaults() -> Vec<(String, String)> {
     let settings = NodeSettings::load(None, &RunFlags::default()).expect("the defaults are legal");
     let (mut section, mut default) = (String::new(), None);
     let mut found = Vec::new();

@@ -12,6 +12,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
             "config",
             "telemetry",
             "storage::inspect",
+            "storage::snapshot::format::MAGIC",
             "supervisor",
             "transport::tls",
             "transport::certificate",
@@ -76,6 +77,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
 /// What line 1 of the table may use: ids, names, paths, limits.
 pub(crate) const DOMAIN_TYPES: &[&str] = &[
     "domain::constraint::Operator",
+    "domain::encoding",
     "domain::id",
     "domain::node::address",
     "domain::node::feature_level",
@@ -112,7 +114,7 @@ pub(crate) const FLOORS: &[&[&str]] = &[
     &["node"],
     &["outcome"],
     &["topic"],
-    &["selector", "constraint"],
+    &["selector", "constraint", "encoding"],
     &["session"],
     &["security", "effect"],
     &["context"],

@@ -10,7 +10,6 @@ use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 
 use crate::config::text_file::{decode, is_wide, without_mark};
-use crate::node;
 
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -133,7 +132,7 @@ fn begin(mut bytes: Box<dyn Read + Send>) -> io::Result<(Vec<u8>, Box<dyn BufRea
 fn refused(name: &str, head: &[u8]) -> Option<Refused> {
     let name = name.to_owned();
     let compressed = |name, command| Some(Refused::Compressed { name, command });
-    if node::is_backup(head) {
+    if head.starts_with(&quorate_storage::snapshot::format::MAGIC) {
         return Some(Refused::Backup { name });
     }
     match head {

@@ -28,8 +28,6 @@ use crate::supervisor::{ExitCode, Supervisor};
 use super::local_cluster::{LocalCluster, Plan, free_base_port};
 use super::scratch;
 
-/// Flights and meteorological readings of New York's airports in January 2013 (CC0).
-const FLIGHTS: &[u8] = include_bytes!("../../../tests/data/flights-2013-01.ndjson.gz");
 /// The stream is paced to last about so long.
 const STREAM_SECONDS: u64 = 15;
 /// How long after the last acknowledgement the watchers may take to have everything.
@@ -49,12 +47,13 @@ pub(in crate::cli) struct Arguments {
     json: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    scratch::run("demo", None, Threads::Two, |dir| demo(arguments, dir))
+/// `flights` are the updates that are streamed unless the arguments name a file.
+pub(in crate::cli) fn run(arguments: Arguments, flights: &'static [u8]) -> anyhow::Result<ExitCode> {
+    scratch::run("demo", None, Threads::Two, |dir| demo(arguments, flights, dir))
 }
 
-async fn demo(arguments: Arguments, dir: PathBuf) -> anyhow::Result<ExitCode> {
-    let updates = read_updates(arguments.file.as_ref())?;
+async fn demo(arguments: Arguments, flights: &'static [u8], dir: PathBuf) -> anyhow::Result<ExitCode> {
+    let updates = read_updates(arguments.file.as_ref(), flights)?;
     ensure!(!updates.is_empty(), "the file has no updates");
     let plan = Plan { nodes: arguments.nodes, base_port: free_base_port(arguments.nodes)? };
     let mut cluster = LocalCluster::prepare(&dir, plan)?;
@@ -88,10 +87,10 @@ async fn demo(arguments: Arguments, dir: PathBuf) -> anyhow::Result<ExitCode> {
     report(&facts?, arguments.json)
 }
 
-fn read_updates(file: Option<&PathBuf>) -> anyhow::Result<Vec<Update>> {
+fn read_updates(file: Option<&PathBuf>, flights: &'static [u8]) -> anyhow::Result<Vec<Update>> {
     let updates = match file {
         Some(file) => Updates::open(file, None, &ProgressBar::hidden())?,
-        None => Updates::from_bytes("flights", FLIGHTS)?,
+        None => Updates::from_bytes("flights", flights)?,
     };
     Ok(updates.collect::<Result<_, InputError>>()?)
 }

@@ -1,6 +1,6 @@
 //! `quorate run`: one node in this process.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -160,7 +160,7 @@ async fn serve(
     let mut stop = std::pin::pin!(async move {
         tokio::select! {
             () = runtime::stop_signal() => {}
-            () = end_of_stdin(), if stop_with_stdin => {}
+            () = runtime::end_of_stdin(), if stop_with_stdin => {}
             () = pass_over_hangups() => {}
         }
         systemd::report_stop();
@@ -278,19 +278,3 @@ fn announce(node: &Node) {
     }
 }
 
-/// Completes when standard input ends; its content is discarded.
-pub(in crate::cli) async fn end_of_stdin() {
-    let (ended, end) = oneshot::channel::<()>();
-    // A separate thread: a read cannot be cancelled, and must not delay the end of the process.
-    let started = Supervisor::new("parent").spawn_thread("standard input", move |_| {
-        let _ended = ended;
-        let mut buffer = [0_u8; 256];
-        // An input that cannot be read has ended.
-        while io::stdin().read(&mut buffer).is_ok_and(|read| read > 0) {}
-    });
-    if started.is_err() {
-        return std::future::pending().await;
-    }
-    // The sender is only ever dropped.
-    let _ = end.await;
-}

@@ -1,13 +1,10 @@
-//! Conversions for the arguments of client calls: a path may be given as text, a specification as a
-//! type, a value as a number or text.
+//! Conversions for the arguments of client calls: a path may be given as text, and a value as a number or text.
 
 use std::convert::Infallible;
 
 use crate::client::error::RequestError;
 use crate::client::value::Value;
-use crate::domain::topic::path::{PathError, TopicPath};
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::protocol::record::Target;
+use crate::domain::topic::path::TopicPath;
 
 /// The path that a call was given.
 pub(in crate::client) fn path(
@@ -16,47 +13,9 @@ pub(in crate::client) fn path(
     path.try_into().map_err(Into::into)
 }
 
-impl TryFrom<&str> for TopicPath {
-    type Error = PathError;
-
-    fn try_from(text: &str) -> Result<Self, PathError> {
-        Self::parse(text)
-    }
-}
-
-impl From<&Self> for TopicPath {
-    fn from(path: &Self) -> Self {
-        path.clone()
-    }
-}
-
 impl From<Infallible> for RequestError {
     fn from(never: Infallible) -> Self {
         match never {}
-    }
-}
-
-impl From<TopicType> for Specification {
-    fn from(topic_type: TopicType) -> Self {
-        Self::plain(topic_type)
-    }
-}
-
-impl From<&Self> for Specification {
-    fn from(specification: &Self) -> Self {
-        specification.clone()
-    }
-}
-
-impl From<TopicPath> for Target {
-    fn from(path: TopicPath) -> Self {
-        Self::Path(path)
-    }
-}
-
-impl From<&TopicPath> for Target {
-    fn from(path: &TopicPath) -> Self {
-        Self::Path(path.clone())
     }
 }
 

@@ -12,58 +12,6 @@ use crate::domain::topic::json::{self, Pointer};
 use crate::domain::topic::path::TopicPath;
 use crate::domain::topic::specification::TopicType;
 
-impl Operator {
-    /// Operators that compare leniently, with their signs in texts.
-    pub(super) const LENIENT: [(Self, &str); 6] = [
-        (Self::NotEqual, "!="),
-        (Self::GreaterOrEqual, ">="),
-        (Self::LessOrEqual, "<="),
-        (Self::Equal, "="),
-        (Self::Greater, ">"),
-        (Self::Less, "<"),
-    ];
-
-    /// Its sign in texts.
-    pub(super) fn sign(self) -> &'static str {
-        Self::LENIENT.iter().find(|(operator, _)| *operator == self).map_or("is", |(_, sign)| sign)
-    }
-
-    /// Its number in the log. Never reused.
-    pub(super) fn code(self) -> u8 {
-        match self {
-            Self::Is => 1,
-            Self::Equal => 2,
-            Self::NotEqual => 3,
-            Self::Greater => 4,
-            Self::GreaterOrEqual => 5,
-            Self::Less => 6,
-            Self::LessOrEqual => 7,
-        }
-    }
-
-    pub(super) fn from_code(code: u8) -> Option<Self> {
-        std::iter::once(Self::Is)
-            .chain(Self::LENIENT.map(|(operator, _)| operator))
-            .find(|operator| operator.code() == code)
-    }
-
-    /// An ordering that it accepts.
-    pub(super) fn accepts(self, ordering: Ordering) -> bool {
-        match self {
-            Self::Is | Self::Equal => ordering.is_eq(),
-            Self::NotEqual => ordering.is_ne(),
-            Self::Greater => ordering.is_gt(),
-            Self::GreaterOrEqual => ordering.is_ge(),
-            Self::Less => ordering.is_lt(),
-            Self::LessOrEqual => ordering.is_le(),
-        }
-    }
-
-    fn orders(self) -> bool {
-        !matches!(self, Self::Is | Self::Equal | Self::NotEqual)
-    }
-}
-
 /// What a value is leniently compared with; its kind decides how.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Scalar {

@@ -63,8 +63,8 @@ pub struct Members {
 
 impl Members {
     /// These members, last changed by the entry `changed`.
-    #[cfg(test)]
-    pub(crate) fn of(changed: u64, members: impl IntoIterator<Item = (NodeId, Member)>) -> Self {
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub fn of(changed: u64, members: impl IntoIterator<Item = (NodeId, Member)>) -> Self {
         let mut all = Self::default();
         members.into_iter().for_each(|(node, member)| all.set(node, member));
         all.set_changed(changed);

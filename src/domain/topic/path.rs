@@ -171,6 +171,20 @@ impl fmt::Debug for TopicPath {
     }
 }
 
+impl TryFrom<&str> for TopicPath {
+    type Error = PathError;
+
+    fn try_from(text: &str) -> Result<Self, PathError> {
+        Self::parse(text)
+    }
+}
+
+impl From<&Self> for TopicPath {
+    fn from(path: &Self) -> Self {
+        path.clone()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! Encoding and decoding of CBOR bodies, and the CBOR form of the domain's numbers.
+//! Encoding and decoding of CBOR bodies.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -8,10 +8,6 @@ use minicbor::decode::Error as ReadError;
 use minicbor::encode::{Error as WriteError, Write};
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use crate::domain::id::{
-    ClusterId, Index, Lineage, NodeId, Position, SessionId, StreamId, TopicId,
-};
-use crate::domain::topic::path::TopicPath;
 use crate::protocol::codec::definite::definite;
 use crate::protocol::{CborFault, DecodeError};
 
@@ -70,67 +66,6 @@ fn fault(error: &ReadError) -> DecodeError {
         CborFault::Value
     };
     DecodeError::Cbor { at: error.position().unwrap_or(0), fault }
-}
-
-macro_rules! as_u64 {
-    ($($name:ident),+) => {
-        $(
-            impl<C> Encode<C> for $name {
-                fn encode<W: Write>(
-                    &self,
-                    encoder: &mut Encoder<W>,
-                    _: &mut C,
-                ) -> Result<(), WriteError<W::Error>> {
-                    encoder.u64(self.0)?.ok()
-                }
-            }
-
-            impl<'b, C> Decode<'b, C> for $name {
-                fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<Self, ReadError> {
-                    Ok(Self(decoder.u64()?))
-                }
-            }
-        )+
-    };
-}
-
-as_u64!(SessionId, TopicId, NodeId, ClusterId, Lineage, StreamId, Index);
-
-impl<C> Encode<C> for Position {
-    fn encode<W: Write>(
-        &self,
-        encoder: &mut Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), WriteError<W::Error>> {
-        encoder.array(2)?.u64(self.index.0)?.u32(self.ordinal)?.ok()
-    }
-}
-
-impl<'b, C> Decode<'b, C> for Position {
-    fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<Self, ReadError> {
-        let at = decoder.position();
-        if decoder.array()? != Some(2) {
-            return Err(ReadError::message("a position is [index, ordinal]").at(at));
-        }
-        Ok(Self { index: Index(decoder.u64()?), ordinal: decoder.u32()? })
-    }
-}
-
-impl<C> Encode<C> for TopicPath {
-    fn encode<W: Write>(
-        &self,
-        encoder: &mut Encoder<W>,
-        _: &mut C,
-    ) -> Result<(), WriteError<W::Error>> {
-        encoder.str(self.as_str())?.ok()
-    }
-}
-
-impl<'b, C> Decode<'b, C> for TopicPath {
-    fn decode(decoder: &mut Decoder<'b>, _: &mut C) -> Result<Self, ReadError> {
-        let at = decoder.position();
-        Self::parse(decoder.str()?).map_err(|error| ReadError::message(error).at(at))
-    }
 }
 
 /// A list of at most `MAX` items; a longer one is refused before its items are read.

@@ -33,6 +33,18 @@ pub enum Target {
     Path(TopicPath),
 }
 
+impl From<TopicPath> for Target {
+    fn from(path: TopicPath) -> Self {
+        Self::Path(path)
+    }
+}
+
+impl From<&TopicPath> for Target {
+    fn from(path: &TopicPath) -> Self {
+        Self::Path(path.clone())
+    }
+}
+
 /// Bytes of a record without its value.
 #[must_use]
 pub fn head_bytes(target: &Target) -> usize {

@@ -1,109 +1,13 @@
-//! How single fields are written: identifiers, positions, secrets, types of topics.
+//! How single fields are written: secrets and topic types.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::domain::id::{ClusterId, Index, Lineage, Position, SessionId, StreamId, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
+use crate::domain::encoding::json::NumberOrText;
+pub(in crate::protocol) use crate::domain::encoding::json::digits;
 
 /// Names of the topic types, by their numbers from 1 on.
 const TYPE_NAMES: [&str; 5] = ["string", "json", "binary", "int64", "double"];
-
-/// Numbers of 64 bits as their decimal digits.
-macro_rules! as_digits {
-    ($($name:ident),+) => {
-        $(
-            impl Serialize for $name {
-                fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                    digits::serialize(&self.0, serializer)
-                }
-            }
-
-            impl<'de> Deserialize<'de> for $name {
-                fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                    digits::deserialize(deserializer).map(Self)
-                }
-            }
-        )+
-    };
-}
-
-/// Types that are written as their display text.
-macro_rules! as_text {
-    ($($name:ident),+) => {
-        $(
-            impl Serialize for $name {
-                fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                    serializer.collect_str(self)
-                }
-            }
-
-            impl<'de> Deserialize<'de> for $name {
-                fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                    String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
-                }
-            }
-        )+
-    };
-}
-
-as_digits!(TopicId, ClusterId, Lineage, StreamId);
-as_text!(SessionId, Position);
-
-impl Serialize for Index {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Index {
-    /// The position of an event is read as the index of its command.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Position::deserialize(deserializer).map(|position| position.index)
-    }
-}
-
-impl Serialize for TopicPath {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
-    }
-}
-
-impl Serialize for Headers {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.iter())
-    }
-}
-
-/// A number, or its digits as a string: JavaScript cannot represent all 64-bit numbers.
-#[derive(Deserialize)]
-#[serde(untagged, expecting = "a number or a string was expected")]
-enum NumberOrText {
-    Number(u64),
-    Text(String),
-}
-
-/// A number of 64 bits as its decimal digits.
-pub(in crate::protocol) mod digits {
-    use super::{Deserialize, Deserializer, NumberOrText, Serializer};
-
-    pub(in crate::protocol) fn serialize<S: Serializer>(
-        number: &u64,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(number)
-    }
-
-    pub(in crate::protocol) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<u64, D::Error> {
-        match NumberOrText::deserialize(deserializer)? {
-            NumberOrText::Number(number) => Ok(number),
-            NumberOrText::Text(text) => text.parse().map_err(serde::de::Error::custom),
-        }
-    }
-}
 
 /// The secret of a session as hexadecimal digits.
 pub(in crate::protocol) mod secret {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 use tokio::time::MissedTickBehavior;
 
-use crate::cli::nodes::run::end_of_stdin;
+use crate::cli::runtime::end_of_stdin;
 use crate::cli::profile::ProfileArguments;
 use crate::cli::{output, runtime};
 use crate::client::{

@@ -43,7 +43,6 @@ pub struct TopicLine<'a> {
 
 /// Why a text is not such a line, or a field not what it has to be.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TopicLineError {
     /// It is no JSON object, or the path no text.
     #[error("{0}")]

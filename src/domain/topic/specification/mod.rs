@@ -303,6 +303,18 @@ fn shortened(text: &str) -> String {
     text.chars().take(64).collect()
 }
 
+impl From<TopicType> for Specification {
+    fn from(topic_type: TopicType) -> Self {
+        Self::plain(topic_type)
+    }
+}
+
+impl From<&Self> for Specification {
+    fn from(specification: &Self) -> Self {
+        specification.clone()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
