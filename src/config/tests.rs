@@ -371,4 +371,3 @@ fn a_file_that_is_not_there_is_named() {
     let error = NodeSettings::load(Some(Path::new("/nowhere/node.toml")), &RunFlags::default());
     assert!(error.unwrap_err().to_string().contains("cannot read /nowhere/node.toml"));
 }
-

@@ -27,11 +27,12 @@ use crate::gateway::session::credentials::rights_cache::RightsCache;
 use crate::gateway::session::credentials::secret::NoEntropy;
 use crate::gateway::session::refusal::OpenRefused;
 use crate::gateway::session::registry::Registry;
+use crate::gateway::stream_front::StreamFront;
 use crate::local::LocalLog;
 use crate::protocol::ErrorCode;
 use crate::protocol::handshake::{NODES_MAX, NodeAddress};
 use crate::protocol::read::authentication::{CredentialsVerdict, ShownCredentials};
-use crate::rate_limit::{AddressRateLimiters, Quota, RateLimiters};
+use crate::rate_limit::{AddressRateLimiters, Quota};
 use crate::replication::{DrainPlan, Replication};
 use crate::routing::Router;
 use crate::supervisor::Supervisor;
@@ -92,8 +93,6 @@ impl Default for GatewayLimits {
 /// Attempts of one address with what is no longer valid: sessions, tokens, tickets, cookies and certificates; one more is
 /// an offence. Thousands of clients behind one address may have been disconnected until it expired.
 const EXPIRED: Quota = Quota { count: 4_096, per_s: 64 };
-/// Retained messages that a client of MQTT is sent before other clients take their turn.
-pub(super) const RETAINED_PER_TURN: u32 = 128;
 /// Reads of one session that may be unanswered.
 pub(super) const READS_MAX: usize = 64;
 /// Fetches of one session that are evaluated, or whose rows wait to be sent; further ones wait.
@@ -161,14 +160,10 @@ pub(super) struct GatewayContext {
     /// Attempts with expired credentials or sessions, by address.
     expired: Mutex<AddressRateLimiters>,
     pub(super) flapping: Flapping,
-    /// Messages by principal, if `mqtt.publish_rate_max` is set.
-    pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
-    /// Turns of retained messages by principal.
-    pub(super) retained_turns: Mutex<RateLimiters<Arc<str>>>,
     /// Set when the node begins to hand its clients over.
     pub(super) is_leaving: AtomicBool,
-    /// From then on, the advertised addresses of other members for MQTT: without TLS, and with it.
-    pub(super) server_references: OnceLock<[Vec<String>; 2]>,
+    /// Serves MQTT on streams that other fronts accept. The node installs it when it starts.
+    pub(super) stream_front: OnceLock<Arc<dyn StreamFront>>,
     pub(super) limits: GatewayLimits,
     pub(super) permits: Permits,
     /// Every node that a client may try.
@@ -200,7 +195,6 @@ impl GatewayContext {
         let node = replication.member().id;
         let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
-        let turns = limits.mqtt.retained_rate_max.div_ceil(RETAINED_PER_TURN);
         Ok(Self {
             replication,
             cluster_delivery,
@@ -221,13 +215,8 @@ impl GatewayContext {
             scheduling_delay: SchedulingDelay::default(),
             expired: Mutex::new(AddressRateLimiters::new(EXPIRED)),
             flapping: Flapping::default(),
-            publish_rates: limits
-                .mqtt
-                .publish_rate_max
-                .map(|per_s| Mutex::new(RateLimiters::new(Quota { count: per_s, per_s }))),
-            retained_turns: Mutex::new(RateLimiters::new(Quota { count: turns, per_s: turns })),
             is_leaving: AtomicBool::new(false),
-            server_references: OnceLock::new(),
+            stream_front: OnceLock::new(),
             permits: Permits::new(&limits),
             limits,
             nodes,

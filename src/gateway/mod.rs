@@ -45,23 +45,24 @@ mod native;
 mod permits;
 mod remotes;
 pub mod session;
+pub mod stream_front;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod web;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
 use crate::clock::Clock;
-use crate::domain::node::address::WebAddress;
 use crate::gateway::log::Log;
 use crate::gateway::session::open::{ClientAddress, Front, Opened};
 use crate::gateway::session::refusal::OpenRefused;
+use crate::gateway::stream_front::Stream;
 use crate::protocol::handshake::{Hello, NodeAddress};
 use crate::supervisor::{Supervisor, Task};
 use crate::telemetry::event;
@@ -69,10 +70,10 @@ use crate::transport::Endpoint;
 
 pub use context::{GatewayLimits, Logs};
 pub use metrics::NodeFigures;
-pub use mqtt::MqttListener;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use mqtt::fuzzing as mqtt_fuzzing;
+pub use mqtt::{MqttFront, MqttListener};
 pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
@@ -93,7 +94,7 @@ pub struct Gateway {
     context: Arc<context::GatewayContext>,
     endpoint: Endpoint,
     /// Accept on TCP ports.
-    listeners: Vec<Arc<Task>>,
+    listeners: Arc<Mutex<Vec<Task>>>,
     supervisor: Supervisor,
 }
 
@@ -133,7 +134,6 @@ impl Gateway {
         session::calls::deliver::serve_members(&context);
         metrics::members::serve_members(&context);
         drain::serve_members(&context);
-        mqtt::server_reference::serve_members(&context);
         let stop = || supervisor.stop_signal();
         let fan_out = |log| {
             for worker in 0..supervisor.worker_count() {
@@ -163,39 +163,32 @@ impl Gateway {
             address = %endpoint.local_address(),
             "the listener for clients is open"
         );
-        Ok(Self { context, endpoint, listeners: Vec::new(), supervisor })
+        Ok(Self { context, endpoint, listeners: Arc::default(), supervisor })
     }
 
-    /// Serves browsers too. `nodes` are the addresses that they may try, `origins` those of pages that may use the
-    /// node, beside the nodes' own.
+    /// The parts that all fronts share.
     #[must_use]
-    pub fn with_web(
-        mut self,
-        listener: WebListener,
-        nodes: watch::Receiver<Vec<NodeAddress>>,
-        origins: Vec<WebAddress>,
-    ) -> Self {
-        let accepting = web::start(&self.context, &self.endpoint, listener, nodes, origins);
-        self.listeners.push(Arc::new(accepting));
-        self
+    pub(crate) fn context(&self) -> &Arc<context::GatewayContext> {
+        &self.context
     }
 
-    /// Serves clients of MQTT too.
+    /// The client port, whose limits count the connections of all fronts.
     #[must_use]
-    pub fn with_mqtt(mut self, listener: MqttListener) -> Self {
-        self.listeners.push(Arc::new(mqtt::start(&self.context, &self.endpoint, listener)));
-        self
+    pub(crate) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
-    /// Serves one client of MQTT whose bytes `stream` carries: the simulated network has no TCP.
-    #[cfg(feature = "simulation")]
-    pub fn serve_mqtt(&self, stream: tokio::io::DuplexStream, remote: SocketAddr) {
-        let (context, Some(permit)) = (Arc::clone(&self.context), self.endpoint.permit(remote))
-        else {
-            return;
-        };
+    /// Takes the task with which a front accepts connections, and ends it when the gateway stops listening.
+    pub(crate) fn add_listener(&self, accepting: Task) {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(accepting);
+    }
+
+    /// Hands one client to the stream front, as a listener would. The simulated network has no TCP.
+    pub fn serve_stream(&self, stream: Box<dyn Stream>, remote: SocketAddr) {
+        let front = self.context.stream_front.get().cloned();
+        let Some((front, permit)) = front.zip(self.endpoint.permit(remote)) else { return };
         self.supervisor.spawn("MQTT client", async move {
-            mqtt::serve(&context, Box::new(stream), None, remote, &permit).await;
+            front.serve(stream, remote, &permit).await;
         });
     }
 
@@ -254,7 +247,9 @@ impl Gateway {
         let has_others = self.context.nodes.borrow().len() > 1;
         if has_others && self.context.replication.reaches_quorum() {
             self.stop_listening();
-            mqtt::server_reference::collect(&self.context).await;
+            if let Some(front) = self.context.stream_front.get() {
+                front.before_hand_over().await;
+            }
             let count = u32::try_from(self.sessions()).unwrap_or(u32::MAX);
             let patience = HAND_OVER_TIME.saturating_mul(count).clamp(patience, HAND_OVER_MAX);
             let leaving = self.context.registry.leave(patience / 2);
@@ -277,6 +272,6 @@ impl Gateway {
     fn stop_listening(&self) {
         self.context.is_leaving.store(true, Ordering::SeqCst);
         self.endpoint.stop_listening();
-        self.listeners.iter().for_each(|accepting| accepting.abort());
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Task::abort);
     }
 }

@@ -154,7 +154,6 @@ impl Node {
     }
 
     /// What serves its clients.
-    #[cfg(feature = "simulation")]
     #[must_use]
     pub fn gateway(&self) -> &Gateway {
         &self.gateway

@@ -23,7 +23,8 @@ use crate::clock::Clock;
 use crate::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
 use crate::domain::node::address::{NodeAddress, WebAddress};
 use crate::gateway::{
-    self, Gateway, GatewayLimits, ListenError, Logs, MqttListener, NodeFigures, WebListener,
+    self, Gateway, GatewayLimits, ListenError, Logs, MqttFront, MqttListener, NodeFigures,
+    WebListener,
 };
 use crate::local::LocalLog;
 use crate::probes::{self, Sources};
@@ -144,17 +145,22 @@ pub(super) async fn build(
         rebalance: settings.client.rebalance,
         ..settings.limits.into()
     };
-    let start = || Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits);
-    let mut gateway = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
+    let start = || {
+        Gateway::start_with(endpoint, logs, &workers, clock, addresses, limits)
+            .map(|gateway| (MqttFront::install(&gateway), gateway))
+    };
+    let (mqtt, gateway) = workers.on_worker(0, start).map_err(|_| NodeError::NoEntropy)?;
     let _first = figures.set(gateway.figures());
     gateway.show_settings(settings.to_json());
     let serves_browsers = web_listener.is_some();
     if let Some(listener) = web_listener {
         let nodes = spawn_addresses(supervisor, &replication, web_addresses);
         let origins = settings.web.origins.clone();
-        gateway = workers.on_worker(0, || gateway.with_web(listener, nodes, origins));
+        workers.on_worker(0, || listener.serve(&gateway, nodes, origins));
     }
-    gateway = workers.on_worker(0, || mqtt_listeners.into_iter().fold(gateway, Gateway::with_mqtt));
+    for listener in mqtt_listeners {
+        workers.on_worker(0, || listener.serve(&gateway, &mqtt));
+    }
     if let Some(directory) = &directory {
         directory.write_ports(&listen_addresses, serves_browsers, supervisor)?;
     }

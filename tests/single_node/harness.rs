@@ -11,7 +11,7 @@ use quorate::clock::Clock;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::name::NodeName;
 use quorate::domain::topic::path::TopicPath;
-use quorate::gateway::{Gateway, GatewayLimits};
+use quorate::gateway::{Gateway, GatewayLimits, MqttFront};
 use quorate::protocol::handshake::{Credentials, Hello, Resume, Welcome};
 use quorate::protocol::peer_message::PEER_VERSIONS;
 use quorate::protocol::{ErrorCode, VERSION};
@@ -37,6 +37,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Node {
     pub(crate) replication: Replication,
     pub(crate) gateway: Gateway,
+    pub(crate) mqtt: Arc<MqttFront>,
     /// Without faults, until a test asks for them.
     pub(crate) disk: FaultyDisk,
     authority: Authority,
@@ -203,8 +204,19 @@ impl Node {
         let (shared, clock) = (replication.clone(), Clock::system());
         let gateway = Gateway::start_with(endpoint, shared, &supervisor, clock, known, limits);
         let gateway = gateway.unwrap();
+        let mqtt = MqttFront::install(&gateway);
         let _supervisor = supervisor;
-        Self { replication, gateway, disk, authority, ca, _supervisor, _nodes: nodes, _dir: dir }
+        Self {
+            replication,
+            gateway,
+            mqtt,
+            disk,
+            authority,
+            ca,
+            _supervisor,
+            _nodes: nodes,
+            _dir: dir,
+        }
     }
 
     /// Trusts these authorities beside its own, as after a change of the file `tls.ca`.

@@ -48,11 +48,18 @@ pub(in crate::cli) struct Arguments {
 }
 
 /// `flights` are the updates that are streamed unless the arguments name a file.
-pub(in crate::cli) fn run(arguments: Arguments, flights: &'static [u8]) -> anyhow::Result<ExitCode> {
+pub(in crate::cli) fn run(
+    arguments: Arguments,
+    flights: &'static [u8],
+) -> anyhow::Result<ExitCode> {
     scratch::run("demo", None, Threads::Two, |dir| demo(arguments, flights, dir))
 }
 
-async fn demo(arguments: Arguments, flights: &'static [u8], dir: PathBuf) -> anyhow::Result<ExitCode> {
+async fn demo(
+    arguments: Arguments,
+    flights: &'static [u8],
+    dir: PathBuf,
+) -> anyhow::Result<ExitCode> {
     let updates = read_updates(arguments.file.as_ref(), flights)?;
     ensure!(!updates.is_empty(), "the file has no updates");
     let plan = Plan { nodes: arguments.nodes, base_port: free_base_port(arguments.nodes)? };

@@ -277,4 +277,3 @@ fn announce(node: &Node) {
         tracing::warn!(%error, "nothing is printed");
     }
 }
-

@@ -87,4 +87,3 @@ impl Operator {
         !matches!(self, Self::Is | Self::Equal | Self::NotEqual)
     }
 }
-

@@ -79,4 +79,3 @@ macro_rules! as_text {
 }
 
 as_text!(TopicPath, NodeName, NodeAddress, WebAddress);
-

@@ -88,21 +88,15 @@ pub mod digits {
     use super::{Deserialize, Deserializer, NumberOrText, Serializer};
 
     /// Writes the digits as a string.
-    pub fn serialize<S: Serializer>(
-        number: &u64,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(number: &u64, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(number)
     }
 
     /// Reads a string of digits, or a number.
-    pub fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<u64, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         match NumberOrText::deserialize(deserializer)? {
             NumberOrText::Number(number) => Ok(number),
             NumberOrText::Text(text) => text.parse().map_err(serde::de::Error::custom),
         }
     }
 }
-

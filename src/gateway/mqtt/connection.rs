@@ -18,6 +18,7 @@ use super::server_reference::last_packet;
 use super::socket::{Progress, Socket};
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::event_source::{Delivery, EventSource};
+use crate::gateway::mqtt::MqttFront;
 use crate::gateway::session::inbox::{Inbox, wait_until};
 use crate::gateway::session::service::{End, Response, Session, SessionEvent};
 use crate::protocol::ErrorCode;
@@ -53,6 +54,7 @@ struct Timers {
 
 pub(super) struct Connection {
     context: Arc<GatewayContext>,
+    front: Arc<MqttFront>,
     socket: Socket,
     session: Session,
     conversation: Conversation,
@@ -74,15 +76,17 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(
         context: &Arc<GatewayContext>,
+        front: &Arc<MqttFront>,
         socket: Socket,
         accepted: Accepted,
     ) -> (Self, Inbox) {
-        let conversation = Conversation::new(context, &accepted);
+        let conversation = Conversation::new(context, front, &accepted);
         let Accepted { opened, keep_alive_s, .. } = accepted;
         let silence_max = Duration::from_millis(u64::from(keep_alive_s) * 1_500);
         let now = context.clock.now();
         let connection = Self {
             context: Arc::clone(context),
+            front: Arc::clone(front),
             socket,
             session: opened.session,
             conversation,
@@ -289,7 +293,7 @@ impl Connection {
             let packet = ClientPacket::decode(self.conversation.format.version, first, body)?;
             if matches!(packet, ClientPacket::Publish(_)) {
                 self.timers.limited_until =
-                    publish_rate::record(&self.context, self.session.principal(), now);
+                    publish_rate::record(&self.front, self.session.principal(), now);
             }
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;
             if !self.reads(now) {
@@ -409,7 +413,7 @@ impl Connection {
         if let Some((reason, text)) = reason {
             let packet = match self.conversation.is_accepted {
                 is_accepted if reason == Reason::SHUTTING_DOWN => {
-                    last_packet(&self.context, self.socket.port, is_accepted)
+                    last_packet(&self.context, &self.front, self.socket.port, is_accepted)
                 }
                 true => ServerPacket::Disconnect(reason),
                 false => ServerPacket::Refused(Reason::UNAVAILABLE),

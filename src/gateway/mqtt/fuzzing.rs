@@ -5,8 +5,9 @@ use bytes::{Bytes, BytesMut};
 use super::codec::{
     ClientPacket, OutgoingPublish, Properties, Qos, Version, take_packet, version_of,
 };
+use super::handshake::PACKET_BYTES_MAX;
 use super::message::{self, Envelope};
-use super::{PACKET_BYTES_MAX, names};
+use super::names;
 use crate::domain::topic::headers::Headers;
 
 /// What a client sends, in both versions: packets, and what the node makes of their names, filters and properties.

@@ -22,6 +22,7 @@ use crate::domain::id::Position;
 use crate::domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use crate::domain::session::delivery_settings::CONFLATION;
 use crate::gateway::context::{GatewayContext, HEARTBEAT_MAX};
+use crate::gateway::mqtt::MqttFront;
 use crate::gateway::session::credentials::secret::draw_session_id;
 use crate::gateway::session::open::by_client_id::{self, Identified, Identity};
 use crate::gateway::session::open::{ClientAddress, Front, Opened};
@@ -32,7 +33,7 @@ use crate::protocol::{ErrorCode, VERSION};
 use crate::telemetry::metrics;
 
 /// The largest packet of a client that has a session.
-pub(in crate::gateway) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
+pub(super) const PACKET_BYTES_MAX: usize = PAYLOAD_BYTES_MAX;
 /// The largest CONNECT: a will, and as much again.
 const CONNECT_BYTES_MAX: usize = 2 * WILL_BYTES_MAX;
 /// CONNACK without properties, for a client whose Maximum Packet Size is unknown.
@@ -65,6 +66,7 @@ pub(super) struct Accepted {
 /// [`OpenRefused`], by which the client's address may be penalized.
 pub(super) async fn open(
     context: &Arc<GatewayContext>,
+    front: &MqttFront,
     socket: &mut Socket,
     client: &ClientAddress,
 ) -> Result<Accepted, OpenRefused> {
@@ -117,9 +119,13 @@ pub(super) async fn open(
         }
     };
     let format = Format::of(version, &connect, context.limits.mqtt.hide_refusals);
-    if context.server_references.get().is_some() {
+    if front.server_references.get().is_some() {
         let refusal = OpenRefused::new(ErrorCode::Draining, ErrorCode::Draining);
-        format.put(&mut socket.output, &last_packet(context, socket.port, false), &refusal.text);
+        format.put(
+            &mut socket.output,
+            &last_packet(context, front, socket.port, false),
+            &refusal.text,
+        );
         return Err(refusal);
     }
     let address = client.network.filter(|_| connect.will.is_some());

@@ -16,6 +16,7 @@ mod commands;
 mod connection;
 mod conversation;
 mod format;
+mod front;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handshake;
@@ -24,7 +25,7 @@ mod message;
 mod names;
 mod outgoing;
 mod reasons;
-pub(super) mod server_reference;
+mod server_reference;
 mod socket;
 
 use std::net::SocketAddr;
@@ -33,19 +34,19 @@ use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
 
 use self::connection::Connection;
-pub(super) use self::handshake::PACKET_BYTES_MAX;
+pub use self::front::MqttFront;
 use self::server_reference::Port;
 use self::socket::Socket;
-pub(super) use self::socket::Stream;
+use crate::gateway::Gateway;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::session::inbox::Inbox;
 use crate::gateway::session::open::ClientAddress;
+use crate::gateway::stream_front::Stream;
 use crate::gateway::tcp::{self, ListenError, TcpClient, TcpPort};
 use crate::protocol::ErrorCode;
-use crate::supervisor::Task;
 use crate::telemetry::{event, metrics};
+use crate::transport::ConnectionPermit;
 use crate::transport::tls::Identity;
-use crate::transport::{self, CloseCode, ConnectionPermit, Endpoint};
 
 /// A port for MQTT, before anything is accepted on it.
 pub struct MqttListener(TcpPort);
@@ -68,31 +69,31 @@ impl MqttListener {
     pub fn local_address(&self) -> SocketAddr {
         self.0.local
     }
-}
 
-/// Serves a port that is open. The task accepts connections as long as it runs.
-pub(super) fn start(
-    context: &Arc<GatewayContext>,
-    endpoint: &Endpoint,
-    listener: MqttListener,
-) -> Task {
-    let TcpPort { listener, local, tls } = listener.0;
-    tracing::info!(
-        event = event::MQTT_OPEN,
-        address = %local,
-        is_encrypted = tls.is_some(),
-        "the listener for MQTT is open"
-    );
-    let shared = Arc::clone(context);
-    let serve = move |stream, client| serve_tcp(Arc::clone(&shared), tls.clone(), stream, client);
-    let accepting =
-        tcp::accept(Arc::clone(context), endpoint.clone(), listener, "MQTT client", serve);
-    context.supervisor.spawn("MQTT listener", accepting)
+    /// Accepts clients until the gateway stops listening.
+    pub fn serve(self, gateway: &Gateway, front: &Arc<MqttFront>) {
+        let TcpPort { listener, local, tls } = self.0;
+        tracing::info!(
+            event = event::MQTT_OPEN,
+            address = %local,
+            is_encrypted = tls.is_some(),
+            "the listener for MQTT is open"
+        );
+        let context = gateway.context();
+        let (shared, front) = (Arc::clone(context), Arc::clone(front));
+        let serve = move |stream, client| {
+            serve_tcp(Arc::clone(&shared), Arc::clone(&front), tls.clone(), stream, client)
+        };
+        let endpoint = gateway.endpoint().clone();
+        let accepting = tcp::accept(Arc::clone(context), endpoint, listener, "MQTT client", serve);
+        gateway.add_listener(context.supervisor.spawn("MQTT listener", accepting));
+    }
 }
 
 /// One client of a port, until its connection ends.
 async fn serve_tcp(
     context: Arc<GatewayContext>,
+    front: Arc<MqttFront>,
     tls: Option<TlsAcceptor>,
     stream: std::net::TcpStream,
     client: TcpClient,
@@ -107,39 +108,22 @@ async fn serve_tcp(
         },
     };
     metrics::connection_accepted(tcp::EDGE);
-    serve(&context, stream, Some(port), client.remote, &client.permit).await;
+    serve(&context, &front, stream, Some(port), client.remote, &client.permit).await;
     drop(client.placement);
-}
-
-/// One client of the port for native clients. Its first stream carries all packets.
-pub(super) async fn serve_quic(
-    context: &Arc<GatewayContext>,
-    connection: &transport::Connection,
-    permit: &ConnectionPermit,
-) {
-    let mut stop = context.supervisor.stop_signal();
-    let accepting =
-        tokio::time::timeout(context.limits.handshake_timeout, connection.accept_bytes());
-    tokio::select! {
-        accepted = accepting => if let Ok(Some(stream)) = accepted {
-            serve(context, Box::new(stream), None, connection.remote(), permit).await;
-        },
-        () = stop.stopped() => {}
-    }
-    connection.close(CloseCode(0), "ended");
 }
 
 /// One client, whatever carries its bytes, until its connection ends. Each part is in a separate box: a long session does
 /// not keep the memory of its handshake.
-pub(super) async fn serve(
+async fn serve(
     context: &Arc<GatewayContext>,
+    front: &Arc<MqttFront>,
     stream: Box<dyn Stream>,
     port: Option<Port>,
     remote: SocketAddr,
     permit: &ConnectionPermit,
 ) {
     let Some((mut connection, inbox)) =
-        Box::pin(connect(context, stream, port, remote, permit)).await
+        Box::pin(connect(context, front, stream, port, remote, permit)).await
     else {
         return;
     };
@@ -152,6 +136,7 @@ pub(super) async fn serve(
 /// The handshake; `None` if the client is refused.
 async fn connect(
     context: &Arc<GatewayContext>,
+    front: &Arc<MqttFront>,
     stream: Box<dyn Stream>,
     port: Option<Port>,
     remote: SocketAddr,
@@ -160,12 +145,12 @@ async fn connect(
     let (mut socket, mut stop) = (Socket::new(stream, port), context.supervisor.stop_signal());
     let client = ClientAddress { remote, network: permit.network(), certificate: None };
     let opened = tokio::select! {
-        opened = handshake::open(context, &mut socket, &client) => opened,
+        opened = handshake::open(context, front, &mut socket, &client) => opened,
         () = stop.stopped() => return None,
     };
     let refusal = match opened {
         Ok(accepted) => {
-            let (connection, inbox) = Connection::new(context, socket, accepted);
+            let (connection, inbox) = Connection::new(context, front, socket, accepted);
             return Some((Box::new(connection), Box::new(inbox)));
         }
         Err(refusal) => refusal,

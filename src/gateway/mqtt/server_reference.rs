@@ -11,6 +11,7 @@ use futures::future::join_all;
 
 use super::codec::{Reason, ServerPacket};
 use crate::gateway::context::GatewayContext;
+use crate::gateway::mqtt::MqttFront;
 use crate::replication::{CallPurpose, NodeState};
 
 /// How long a stop waits for the answers of the other members.
@@ -20,7 +21,7 @@ const DETOUR_MAX: Duration = Duration::from_millis(10);
 
 /// The ports for which members advertise an address.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway) enum Port {
+pub(super) enum Port {
     Plain = 0,
     Tls = 1,
 }
@@ -34,7 +35,7 @@ fn advertised(context: &GatewayContext) -> Advertised {
 }
 
 /// Gives the addresses of this node to members that stop.
-pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
+pub(super) fn serve_members(context: &Arc<GatewayContext>) {
     // The context holds what holds this.
     let gateway = Arc::downgrade(context);
     context.replication.calls().handle(CallPurpose::MqttAddresses, move |_| {
@@ -47,7 +48,7 @@ pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
 }
 
 /// Asks the other members where the clients of this node can go, if it advertises an address itself.
-pub(in crate::gateway) async fn collect(context: &GatewayContext) {
+pub(super) async fn collect(context: &GatewayContext, front: &MqttFront) {
     if advertised(context) == [None, None] {
         return;
     }
@@ -63,7 +64,7 @@ pub(in crate::gateway) async fn collect(context: &GatewayContext) {
     let answers: Vec<_> =
         join_all(others.into_iter().map(ask)).await.into_iter().flatten().collect();
     let _first_counts =
-        context.server_references.set([Port::Plain, Port::Tls].map(|port| nearest(&answers, port)));
+        front.server_references.set([Port::Plain, Port::Tls].map(|port| nearest(&answers, port)));
 }
 
 /// The addresses in the nearest region that has the port.
@@ -77,11 +78,12 @@ fn nearest(answers: &[(Duration, Advertised)], port: Port) -> Vec<String> {
 /// The last packet for a client of a node that stops. The other members are named in turn.
 pub(super) fn last_packet(
     context: &GatewayContext,
+    front: &MqttFront,
     port: Option<Port>,
     is_accepted: bool,
 ) -> ServerPacket {
     let server = port.and_then(|port| {
-        let addresses = context.server_references.get()?.get(port as usize)?;
+        let addresses = front.server_references.get()?.get(port as usize)?;
         let turn = context.connections.fetch_add(1, Ordering::Relaxed) as usize;
         addresses.get(turn.checked_rem(addresses.len())?).cloned()
     });

@@ -9,19 +9,12 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::codec::{Violation, take_packet};
 use super::server_reference::Port;
+use crate::gateway::stream_front::Stream;
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
 /// What is read and dropped in a wait for the client to close.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
-
-/// What carries the bytes of a connection.
-pub(in crate::gateway) trait Stream:
-    AsyncRead + AsyncWrite + Send + Unpin
-{
-}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 pub(super) struct Socket {
     stream: Box<dyn Stream>,

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::gateway::context::GatewayContext;
-use crate::gateway::mqtt;
 use crate::gateway::native::connection;
 use crate::gateway::native::handshake;
 use crate::protocol::ErrorCode;
 use crate::protocol::handshake::NodeAddress;
 use crate::supervisor::{Placement, StopSignal};
 use crate::telemetry::metrics;
-use crate::transport::{Accepting, CloseCode, Connection, Endpoint};
+use crate::transport::{Accepting, CloseCode, Connection, ConnectionPermit, Endpoint};
 
 /// Accepts at the socket of one worker until `stop`.
 pub(in crate::gateway) async fn run(
@@ -47,10 +46,30 @@ async fn serve(context: Arc<GatewayContext>, accepting: Accepting, _placement: P
     // A handshake that fails is counted by the transport.
     let Ok(connection) = completed else { return };
     if let Some(permit) = connection.mqtt_permit() {
-        return Box::pin(mqtt::serve_quic(&context, &connection, permit)).await;
+        return Box::pin(serve_stream(&context, &connection, permit)).await;
     }
     let nodes = context.node_addresses();
     serve_connection(context, connection, nodes).await;
+}
+
+/// One client that has chosen the stream front's protocol. Its first stream carries all packets.
+async fn serve_stream(
+    context: &GatewayContext,
+    connection: &Connection,
+    permit: &ConnectionPermit,
+) {
+    let mut stop = context.supervisor.stop_signal();
+    let accepting =
+        tokio::time::timeout(context.limits.handshake_timeout, connection.accept_bytes());
+    tokio::select! {
+        accepted = accepting => {
+            if let (Ok(Some(stream)), Some(front)) = (accepted, context.stream_front.get()) {
+                Arc::clone(front).serve(Box::new(stream), connection.remote(), permit).await;
+            }
+        }
+        () = stop.stopped() => {}
+    }
+    connection.close(CloseCode(0), "ended");
 }
 
 /// One client, whatever carries its connection. `nodes` are the addresses that it may try in the same way.

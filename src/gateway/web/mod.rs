@@ -52,6 +52,7 @@ use tokio::sync::watch;
 
 use crate::domain::limits::VALUE_BYTES_MAX;
 use crate::domain::node::address::WebAddress;
+use crate::gateway::Gateway;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::native::encode::NATIVE;
 use crate::gateway::session::open::{self, ClientAddress, Front, Opened};
@@ -64,7 +65,6 @@ use crate::gateway::web::problem::{Delayed, Problem};
 use crate::protocol::frame::PAYLOAD_BYTES_MAX;
 use crate::protocol::handshake::{Credentials, Hello, NODES_MAX, NodeAddress};
 use crate::protocol::{ErrorCode, VERSION};
-use crate::supervisor::Task;
 use crate::telemetry::{event, metrics};
 use crate::transport::Endpoint;
 
@@ -116,35 +116,37 @@ impl WebContext {
     }
 }
 
-/// Serves browsers on a port that is open. `nodes` are the addresses that they may try, `origins` those of
-/// pages that may use the node beside the nodes' own. The task accepts connections as long as it runs.
-pub(super) fn start(
-    gateway: &Arc<GatewayContext>,
-    endpoint: &Endpoint,
-    listener: WebListener,
-    nodes: watch::Receiver<Vec<NodeAddress>>,
-    origins: Vec<WebAddress>,
-) -> Task {
-    let encryption = listener.encryption();
-    let is_encrypted = encryption != Encryption::None;
-    let context = Arc::new(WebContext {
-        gateway: Arc::clone(gateway),
-        endpoint: endpoint.clone(),
-        nodes: nodes.clone(),
-        tickets: Tickets::new(gateway.clock),
-        callers: Callers::new(),
-        origins: Origins::new(origins, nodes, encryption),
-        is_encrypted,
-    });
-    let address = listener.local_address();
-    tracing::info!(
-        event = event::HTTP_OPEN,
-        %address,
-        is_encrypted = listener.is_encrypted(),
-        "the listener for browsers is open"
-    );
-    let router = router(&context);
-    gateway.supervisor.spawn("web listener", listener::run(context, listener, router))
+impl WebListener {
+    /// Accepts clients until the gateway stops listening. `nodes` are the addresses that they may try, and `origins` are
+    /// the origins of pages that may use the node, beside the nodes' own.
+    pub fn serve(
+        self,
+        gateway: &Gateway,
+        nodes: watch::Receiver<Vec<NodeAddress>>,
+        origins: Vec<WebAddress>,
+    ) {
+        let encryption = self.encryption();
+        let is_encrypted = encryption != Encryption::None;
+        let context = Arc::new(WebContext {
+            gateway: Arc::clone(gateway.context()),
+            endpoint: gateway.endpoint().clone(),
+            nodes: nodes.clone(),
+            tickets: Tickets::new(gateway.context().clock),
+            callers: Callers::new(),
+            origins: Origins::new(origins, nodes, encryption),
+            is_encrypted,
+        });
+        let address = self.local_address();
+        tracing::info!(
+            event = event::HTTP_OPEN,
+            %address,
+            is_encrypted = self.is_encrypted(),
+            "the listener for browsers is open"
+        );
+        let router = router(&context);
+        let accepting = listener::run(context, self, router);
+        gateway.add_listener(gateway.context().supervisor.spawn("web listener", accepting));
+    }
 }
 
 fn router(context: &Arc<WebContext>) -> Router {

@@ -335,7 +335,8 @@ async fn a_value_over_http_has_the_type_of_a_topic_that_its_node_does_not_know_y
     let listener = WebListener::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
     let address = listener.local_address();
     let (_, nodes) = watch::channel(Vec::new());
-    let serves = gateways.by_node[&behind].clone().with_web(listener, nodes, Vec::new());
+    let serves = gateways.by_node[&behind].clone();
+    listener.serve(&serves, nodes, Vec::new());
     // Whoever leads by then, the pause does not stop this one.
     let other = cluster.up.keys().find(|node| **node != behind).unwrap();
     let mut writer = Writer::open(cluster.node(other), 7).await;

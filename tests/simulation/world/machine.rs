@@ -299,7 +299,7 @@ impl Machine {
     /// Lets the node serve a client of MQTT; the stream is closed if it does not run.
     pub(crate) fn serve_mqtt(&self, stream: DuplexStream, remote: SocketAddr) {
         if let Some((running, host)) = self.running().zip(self.host()) {
-            host.enter(|| running.gateway.serve_mqtt(stream, remote));
+            host.enter(|| running.gateway.serve_stream(Box::new(stream), remote));
         }
     }
 

@@ -22,7 +22,8 @@ async fn serve_web(node: &Node, identity: Option<&Identity>) -> (Gateway, Socket
     let (name, socket) = ("n1".to_owned(), listener.local_address());
     let address = listener.address().unwrap().to_string();
     let (_, nodes) = watch::channel(vec![NodeAddress { name, address }]);
-    (node.gateway.clone().with_web(listener, nodes, Vec::new()), socket)
+    listener.serve(&node.gateway, nodes, Vec::new());
+    (node.gateway.clone(), socket)
 }
 
 async fn client_at(node: &Node, address: String) -> Client {

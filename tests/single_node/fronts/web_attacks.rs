@@ -111,7 +111,8 @@ async fn a_tls_handshake_that_does_not_end_does_not_delay_a_stop() {
     let listener = WebListener::open(any, Some(&identity)).await.unwrap();
     let address = listener.local_address();
     let (_, nodes) = watch::channel(Vec::new());
-    let gateway = node.gateway.clone().with_web(listener, nodes, Vec::new());
+    let gateway = &node.gateway;
+    listener.serve(gateway, nodes, Vec::new());
     let _silent = TcpStream::connect(address).await.unwrap();
     // When this one has been refused, the one before has been accepted.
     let (mut reader, mut writer) = TcpStream::connect(address).await.unwrap().into_split();

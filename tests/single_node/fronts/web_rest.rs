@@ -44,7 +44,7 @@ impl Web {
         let address = listener.local_address();
         let (_, nodes) = watch::channel(Vec::new());
         let origins = origins.iter().map(|origin| WebAddress::parse(origin).unwrap()).collect();
-        let _serves = node.gateway.clone().with_web(listener, nodes, origins);
+        listener.serve(&node.gateway, nodes, origins);
         Self(address)
     }
 

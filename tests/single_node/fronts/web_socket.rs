@@ -27,7 +27,8 @@ pub(super) async fn serve_web(node: &Node) -> (Gateway, SocketAddr) {
     let address = listener.local_address();
     let (name, own) = ("n1".to_owned(), format!("http://{address}"));
     let (_, nodes) = watch::channel(vec![NodeAddress { name, address: own }]);
-    (node.gateway.clone().with_web(listener, nodes, Vec::new()), address)
+    listener.serve(&node.gateway, nodes, Vec::new());
+    (node.gateway.clone(), address)
 }
 
 /// Asks for a WebSocket with these headers.

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 use tokio::time::MissedTickBehavior;
 
-use crate::cli::runtime::end_of_stdin;
 use crate::cli::profile::ProfileArguments;
+use crate::cli::runtime::end_of_stdin;
 use crate::cli::{output, runtime};
 use crate::client::{
     AttemptFailed, Client, ClientConfig, ClientEndpoint, ConnectFailed, ErrorCode, Patience,

@@ -25,6 +25,7 @@ use crate::domain::machine::Machine;
 use crate::domain::session::messaging::Messaging;
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
+use crate::gateway::mqtt::MqttFront;
 
 /// How a connection ends once its commands have been answered.
 #[derive(Debug)]
@@ -108,7 +109,11 @@ pub(super) struct Conversation {
 }
 
 impl Conversation {
-    pub(super) fn new(context: &Arc<GatewayContext>, accepted: &Accepted) -> Self {
+    pub(super) fn new(
+        context: &Arc<GatewayContext>,
+        front: &Arc<MqttFront>,
+        accepted: &Accepted,
+    ) -> Self {
         let (view, welcome) = (context.replication.view(), &accepted.opened.welcome);
         let nothing = Messaging::default();
         let lasting = (welcome.limits.reconnect_timeout_ms > 0)
@@ -117,7 +122,7 @@ impl Conversation {
         let mut new = Self {
             format: accepted.format,
             commands: Commands::after(welcome.last_request),
-            outgoing: Outgoing::new(context, accepted, lasting, &view),
+            outgoing: Outgoing::new(context, front, accepted, lasting, &view),
             incoming: Incoming::new(context, welcome.session, lasting, accepted.refusal_log),
             lifetime: Lifetime::of(accepted, timeout_ms_max),
             is_changing: true,

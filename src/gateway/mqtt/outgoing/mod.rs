@@ -24,6 +24,7 @@ use self::packets::{Addressed, Packets};
 use self::record::{Message, NEVER, Record, ValueRecord};
 use self::remainder::Redelivery;
 use self::resumed::ResumedBeginnings;
+pub(super) use self::retained::RETAINED_PER_TURN;
 use self::retained::{Beginning, Retained};
 use self::sender::Sender;
 use self::subscriptions::{Subscriptions, Wanted};
@@ -39,6 +40,7 @@ use crate::domain::session::messaging::{Messaging, given_name};
 use crate::domain::topic::path::TopicPath;
 use crate::gateway::context::GatewayContext;
 use crate::gateway::delivery::interest::Interest;
+use crate::gateway::mqtt::MqttFront;
 use crate::telemetry::metrics;
 
 /// How often a member of a group looks for the remainders of others.
@@ -86,6 +88,7 @@ impl Beginnings {
 #[derive(Debug)]
 pub(super) struct Outgoing {
     context: Arc<GatewayContext>,
+    front: Arc<MqttFront>,
     session: SessionId,
     pub(super) subscriptions: Subscriptions,
     sender: Sender,
@@ -106,6 +109,7 @@ impl Outgoing {
     /// `lasting`: what the session has recorded in `view`, if it may outlast a connection.
     pub(super) fn new(
         context: &Arc<GatewayContext>,
+        front: &Arc<MqttFront>,
         accepted: &Accepted,
         lasting: Option<&Messaging>,
         view: &Machine,
@@ -123,6 +127,7 @@ impl Outgoing {
         let aliases_max = asked.number(id::TOPIC_ALIAS_MAXIMUM).unwrap_or(0);
         let mut new = Self {
             context: Arc::clone(context),
+            front: Arc::clone(front),
             session: welcome.session,
             subscriptions: Subscriptions::default(),
             sender: Sender {
@@ -374,7 +379,7 @@ impl Outgoing {
         if self.subscriptions.lasts_since(filter, *renewed)
             && retained.write(&mut self.sender, output, now_ms)
         {
-            retained.count_turn(&self.context, session.map_or("", |it| it.principal()), now);
+            retained.count_turn(&self.front, session.map_or("", |it| it.principal()), now);
         } else {
             self.beginnings.current = None;
             self.sender.window.ledger.iter_mut().for_each(|ledger| ledger.settled());

@@ -13,13 +13,15 @@ use super::window::Source;
 use crate::domain::id::Index;
 use crate::domain::machine::Machine;
 use crate::domain::selector::{Selections, Selector};
-use crate::gateway::context::{GatewayContext, RETAINED_PER_TURN};
 use crate::gateway::delivery::interest::Interest;
 use crate::gateway::delivery::topic_walk::{HeldState, PAGE_VISITS, TopicWalk};
+use crate::gateway::mqtt::MqttFront;
 use crate::gateway::mqtt::codec::FilterOptions;
 use crate::gateway::mqtt::message::{Envelope, payload_of};
 use crate::gateway::mqtt::names;
 
+/// Retained messages that a client is sent before other clients take their turn.
+pub(in crate::gateway::mqtt) const RETAINED_PER_TURN: u32 = 128;
 /// A retained message costs as much as so many topics that are passed over.
 const VISITS_PER_MESSAGE: usize = PAGE_VISITS / RETAINED_PER_TURN as usize;
 /// The longest wait after a turn, however many subscriptions of a principal begin at once.
@@ -123,12 +125,12 @@ impl Retained {
     }
 
     /// Counts a turn that is complete. So a subscription with few retained messages never waits.
-    pub(super) fn count_turn(&mut self, context: &GatewayContext, principal: &str, now: Instant) {
+    pub(super) fn count_turn(&mut self, front: &MqttFront, principal: &str, now: Instant) {
         if self.visits < PAGE_VISITS {
             return;
         }
         let principal = Arc::from(principal);
-        let mut turns = context.retained_turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = front.retained_turns.lock().unwrap_or_else(PoisonError::into_inner);
         turns.record_at_most(Arc::clone(&principal), RETAINED_PAUSE_MAX, now);
         (self.visits, self.paused_until) =
             (0, turns.waits(principal, now).map(|pause| now + pause));

@@ -20,7 +20,6 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{ClientSocket, checked, config, socket_of, switch_protocols};
-use crate::gateway::mqtt::{self, PACKET_BYTES_MAX};
 use crate::gateway::web::WebContext;
 use crate::gateway::web::client_stream::ClientConnection;
 use crate::gateway::web::problem::Problem;
@@ -49,18 +48,21 @@ pub(in crate::gateway::web) async fn upgrade(
         let text = format!("ask for the subprotocol {SUBPROTOCOL}");
         return Problem::new(ErrorCode::Version, text).into_response();
     }
-    let context = Arc::clone(&web.gateway);
+    let Some(front) = web.gateway.stream_front.get().cloned() else {
+        return Problem::new(ErrorCode::Version, "this node does not serve MQTT").into_response();
+    };
+    let clock = web.gateway.clock;
     web.gateway.supervisor.spawn("MQTT client", async move {
-        let config = config(PACKET_BYTES_MAX).max_write_buffer_size(4 * WRITE_BYTES);
+        let packet_bytes_max = front.packet_bytes_max();
+        let config = config(packet_bytes_max).max_write_buffer_size(4 * WRITE_BYTES);
         let Some(socket) = Box::pin(socket_of(upgraded, Arc::clone(&connection), config)).await
         else {
             return;
         };
-        let mut pings =
-            tokio::time::interval_at(context.clock.now() + PING_INTERVAL, PING_INTERVAL);
+        let mut pings = tokio::time::interval_at(clock.now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let stream = Box::new(ByteStream { socket, unread: Bytes::new(), pings });
-        mqtt::serve(&context, stream, None, remote, &connection.permit()).await;
+        let stream = Box::new(ByteStream { socket, unread: Bytes::new(), pings, packet_bytes_max });
+        front.serve(stream, remote, &connection.permit()).await;
     });
     switch_protocols(&headers, SUBPROTOCOL)
 }
@@ -70,6 +72,7 @@ struct ByteStream {
     /// The rest of the last message.
     unread: Bytes,
     pings: Interval,
+    packet_bytes_max: usize,
 }
 
 impl AsyncRead for ByteStream {
@@ -108,7 +111,8 @@ impl AsyncWrite for ByteStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         // The first packet answers CONNECT; a client that it refuses is not read for long.
-        self.socket.get_mut().admit_messages(PACKET_BYTES_MAX);
+        let packet_bytes_max = self.packet_bytes_max;
+        self.socket.get_mut().admit_messages(packet_bytes_max);
         ready!(self.socket.poll_ready_unpin(context)).map_err(io::Error::other)?;
         let part = Bytes::copy_from_slice(bytes.get(..WRITE_BYTES).unwrap_or(bytes));
         let written = part.len();

@@ -12,7 +12,7 @@ use crate::harness::{Node, soon};
 pub(super) async fn serve_mqtt(node: &Node) -> SocketAddr {
     let listener = MqttListener::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
     let address = listener.local_address();
-    let _serves = node.gateway.clone().with_mqtt(listener);
+    listener.serve(&node.gateway, &node.mqtt);
     address
 }
 

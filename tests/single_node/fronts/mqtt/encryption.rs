@@ -55,7 +55,7 @@ async fn serve_tls(node: &Node) -> SocketAddr {
     let any_port = "127.0.0.1:0".parse().unwrap();
     let listener = MqttListener::open(any_port, Some(&node.node_identity())).await.unwrap();
     let address = listener.local_address();
-    let _serves = node.gateway.clone().with_mqtt(listener);
+    listener.serve(&node.gateway, &node.mqtt);
     address
 }
 

@@ -1,0 +1,77 @@
+//! The state that all MQTT connections of a node share.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::handshake::PACKET_BYTES_MAX;
+use super::outgoing::RETAINED_PER_TURN;
+use super::server_reference;
+use crate::gateway::Gateway;
+use crate::gateway::context::GatewayContext;
+use crate::gateway::stream_front::{Stream, StreamFront};
+use crate::rate_limit::{Quota, RateLimiters};
+use crate::transport::ConnectionPermit;
+
+/// The MQTT front of a node.
+#[derive(Debug)]
+pub struct MqttFront {
+    /// Weak, because the gateway owns the front.
+    gateway: Weak<GatewayContext>,
+    /// Messages by principal, if `mqtt.publish_rate_max` is set.
+    pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
+    /// Turns of retained messages by principal.
+    pub(super) retained_turns: Mutex<RateLimiters<Arc<str>>>,
+    /// The advertised addresses of other members, without TLS and with it. Set when the node hands its clients over.
+    pub(super) server_references: OnceLock<[Vec<String>; 2]>,
+}
+
+impl MqttFront {
+    /// Lets a gateway serve MQTT over QUIC and WebSocket. TCP also needs an [`MqttListener`](super::MqttListener).
+    ///
+    /// # Panics
+    /// If the gateway already has the front.
+    pub fn install(gateway: &Gateway) -> Arc<Self> {
+        let context = gateway.context();
+        let settings = &context.limits.mqtt;
+        let limiters = |per_s| Mutex::new(RateLimiters::new(Quota { count: per_s, per_s }));
+        let front = Arc::new(Self {
+            gateway: Arc::downgrade(context),
+            publish_rates: settings.publish_rate_max.map(limiters),
+            retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),
+            server_references: OnceLock::new(),
+        });
+        context.stream_front.set(Arc::<Self>::clone(&front)).expect("a node installs one front");
+        server_reference::serve_members(context);
+        front
+    }
+}
+
+impl StreamFront for MqttFront {
+    fn serve(
+        self: Arc<Self>,
+        stream: Box<dyn Stream>,
+        remote: SocketAddr,
+        permit: &ConnectionPermit,
+    ) -> BoxFuture<'_, ()> {
+        async move {
+            let Some(context) = self.gateway.upgrade() else { return };
+            super::serve(&context, &self, stream, None, remote, permit).await;
+        }
+        .boxed()
+    }
+
+    fn packet_bytes_max(&self) -> usize {
+        PACKET_BYTES_MAX
+    }
+
+    fn before_hand_over(&self) -> BoxFuture<'_, ()> {
+        async move {
+            let Some(context) = self.gateway.upgrade() else { return };
+            server_reference::collect(&context, self).await;
+        }
+        .boxed()
+    }
+}
