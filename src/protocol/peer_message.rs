@@ -8,9 +8,7 @@
 
 use bytes::{Bytes, BytesMut};
 use minicbor::bytes::ByteVec;
-use minicbor::decode::Error as ReadError;
-use minicbor::encode::{Error as WriteError, Write};
-use minicbor::{Decode, Decoder, Encode, Encoder};
+use minicbor::{Decode, Encode};
 
 use super::DecodeError;
 use super::codec::cbor;

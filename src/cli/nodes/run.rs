@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::Mode;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::cli::failure::{Failure, code_of};
