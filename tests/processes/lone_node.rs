@@ -9,7 +9,7 @@ use quorate::client::{Client, ClientConfig, Patience};
 use quorate::transport::tls::Authority;
 use serde_json::Value;
 
-use super::harness::{Owned, say, wait};
+use super::harness::{Owned, wait};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
 /// Long enough for a debug build under strace on a busy machine.
@@ -166,14 +166,10 @@ pub(crate) fn page_at(http: &str, path: &str) -> String {
     answer
 }
 
-/// Whether strace can be used here; says why if not.
-pub(crate) fn can_trace(dir: &Path) -> bool {
+/// Fails the test unless strace is installed and may trace.
+pub(crate) fn require_strace(dir: &Path) {
     let probe = dir.join("probe");
-    match Command::new("strace").args(["-f", "-o"]).arg(probe).arg("true").output() {
-        Ok(output) if output.status.success() => true,
-        other => {
-            say(&format!("skipped: strace cannot be used here: {other:?}"));
-            false
-        }
-    }
+    let traced = Command::new("strace").args(["-f", "-o"]).arg(probe).arg("true").output();
+    let works = traced.as_ref().is_ok_and(|output| output.status.success());
+    assert!(works, "this test needs strace, and the permission to trace: {traced:?}");
 }

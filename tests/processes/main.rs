@@ -1,5 +1,8 @@
 //! Real processes on loopback: loaded, watched, killed, started again in any order.
 //!
+//! The tests need root and the tools that `.ci/run` installs, so plain `cargo test` leaves them out. Run them with
+//! `cargo test --test processes`. A missing tool or permission fails a test.
+//!
 //! By default each test streams the first part of the flights file, so that the whole suite stays
 //! short in a debug build; `QUORATE_FULL=1 cargo test --release --test processes` streams all of it
 //! and tries all six start orders, which is how the acceptance criteria are checked.

@@ -287,10 +287,10 @@ fn the_examples_of_topics_over_http_print_what_the_page_shows() {
 
 #[test]
 fn the_examples_of_mqtt_print_what_the_page_shows() {
-    if Command::new("mosquitto_pub").arg("--help").output().is_err() {
-        assert!(std::env::var_os("QUORATE_MODULES").is_none(), "CI installs mosquitto-clients");
-        return;
-    }
+    Command::new("mosquitto_pub")
+        .arg("--help")
+        .output()
+        .expect("this test needs mosquitto-clients");
     assert!(follow_over_http(&page("docs/mqtt.md")) >= 5);
 }
 

@@ -18,14 +18,14 @@ use crate::history::{
 use crate::oracles::judge;
 use crate::oracles::session::rules::{Fact, facts, judge as judge_facts};
 use crate::replay::{Replay, TopicLife};
-use crate::runs::{Planted, history_of, number_from, run_with};
+use crate::runs::{Planted, history_of, run_with};
 use crate::workload::ClientFault;
 
-/// Seeds that are tried until an injected fault has an effect; `QUORATE_SEEDS` sets another number.
+/// Seeds that are tried until an injected fault has an effect.
 const SEEDS: u64 = 100;
 
 fn is_found(planted: Planted, oracles: &[&str]) {
-    let seeds = 1..=number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
+    let seeds = 1..=SEEDS;
     let mut others = Vec::new();
     let mut finds = |seed: u64| {
         let violations = run_with(seed, planted).violations;

@@ -5,15 +5,14 @@
 //! QUORATE_SEEDS=2000 cargo test --release --test simulation -- seeds --nocapture   many, with counts
 //! ```
 //!
-//! `QUORATE_FIRST` is the first seed of many, and after `QUORATE_UNTIL`, in seconds since 1970, no further one is begun. Seeds that
-//! found a fault are kept in `regressions.txt`.
+//! `QUORATE_FIRST` is the first seed of many. Seeds that found a fault are kept in `regressions.txt`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Duration;
 
 use quorate::client::ClientConfig;
 use quorate::domain::node::feature_level::FeatureLevel;
@@ -302,21 +301,14 @@ fn incidents(history: &History) -> Vec<String> {
 
 /// Runs seeds concurrently and prints their combined statistics; returns those that failed.
 fn run_all(seeds: &[u64], check_twice: bool) -> Vec<u64> {
-    run_within(seeds, check_twice, Duration::MAX)
-}
-
-/// The same with those that begin within `limit`.
-fn run_within(seeds: &[u64], check_twice: bool, limit: Duration) -> Vec<u64> {
-    let (next, began) = (AtomicU64::new(0), Instant::now());
+    let next = AtomicU64::new(0);
     let (reports, finished) = mpsc::sync_channel::<Report>(THREADS as usize);
     let mut total = Total::default();
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             let (next, reports) = (&next, reports.clone());
             scope.spawn(move || {
-                while began.elapsed() < limit
-                    && let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize)
-                {
+                while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
                     let mut report = run(*seed);
                     if check_twice {
                         let again = run(*seed);
@@ -391,19 +383,13 @@ pub(crate) fn number_from(variable: &str) -> Option<u64> {
 
 /// Seeds without `QUORATE_SEEDS`: a debug build is slow, and plain `cargo test` must end soon.
 const SEEDS: u64 = if cfg!(debug_assertions) { 2 } else { 300 };
-/// Seeds are begun for at least this long, also after `QUORATE_UNTIL`.
-const SEEDS_TIME_MIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn seeds() {
     let first = number_from("QUORATE_FIRST").unwrap_or(1);
     let count = number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
     let seeds: Vec<u64> = (first..first + count).collect();
-    let limit = number_from("QUORATE_UNTIL").map_or(Duration::MAX, |until| {
-        let left = Duration::from_secs(until).saturating_sub(UNIX_EPOCH.elapsed().unwrap());
-        left.max(SEEDS_TIME_MIN)
-    });
-    let failed = run_within(&seeds, false, limit);
+    let failed = run_all(&seeds, false);
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
 }
 

@@ -19,10 +19,10 @@ const DESCRIPTORS: u32 = 100;
 const SEGMENTS: usize = 150;
 const ENTRIES: u64 = 10_000;
 
-/// Runs in the child process; as a test it does nothing.
 #[test]
+#[ignore = "the child process, which another test starts"]
 fn child() {
-    let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
+    let dir = std::env::var_os(DIR_VARIABLE).expect("the parent test names a directory");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let dir = Path::new(&dir);
     let verification = verify(&disk, dir).unwrap();

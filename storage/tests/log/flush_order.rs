@@ -17,10 +17,10 @@ fn payload(index: u64) -> String {
     format!("<entry {index}>")
 }
 
-/// Runs in the child process; as a test it does nothing.
 #[test]
+#[ignore = "the child process, which another test starts"]
 fn child() {
-    let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
+    let dir = std::env::var_os(DIR_VARIABLE).expect("the parent test names a directory");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let options = LogOptions { segment_bytes: 4 << 10, ..LogOptions::new(CLUSTER, 0x11) };
     let (log, writer, _) = Log::open(disk, Path::new(&dir), options).unwrap();
@@ -115,6 +115,7 @@ fn numbers_after<'a>(text: &'a str, before: &'a str) -> impl Iterator<Item = u64
 }
 
 #[test]
+#[ignore = "needs strace: `.ci/run` runs it by name"]
 fn the_covering_flush_precedes_each_acknowledgement() {
     let folder = tempfile::tempdir().unwrap();
     let (dir, trace_file) = (folder.path().join("log"), folder.path().join("trace"));
@@ -128,18 +129,8 @@ fn the_covering_flush_precedes_each_acknowledgement() {
         .env(DIR_VARIABLE, &dir)
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
-    let output = match strace.output() {
-        Ok(output) => output,
-        Err(error) => {
-            println!("skipped: strace cannot be run here: {error}");
-            return;
-        }
-    };
+    let output = strace.output().expect("this test needs strace");
     let said = String::from_utf8_lossy(&output.stderr);
-    if said.contains("ptrace") && said.contains("not permitted") {
-        println!("skipped: strace may not trace here: {said}");
-        return;
-    }
     assert!(output.status.success(), "{said}");
     let mut trace = Trace::default();
     for line in std::fs::read_to_string(&trace_file).unwrap().lines() {

@@ -42,7 +42,9 @@ fn batch(first: u64, count: u64, term: u64) -> Vec<Record> {
 /// Starts `child` of this test binary on a folder.
 pub(crate) fn child_command(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args([test, "--exact", "--nocapture", "--test-threads=1"]).env(DIR_VARIABLE, dir);
+    command
+        .args([test, "--exact", "--ignored", "--nocapture", "--test-threads=1"])
+        .env(DIR_VARIABLE, dir);
     command
 }
 
@@ -66,10 +68,10 @@ pub(crate) fn drive(log: &Log, mut writer: quorate_storage::Writer) -> JoinHandl
     )
 }
 
-/// Runs in the child process; as a test it does nothing.
 #[test]
+#[ignore = "the child process, which another test starts"]
 fn child() {
-    let Some(dir) = std::env::var_os(DIR_VARIABLE) else { return };
+    let dir = std::env::var_os(DIR_VARIABLE).expect("the parent test names a directory");
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let (log, writer, _) = Log::open(disk, Path::new(&dir), child_options()).unwrap();
     let thread = drive(&log, writer);

@@ -18,7 +18,7 @@ use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::{Specification, TopicType};
 
 use crate::harness::{say, wait};
-use crate::lone_node::{LoneNode, can_trace, page_at};
+use crate::lone_node::{LoneNode, page_at, require_strace};
 
 /// Updates in flight at any time.
 const WINDOW: usize = 8;
@@ -74,9 +74,7 @@ fn flushed(trace: &str) -> (BTreeSet<u64>, usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_flush_ends_the_program_with_70_and_acknowledges_nothing_more() {
     let dir = tempfile::tempdir().unwrap();
-    if !can_trace(dir.path()) {
-        return;
-    }
+    require_strace(dir.path());
     let node = LoneNode::new(dir.path(), dir.path());
     let trace = dir.path().join("trace");
     let inject = format!("inject=fdatasync:error=EIO:when={FAILING_FLUSH}");
@@ -149,9 +147,7 @@ fn an_update_whose_flush_failed_is_not_taken_for_durable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_that_fails_while_opening_ends_the_program_with_73_and_the_files_name() {
     let dir = tempfile::tempdir().unwrap();
-    if !can_trace(dir.path()) {
-        return;
-    }
+    require_strace(dir.path());
     let node = LoneNode::new(dir.path(), dir.path());
     let running = node.start(&[]).serves();
     let client = running.client(Patience::default()).await;
@@ -186,9 +182,7 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_that_find_no_space_are_tried_again_and_acknowledged_then() {
     let dir = tempfile::tempdir().unwrap();
-    if !can_trace(dir.path()) {
-        return;
-    }
+    require_strace(dir.path());
     let node = LoneNode::new(dir.path(), dir.path());
     let inject =
         format!("inject=pwrite64:error=ENOSPC:when={FAILING_FLUSH}..{}", FAILING_FLUSH + 20);
@@ -216,17 +210,14 @@ async fn writes_that_find_no_space_are_tried_again_and_acknowledged_then() {
 pub(crate) struct SmallDisk(pub(crate) PathBuf);
 
 impl SmallDisk {
-    pub(crate) fn mount(dir: &Path, size: &str) -> Option<Self> {
+    pub(crate) fn mount(dir: &Path, size: &str) -> Self {
         fs::create_dir(dir).unwrap();
         let options = format!("size={size}");
         let arguments = ["-t", "tmpfs", "-o", &options, "none"];
-        match Command::new("mount").args(arguments).arg(dir).output() {
-            Ok(output) if output.status.success() => Some(Self(dir.to_owned())),
-            other => {
-                say(&format!("skipped: no file system can be mounted here: {other:?}"));
-                None
-            }
-        }
+        let mounted = Command::new("mount").args(arguments).arg(dir).output();
+        let works = mounted.as_ref().is_ok_and(|output| output.status.success());
+        assert!(works, "this test needs root, to mount a file system: {mounted:?}");
+        Self(dir.to_owned())
     }
 }
 
@@ -239,7 +230,7 @@ impl Drop for SmallDisk {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_makes_the_program_read_only_until_there_is_space() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "64m") else { return };
+    let disk = SmallDisk::mount(&dir.path().join("small"), "64m");
     let filler = disk.0.join("filler");
     fs::write(&filler, vec![1; 32 << 20]).unwrap();
     let node = LoneNode::new(dir.path(), &disk.0);
@@ -299,7 +290,7 @@ async fn a_full_disk_makes_the_program_read_only_until_there_is_space() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_starts_on_a_full_disk_and_serves_when_there_is_space() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "64m") else { return };
+    let disk = SmallDisk::mount(&dir.path().join("small"), "64m");
     let node = LoneNode::new(dir.path(), &disk.0);
     let running = node.start(&[]).serves();
     let client = running.client(Patience::default()).await;

@@ -36,7 +36,7 @@ fn fill(disk: &SmallDisk) -> PathBuf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "64m") else { return };
+    let disk = SmallDisk::mount(&dir.path().join("small"), "64m");
     let sections = "[replication]\ntopics = { exclude = [\"local\"] }\n";
     let node = LoneNode::with(dir.path(), &disk.0, sections);
     let running = node.start(&[]).serves();
@@ -101,7 +101,7 @@ async fn a_small_disk_takes_many_times_its_size_and_what_others_fill_is_no_end()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_stopped_purges_its_log_to_start_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "64m") else { return };
+    let disk = SmallDisk::mount(&dir.path().join("small"), "64m");
     let sections = "[log]\nsegment_bytes = \"4MiB\"\nsnapshot_bytes = \"4MiB\"\n";
     let node = LoneNode::with(dir.path(), &disk.0, sections);
     let running = node.start(&[]).serves();
@@ -130,7 +130,7 @@ async fn a_node_that_was_stopped_purges_its_log_to_start_on_a_full_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_killed_with_a_full_local_log_serves_replicated_topics() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("small"), "32m") else { return };
+    let disk = SmallDisk::mount(&dir.path().join("small"), "32m");
     let sections = "[replication]\ntopics = { exclude = [\"local\"] }\n";
     let node = LoneNode::with(dir.path(), dir.path(), sections);
     std::fs::create_dir(&node.dir).unwrap();

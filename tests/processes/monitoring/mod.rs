@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::harness::{Cluster, say, wait};
+use super::harness::{Cluster, wait};
 use super::lone_node::page_at;
 
 const ALERTS: &str = include_str!("../../../docs/deploy/prometheus/alerts.yaml");
@@ -40,14 +40,11 @@ fn queries() -> Vec<String> {
     targets.map(filled_in).collect()
 }
 
-/// Runs `promtool`, which must be satisfied; without it nothing is checked.
+/// Runs `promtool`, which must be satisfied.
 fn promtool(arguments: &[&str], input: &str) {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let Ok(mut running) = command.spawn() else {
-        say("skipped: promtool is not installed");
-        return;
-    };
+    let mut running = command.spawn().expect("this test needs promtool, from Prometheus");
     running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = running.wait_with_output().unwrap();
     let printed = [output.stdout, output.stderr].concat();

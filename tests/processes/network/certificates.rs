@@ -14,7 +14,7 @@ const NODES: u8 = 3;
 #[test]
 fn new_certificates_and_a_new_authority_cost_no_session() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut cluster) = HostedCluster::start(dir.path(), NODES, "") else { return };
+    let mut cluster = HostedCluster::start(dir.path(), NODES, "");
     cluster.make_certificates("next");
     let authority = |folder: &str| fs::read_to_string(dir.path().join(folder)).unwrap();
     let (old, new) = (authority("pki/ca.pem"), authority("next/ca.pem"));

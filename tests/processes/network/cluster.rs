@@ -25,22 +25,22 @@ pub(crate) struct HostedCluster {
 
 impl HostedCluster {
     /// Starts the nodes with these settings, besides those that every node needs.
-    pub(crate) fn start(dir: &Path, count: u8, settings: &str) -> Option<Self> {
+    pub(crate) fn start(dir: &Path, count: u8, settings: &str) -> Self {
         Self::start_first(dir, count, count, settings)
     }
 
     /// Starts the first nodes only. The others are ready to join them.
-    pub(crate) fn start_first(dir: &Path, founders: u8, count: u8, settings: &str) -> Option<Self> {
-        let mut cluster = Self::prepare(dir, founders, count, settings)?;
+    pub(crate) fn start_first(dir: &Path, founders: u8, count: u8, settings: &str) -> Self {
+        let mut cluster = Self::prepare(dir, founders, count, settings);
         (1..=founders).for_each(|node| cluster.run(node));
         cluster.has_members(founders.into());
-        Some(cluster)
+        cluster
     }
 
     /// Makes the hosts, certificates and configurations.
-    pub(crate) fn prepare(dir: &Path, founders: u8, count: u8, settings: &str) -> Option<Self> {
+    pub(crate) fn prepare(dir: &Path, founders: u8, count: u8, settings: &str) -> Self {
         let turn = take_turn();
-        let hosts = Hosts::new(count)?;
+        let hosts = Hosts::new(count);
         let nodes = (0..count).map(|_| None).collect();
         let cluster = Self { hosts, dir: dir.to_owned(), nodes, _turn: turn };
         fs::write(dir.join("password"), "secret").unwrap();
@@ -67,7 +67,7 @@ impl HostedCluster {
             profile.join(", ")
         );
         fs::write(dir.join("client.toml"), profile).unwrap();
-        Some(cluster)
+        cluster
     }
 
     /// Makes an authority and a certificate for each node in a folder.

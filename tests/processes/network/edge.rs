@@ -12,8 +12,8 @@ use crate::harness::{say, wait};
 const VALUE_BYTES: usize = 32 * 1024;
 
 /// Starts the voters, and after them a replica for each of the `upstreams`.
-fn tree(dir: &std::path::Path, voters: u8, upstreams: &[Option<u8>]) -> Option<HostedCluster> {
-    let mut cluster = HostedCluster::start_first(dir, voters, voters + upstreams.len() as u8, "")?;
+fn tree(dir: &std::path::Path, voters: u8, upstreams: &[Option<u8>]) -> HostedCluster {
+    let mut cluster = HostedCluster::start_first(dir, voters, voters + upstreams.len() as u8, "");
     for (node, upstream) in (voters + 1..).zip(upstreams) {
         let file = cluster.path(&format!("n{node}.toml"));
         let upstream = upstream.map(|it| format!("upstream = 'n{it}'\n")).unwrap_or_default();
@@ -22,7 +22,7 @@ fn tree(dir: &std::path::Path, voters: u8, upstreams: &[Option<u8>]) -> Option<H
         cluster.run(node);
     }
     cluster.whole();
-    Some(cluster)
+    cluster
 }
 
 /// Waits until all nodes have one state, and exactly these get the log from their upstreams.
@@ -39,7 +39,7 @@ fn are_fed(cluster: &HostedCluster, names: &[&str]) {
 #[test]
 fn three_levels_have_no_gap_when_any_node_dies_or_any_link_is_cut() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut cluster) = tree(dir.path(), 3, &[None, Some(4), Some(5)]) else { return };
+    let mut cluster = tree(dir.path(), 3, &[None, Some(4), Some(5)]);
     let mut updates = 0;
     // A new load for each fault, so that every level has a watcher.
     let mut under_load = |cluster: &mut HostedCluster,
@@ -109,13 +109,12 @@ fn write_large_values(cluster: &HostedCluster) {
 #[test]
 fn a_replica_leaves_an_upstream_that_is_too_slow() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(cluster) = tree(dir.path(), 1, &[None, Some(2)]) else { return };
+    let cluster = tree(dir.path(), 1, &[None, Some(2)]);
     are_fed(&cluster, &["n3"]);
     // The values would take 50 s over this link.
     let narrow = "qdisc add dev eth0 root tbf rate 1mbit burst 16k latency 50ms".split(' ');
-    if !cluster.hosts.host(2).command("tc").args(narrow).status().is_ok_and(|it| it.success()) {
-        return say("skipped: the rate of a link cannot be limited here");
-    }
+    let limited = cluster.hosts.host(2).command("tc").args(narrow).status().unwrap();
+    assert!(limited.success(), "this test needs tc, and a kernel with the token bucket filter");
     let logged_bytes = cluster.log(3).len();
     write_large_values(&cluster);
     let since = Instant::now();
@@ -128,7 +127,7 @@ fn a_replica_leaves_an_upstream_that_is_too_slow() {
 #[test]
 fn the_log_leaves_the_core_once() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(cluster) = tree(dir.path(), 1, &[None, Some(2), Some(2), Some(3)]) else { return };
+    let cluster = tree(dir.path(), 1, &[None, Some(2), Some(2), Some(3)]);
     are_fed(&cluster, &["n3", "n4", "n5"]);
     // On a busy machine the leader may step in for some seconds.
     let until = Instant::now() + Duration::from_secs(60);
@@ -149,7 +148,7 @@ fn the_log_leaves_the_core_once() {
 #[test]
 fn replicas_with_wrong_upstreams_get_the_log_from_the_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(cluster) = tree(dir.path(), 1, &[Some(3), Some(2), Some(9)]) else { return };
+    let cluster = tree(dir.path(), 1, &[Some(3), Some(2), Some(9)]);
     Load::start(&cluster, 4).finish();
     are_fed(&cluster, &[]);
     for (node, reason) in [(2, "form a cycle"), (3, "form a cycle"), (4, "no such member")] {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::harness::{Owned, say, wait};
+use crate::harness::{Owned, wait};
 
 /// After this many seconds a namespace ends by itself.
 const LIFETIME_S: &str = "1800";
@@ -92,13 +92,8 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// `None`, with a printed reason, where there can be no namespaces.
-    pub(crate) fn new(count: u8) -> Option<Self> {
-        let hosts = Self::build(count);
-        if hosts.is_none() {
-            say("skipped: no network namespaces can be made here (needs root and iproute2)");
-        }
-        hosts
+    pub(crate) fn new(count: u8) -> Self {
+        Self::build(count).expect("this test needs root and iproute2, to create network namespaces")
     }
 
     fn build(count: u8) -> Option<Self> {

@@ -29,7 +29,7 @@ const GAP_MAX: Duration = Duration::from_secs(5);
 #[test]
 fn a_minority_that_is_cut_off_serves_nothing_and_the_majority_continues() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(cluster) = HostedCluster::start(dir.path(), 5, "") else { return };
+    let cluster = HostedCluster::start(dir.path(), 5, "");
     let load = Load::start(&cluster, 5);
     let leader = cluster.leader();
     let minority = [leader, leader % 5 + 1];
@@ -87,7 +87,7 @@ type Fault<'a> = &'a dyn Fn(u8, [u8; 2]);
 #[test]
 fn no_fault_of_the_network_loses_an_update() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(cluster) = HostedCluster::start(dir.path(), 3, "") else { return };
+    let cluster = HostedCluster::start(dir.path(), 3, "");
     let load = Load::start(&cluster, 3);
     let pause = |tenths: u64| std::thread::sleep(Duration::from_millis(tenths * 100));
     let hosts = &cluster.hosts;
@@ -145,7 +145,7 @@ fn no_fault_of_the_network_loses_an_update() {
 fn a_node_that_is_cut_off_exits_if_its_settings_say_so() {
     let dir = tempfile::tempdir().unwrap();
     let settings = "on_quorum_loss = \"shutdown\"";
-    let Some(mut cluster) = HostedCluster::start(dir.path(), 3, settings) else { return };
+    let mut cluster = HostedCluster::start(dir.path(), 3, settings);
     let load = Load::start(&cluster, 3);
     let node = cluster.leader();
     cluster.hosts.cut_off(&[node]);
@@ -161,7 +161,7 @@ fn a_node_that_is_cut_off_exits_if_its_settings_say_so() {
 #[test]
 fn a_cluster_grows_and_shrinks_under_load() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut cluster) = HostedCluster::start_first(dir.path(), 1, 5, "") else { return };
+    let mut cluster = HostedCluster::start_first(dir.path(), 1, 5, "");
     let load = Load::start(&cluster, 1);
     let workload = Workload::flights(dir.path(), 12_000);
     let rate = if is_full() { "4000" } else { "500" };
@@ -197,7 +197,7 @@ fn a_cluster_grows_and_shrinks_under_load() {
 #[test]
 fn nodes_wait_until_their_names_can_be_resolved() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut cluster) = HostedCluster::prepare(dir.path(), 3, 3, "") else { return };
+    let mut cluster = HostedCluster::prepare(dir.path(), 3, 3, "");
     let names = cluster.path("names");
     fs::write(&names, "127.0.0.1 localhost\n").unwrap();
     cluster.hosts.read_names_from(&names);
@@ -220,7 +220,7 @@ fn nodes_wait_until_their_names_can_be_resolved() {
 fn a_rolling_restart_costs_no_session_and_no_member() {
     let dir = tempfile::tempdir().unwrap();
     let settings = "dead_member_timeout = \"60s\"";
-    let Some(mut cluster) = HostedCluster::start(dir.path(), 3, settings) else { return };
+    let mut cluster = HostedCluster::start(dir.path(), 3, settings);
     let load = Load::start(&cluster, 3);
     let since = Instant::now();
     for _ in 0..if is_full() { 5 } else { 1 } {
@@ -245,7 +245,7 @@ fn a_rolling_restart_costs_no_session_and_no_member() {
 #[test]
 fn nodes_find_each_other_by_multicast() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(mut cluster) = HostedCluster::prepare(dir.path(), 3, 3, "") else { return };
+    let mut cluster = HostedCluster::prepare(dir.path(), 3, 3, "");
     for node in 1..=3 {
         cluster.replace_seeds(node, "multicast = \"test\"");
         cluster.run(node);

@@ -9,7 +9,7 @@ mod device;
 mod oracle;
 
 use std::net::SocketAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::simulated_host::{PlantedFault, plant};
@@ -102,10 +102,9 @@ fn run(seed: u64, fault: Option<PlantedFault>) -> Journal {
 fn seeds() {
     log_lines();
     let first = number_from("QUORATE_FIRST").unwrap_or(1);
-    let until = number_from("QUORATE_UNTIL").map_or(Duration::MAX, Duration::from_secs);
     let seeds = first..first + number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
     let (mut count, mut due, mut sessions_lost, mut failed) = (0, 0, 0, Vec::new());
-    for seed in seeds.take_while(|seed| *seed == first || UNIX_EPOCH.elapsed().unwrap() < until) {
+    for seed in seeds {
         let journal = run(seed, None);
         let faults = faults_of(&journal);
         faults.iter().take(5).for_each(|fault| println!("seed {seed}: {fault}"));
