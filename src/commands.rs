@@ -1,30 +1,18 @@
-//! The command line: arguments, subcommands, exit codes.
-//!
-//! Subcommands are grouped by subject; `output.rs` is the only file that prints.
+//! The table of subcommands, and the shell completions and man pages that are generated from it.
 
-mod bench;
-mod certificate;
-mod cluster;
-mod completions;
-mod failure;
-mod feed;
-mod log;
-mod nodes;
-mod output;
-mod profile;
-mod runtime;
-mod security;
-mod sessions;
-mod topics;
-
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use clap::{Parser, Subcommand};
-
-use crate::supervisor::ExitCode;
+use anyhow::Context as _;
+use clap::{CommandFactory as _, Parser, Subcommand};
+use quorate_cli::{
+    bench, certificate, cluster, failure, nodes, output, runtime, security, sessions, topics,
+};
+use quorate_node::commands::{configuration, control, log, run};
+use quorate_runtime::supervisor::ExitCode;
 
 /// Flights and meteorological readings of New York's airports in January 2013 (CC0).
-const FLIGHTS: &[u8] = include_bytes!("../../tests/data/flights-2013-01.ndjson.gz");
+const FLIGHTS: &[u8] = include_bytes!("../tests/data/flights-2013-01.ndjson.gz");
 
 /// The build of a release names its commit.
 static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("QUORATE_COMMIT") {
@@ -52,7 +40,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Subcommands {
     /// Run one node.
-    Run(nodes::run::Arguments),
+    Run(run::Arguments),
     /// Run a cluster of child processes on loopback, with generated certificates.
     Dev(nodes::dev::Arguments),
     /// The main job in one command: stream real updates, kill the leader, verify that nothing is lost.
@@ -61,7 +49,7 @@ enum Subcommands {
     /// nothing acknowledged is lost.
     Chaos(nodes::chaos::Arguments),
     /// Drain a node of this machine, let it read its certificates again, or replace a lost password.
-    Node(nodes::control::Arguments),
+    Node(control::Arguments),
     /// Add, set, read, watch, load and remove topics.
     Topics(topics::Arguments),
     /// Put, list, remove and explain topic views: topics that are made of others, and follow them.
@@ -103,11 +91,17 @@ enum Subcommands {
     /// Make certificates: the authority, nodes, clients.
     Cert(certificate::Arguments),
     /// Print, check or import a node's settings; show, compare and revert the cluster's security rules.
-    Config(nodes::configuration::Arguments),
+    Config(configuration::Arguments),
     /// Print shell completions.
-    Completions(completions::Arguments),
+    Completions {
+        /// Which shell.
+        shell: clap_complete::Shell,
+    },
     /// Write a man page for each command.
-    Man(completions::ManArguments),
+    Man {
+        /// The directory for the pages, such as ~/.local/share/man/man1; it is created.
+        dir: PathBuf,
+    },
 }
 
 /// Parses the command line, runs the subcommand and gives the process's exit code.
@@ -128,11 +122,11 @@ pub fn main() -> std::process::ExitCode {
     };
     runtime::raise_descriptors();
     let result = match arguments.command {
-        Subcommands::Run(arguments) => nodes::run::run(arguments),
+        Subcommands::Run(arguments) => run::run(arguments),
         Subcommands::Dev(arguments) => nodes::dev::run(arguments),
         Subcommands::Demo(arguments) => nodes::demo::run(arguments, FLIGHTS),
         Subcommands::Chaos(arguments) => nodes::chaos::run(arguments),
-        Subcommands::Node(arguments) => nodes::control::run(&arguments),
+        Subcommands::Node(arguments) => control::run(&arguments),
         Subcommands::Topics(arguments) => topics::run(arguments),
         Subcommands::Views(arguments) => topics::views::run(arguments),
         Subcommands::Sessions(arguments) => sessions::run(arguments),
@@ -153,9 +147,9 @@ pub fn main() -> std::process::ExitCode {
         Subcommands::Restore(arguments) => log::backup::restore(&arguments),
         Subcommands::Bench(arguments) => bench::run(&arguments),
         Subcommands::Cert(arguments) => certificate::run(arguments),
-        Subcommands::Config(arguments) => nodes::configuration::run(arguments),
-        Subcommands::Completions(arguments) => completions::run(&arguments),
-        Subcommands::Man(arguments) => completions::write_man_pages(&arguments),
+        Subcommands::Config(arguments) => configuration::run(arguments),
+        Subcommands::Completions { shell } => Ok(print_completions(shell)),
+        Subcommands::Man { dir } => write_man_pages(&dir),
     };
     match result {
         Ok(code) => code.0.into(),
@@ -166,13 +160,27 @@ pub fn main() -> std::process::ExitCode {
     }
 }
 
+fn print_completions(shell: clap_complete::Shell) -> ExitCode {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "quorate", &mut script);
+    output::bytes(&script);
+    ExitCode::DONE
+}
+
+fn write_man_pages(dir: &Path) -> anyhow::Result<ExitCode> {
+    std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(Arguments::command(), dir))
+        .with_context(|| format!("man pages need a writable directory, not {}", dir.display()))?;
+    Ok(ExitCode::DONE)
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
+    use super::*;
 
     /// Names that clash, and the like, end the program only when their subcommand is used.
     #[test]
     fn every_subcommand_can_be_used() {
-        super::Arguments::command().debug_assert();
+        Arguments::command().debug_assert();
     }
 }

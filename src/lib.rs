@@ -1,31 +1,4 @@
-//! Quorate: a persistent, log-structured, clustered topic server, and its client library.
-//!
-//! ```text
-//!  clients (QUIC, WebSocket, HTTP)                   other nodes (QUIC, mTLS)
-//!  ┌──────▼──────┐  Proposal   ┌─────────────┐          ┌─────▼─────┐
-//!  │   gateway   ├────────────►│ replication │◄────────►│   peer    │
-//!  │ requests in │◄────────────┤ one order   │          └───────────┘
-//!  │ events out  │   Outcome   └──┬───────┬──┘
-//!  └──────▲──────┘         append │       │ apply
-//!         │                  ┌────▼────┐ ┌▼──────────────────────┐
-//!         │                  │ storage │ │ domain (pure)         │
-//!         │                  │ (crate) │ │ topics sessions config│
-//!         │                  └─────────┘ └──────────┬────────────┘
-//!         └──────────── events (journal) ───────────┘
-//! ```
-//!
-//! Each layer uses only the layers below it; `tests/architecture/` checks that.
-//!
-//! | layer | modules |
-//! |---|---|
-//! | 7 | `cli`: arguments, subcommands, exit codes |
-//! | 6 | `node`: builds and wires the parts |
-//! | 5 | `gateway`: client connections, the web console · `probes`: health and metrics over HTTP |
-//! | 4 | `replication`: one order for all commands · `replica`: the state that follows a log · `cluster`: the members · `local`: a node's own log · `routing`: which handler gets a request |
-//! | 3 | `peer`: one connection per pair of nodes · [`client`]: the public client library |
-//! | 2 | [`transport`]: endpoints, TLS, framed streams |
-//! | 1 | [`protocol`], [`config`], [`telemetry`], [`supervisor`], [`clock`], [`entropy`], `exit_code`, `rate_limit`, `simulated_host` |
-//! | 0 | [`domain`]: decides, pure |
+//! Quorate: a persistent, clustered, real-time pub/sub server, and its client library.
 //!
 //! **Applications** use [`client::Client`]. They do not need the server:
 //!
@@ -33,7 +6,12 @@
 //! quorate = { version = "0.1", default-features = false, features = ["client"] }
 //! ```
 //!
-//! `examples/watch` is such an application; [`client`] lists the features that add to it.
+//! `examples/watch` is such an application, and [`client`] lists the features that add to it.
+//!
+//! The other modules are public for the tests of the server, and may change in any release. Each comes from one of the
+//! crates that `docs/architecture.md` describes.
+
+#![warn(missing_docs)]
 
 #[cfg(doctest)]
 #[doc = include_str!("../docs/rust.md")]
@@ -44,40 +22,41 @@
 mod pages {}
 
 #[cfg(feature = "server")]
-pub mod cli;
-pub mod client;
-pub mod clock;
+mod commands;
+
+#[doc(inline)]
+pub use quorate_client as client;
+#[cfg(feature = "machine")]
+pub use quorate_domain as domain;
+#[cfg(not(feature = "machine"))]
+pub use quorate_model as domain;
 #[cfg(feature = "server")]
-mod cluster;
+pub use quorate_node as node;
+pub use quorate_protocol as protocol;
+#[cfg(feature = "server")]
+pub use quorate_replication::{self as replication, local, peer, replica};
 #[cfg(feature = "profile")]
-pub mod config;
-pub mod domain;
-pub mod entropy;
-pub mod exit_code;
-#[cfg(feature = "server")]
-#[expect(missing_docs, reason = "no interface for applications")]
-pub mod gateway;
-#[cfg(feature = "server")]
-pub mod local;
-#[cfg(feature = "server")]
-#[expect(missing_docs, reason = "no interface for applications")]
-pub mod node;
-#[cfg(feature = "server")]
-#[expect(missing_docs, reason = "no interface for applications")]
-pub mod peer;
-#[cfg(feature = "server")]
-pub mod probes;
-pub mod protocol;
-#[cfg(feature = "server")]
-mod rate_limit;
-#[cfg(feature = "server")]
-pub mod replica;
-#[cfg(feature = "server")]
-pub mod replication;
-#[cfg(feature = "server")]
-mod routing;
+pub use quorate_runtime::config;
 #[doc(hidden)]
-pub mod simulated_host;
-pub mod supervisor;
-pub mod telemetry;
-pub mod transport;
+pub use quorate_runtime::simulated_host;
+pub use quorate_runtime::{clock, entropy, exit_code, supervisor, telemetry};
+pub use quorate_transport as transport;
+#[cfg(feature = "server")]
+pub use quorate_web::probes;
+
+/// The command line.
+#[cfg(feature = "server")]
+pub mod cli {
+    pub use crate::commands::main;
+}
+
+/// The gateway, with its fronts for MQTT and the web.
+#[cfg(feature = "server")]
+pub mod gateway {
+    pub use quorate_gateway::*;
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use quorate_mqtt::fuzzing as mqtt_fuzzing;
+    pub use quorate_mqtt::{MqttFront, MqttListener};
+    pub use quorate_web::WebListener;
+}

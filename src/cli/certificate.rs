@@ -6,10 +6,10 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::clock::{Clock, wall_time_text};
-use crate::domain::node::name::NodeName;
-use crate::supervisor::ExitCode;
-use crate::transport::certificate::{self, Pem, Summary};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::{Clock, wall_time_text};
+use quorate_runtime::supervisor::ExitCode;
+use quorate_transport::certificate::{self, Pem, Summary};
 
 use super::failure::Failure;
 use super::output;
@@ -23,7 +23,7 @@ use super::output;
   quorate cert list pki
 
 Keys are readable by their owner only, and a file that exists is never overwritten.")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
 }
@@ -94,7 +94,7 @@ struct Signer {
     json: bool,
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match arguments.command {
         Subcommands::Ca { dir, name, json } => {
             store(&certificate::make_ca(&name)?, &dir, "ca", json)

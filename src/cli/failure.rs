@@ -1,13 +1,13 @@
 //! Errors with an exit code.
 
-use crate::client::{ErrorCode, RequestError};
-use crate::supervisor::ExitCode;
+use quorate_client::{ErrorCode, RequestError};
+use quorate_runtime::supervisor::ExitCode;
 
 /// An error that ends the process with a specific exit code; it may be wrapped with `anyhow`
 /// context.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub(super) struct Failure {
+pub struct Failure {
     code: ExitCode,
     message: String,
 }
@@ -15,12 +15,12 @@ pub(super) struct Failure {
 impl Failure {
     /// An error that ends the process with `code`. The message names what is wrong, its value and
     /// what to do.
-    pub(super) fn with(code: ExitCode, message: impl Into<String>) -> anyhow::Error {
+    pub fn with(code: ExitCode, message: impl Into<String>) -> anyhow::Error {
         Self { code, message: message.into() }.into()
     }
 
     /// A wrong command line or file.
-    pub(super) fn usage(message: impl Into<String>) -> anyhow::Error {
+    pub fn usage(message: impl Into<String>) -> anyhow::Error {
         Self::with(ExitCode::USAGE, message)
     }
 }
@@ -38,7 +38,7 @@ pub(super) fn not_registered(error: RequestError, what: &str) -> anyhow::Error {
 
 /// The exit code of an error: that of the first [`Failure`] or request that failed among its
 /// causes, else 1.
-pub(super) fn code_of(error: &anyhow::Error) -> ExitCode {
+pub fn code_of(error: &anyhow::Error) -> ExitCode {
     let code = error.chain().find_map(|cause| {
         let failure = cause.downcast_ref::<Failure>().map(|failure| failure.code);
         failure.or_else(|| cause.downcast_ref::<RequestError>().map(code_of_request))
@@ -62,7 +62,7 @@ fn code_of_request(error: &RequestError) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::SessionEnded;
+    use quorate_client::SessionEnded;
 
     #[test]
     fn context_does_not_hide_the_code() {
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn requests_that_fail_say_how() {
-        let selector = crate::domain::selector::Selector::parse("%").unwrap_err();
+        let selector = quorate_domain::selector::Selector::parse("%").unwrap_err();
         for (error, code) in [
             (RequestError::Selector(selector), ExitCode::USAGE),
             (RequestError::ReadTimedOut, ExitCode::TIMED_OUT),

@@ -13,14 +13,14 @@ use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressState, Prog
 use serde_json::Value;
 
 use super::failure::Failure;
-use crate::client::RequestError;
-pub(super) use crate::clock::wall_time_text as time;
-use crate::supervisor::ExitCode;
+use quorate_client::RequestError;
+pub use quorate_runtime::clock::wall_time_text as time;
+use quorate_runtime::supervisor::ExitCode;
 
 /// Writes one line to standard output.
 ///
 /// A closed pipe (`quorate … | head`) ends the process quietly, as other tools do.
-pub(super) fn line(text: impl AsRef<str>) {
+pub fn line(text: impl AsRef<str>) {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_ref().as_bytes()).and_then(|()| out.write_all(b"\n"));
     exit_on_closed_pipe(written.and_then(|()| out.flush()));
@@ -28,28 +28,28 @@ pub(super) fn line(text: impl AsRef<str>) {
 
 /// Writes one line to standard output if it can; returns whether it was written. For processes that
 /// must continue without a reader.
-pub(super) fn announce(text: impl AsRef<str>) -> bool {
+pub fn announce(text: impl AsRef<str>) -> bool {
     let mut out = io::stdout().lock();
     let written = out.write_all(format!("{}\n", text.as_ref()).as_bytes());
     written.and_then(|()| out.flush()).is_ok()
 }
 
 /// Writes lines that end in a newline already, in one go.
-pub(super) fn lines(text: &str) {
+pub fn lines(text: &str) {
     let mut out = io::stdout().lock();
     let written = out.write_all(text.as_bytes());
     exit_on_closed_pipe(written.and_then(|()| out.flush()));
 }
 
 /// Writes raw bytes to standard output: completions, exact values.
-pub(super) fn bytes(bytes: &[u8]) {
+pub fn bytes(bytes: &[u8]) {
     let mut out = io::stdout().lock();
     let written = out.write_all(bytes);
     exit_on_closed_pipe(written.and_then(|()| out.flush()));
 }
 
 /// Writes one JSON value as a line.
-pub(super) fn json(value: &Value) {
+pub fn json(value: &Value) {
     line(visible_json(&value.to_string()));
 }
 
@@ -59,7 +59,7 @@ pub(super) fn json_or_line(as_json: bool, object: &Value, text: impl AsRef<str>)
 }
 
 /// Writes a line for the user to standard error.
-pub(super) fn note(text: impl AsRef<str>) {
+pub fn note(text: impl AsRef<str>) {
     let mut err = io::stderr().lock();
     // If standard error is closed, the message is lost.
     let _unheard =
@@ -74,7 +74,7 @@ fn is_for_terminal() -> bool {
 
 /// A text of others as a part of a line on standard output. Line breaks are written as escape sequences, since what
 /// follows belongs to the same line; for a terminal also everything that it would obey.
-pub(super) fn visible(text: &str) -> Cow<'_, str> {
+pub fn visible(text: &str) -> Cow<'_, str> {
     part_of_line(text, is_for_terminal())
 }
 
@@ -84,7 +84,7 @@ pub(super) fn visible_lines(text: &str) -> Cow<'_, str> {
 }
 
 /// A JSON text on one line, for standard output. For a terminal, strings in it have other letters with the same meaning.
-pub(super) fn visible_json(text: &str) -> Cow<'_, str> {
+pub fn visible_json(text: &str) -> Cow<'_, str> {
     json_text(text, is_for_terminal())
 }
 
@@ -142,7 +142,7 @@ fn escaped(text: &str, is_hidden: impl Fn(char) -> bool) -> Cow<'_, str> {
 }
 
 /// Writes an error with its causes to standard error.
-pub(super) fn error(error: &anyhow::Error) {
+pub fn error(error: &anyhow::Error) {
     note(format!("quorate: {error:#}"));
 }
 
@@ -267,7 +267,7 @@ impl<T> Listing<T> {
 
 /// Formats rows under their headings in columns, two spaces apart.
 #[must_use]
-pub(super) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         cells

@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::sync::watch;
 
-use crate::client::{
+use quorate_client::{
     Client, ClientConfig, ConnectFailed, ConnectionState, ErrorCode, Patience, Search,
     SessionlessReadError, SessionlessReader,
 };
-use crate::supervisor::ExitCode;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::failure::Failure;
 use super::runtime::with_waiting_notes;
@@ -21,7 +21,7 @@ use super::runtime::with_waiting_notes;
 const PROFILE_DEFAULT: &str = "quorate-dev/client.toml";
 
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct ProfileArguments {
+pub struct ProfileArguments {
     /// The client profile: addresses, certificate authority, principal.
     #[arg(long, global = true, env = "QUORATE_PROFILE", default_value = PROFILE_DEFAULT)]
     profile: PathBuf,
@@ -158,6 +158,7 @@ fn searched_for(search: &Search, addresses: &str) -> String {
     if found.is_empty() { format!("a node at {addresses}") } else { format!("a node: {found}") }
 }
 
+#[warn(clippy::wildcard_enum_match_arm)]
 fn waits_for(client: &Client) -> String {
     let state = client.states().borrow().clone();
     match state {
@@ -170,6 +171,7 @@ fn waits_for(client: &Client) -> String {
         }
         ConnectionState::Reconnecting => "a node that takes the session over".to_owned(),
         ConnectionState::Ended(_) => "the end of the session".to_owned(),
+        _ => "a node".to_owned(),
     }
 }
 
@@ -185,7 +187,10 @@ pub(super) fn unseen(error: SessionlessReadError) -> anyhow::Error {
 ///
 /// # Errors
 /// Exit code 3 for the connection, 4 when it took too long.
-pub(super) async fn connect(config: ClientConfig, node: Option<&str>) -> anyhow::Result<Client> {
+pub(super) async fn connect(
+    mut config: ClientConfig,
+    node: Option<&str>,
+) -> anyhow::Result<Client> {
     let client = Client::connect(config.clone()).await.map_err(failed)?;
     let Some(name) = node.filter(|name| *name != &*client.node()) else { return Ok(client) };
     let nodes = client.nodes();
@@ -198,8 +203,7 @@ pub(super) async fn connect(config: ClientConfig, node: Option<&str>) -> anyhow:
     };
     client.close().await;
     let others = config.addresses.iter().filter(|address| **address != wanted.address);
-    let addresses = std::iter::once(&wanted.address).chain(others).cloned().collect();
-    let config = ClientConfig { addresses, ..config };
+    config.addresses = std::iter::once(&wanted.address).chain(others).cloned().collect();
     Client::connect(config).await.map_err(failed).context("the node asked for was reached before")
 }
 
@@ -219,7 +223,7 @@ fn failed(error: ConnectFailed) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{AttemptFailed, Failures};
+    use quorate_client::{AttemptFailed, Failures};
 
     #[test]
     fn a_directory_is_no_profile() {

@@ -11,8 +11,8 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use super::output;
-use crate::clock::Clock;
-use crate::supervisor::Supervisor;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// After this time a command prints that it waits, and again at this interval.
 const SILENCE_MAX: Duration = Duration::from_millis(1_500);
@@ -31,7 +31,7 @@ pub(super) enum Threads {
 ///
 /// # Errors
 /// When the runtime cannot be built.
-pub(super) fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
+pub fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
     block_on_threads(Threads::Two, future)
 }
 
@@ -74,14 +74,14 @@ pub(super) async fn with_waiting_notes<F: Future>(
 
 /// Raises the limit of open files and sockets to the maximum that the system allows: the initial
 /// limit is often 1,024.
-pub(super) fn raise_descriptors() {
+pub fn raise_descriptors() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // If refused, the limit stays as it is.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 /// Completes at Ctrl-C or SIGTERM.
-pub(super) async fn stop_signal() {
+pub async fn stop_signal() {
     use tokio::signal::unix::{SignalKind, signal};
     match signal(SignalKind::terminate()) {
         Ok(mut terminate) => {
@@ -96,7 +96,7 @@ pub(super) async fn stop_signal() {
 }
 
 /// Completes when standard input ends; its content is discarded.
-pub(super) async fn end_of_stdin() {
+pub async fn end_of_stdin() {
     let (ended, end) = oneshot::channel::<()>();
     // A separate thread: a read cannot be cancelled, and must not delay the end of the process.
     let started = Supervisor::new("parent").spawn_thread("standard input", move |_| {

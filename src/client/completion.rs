@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use super::error::{RequestError, SessionEnded};
-use crate::domain::id::{Index, StreamId, TopicId};
+use quorate_model::id::{Index, StreamId, TopicId};
 
 /// The outcome of a command that the cluster has applied. A refusal is a `RequestError` instead.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::domain::id::{ClusterId, Lineage};
-use crate::domain::selector::SelectorError;
-use crate::domain::topic::path::PathError;
-use crate::protocol::ErrorCode;
-use crate::transport::{BindError, TlsError};
+use quorate_model::id::{ClusterId, Lineage};
+use quorate_model::selector::SelectorError;
+use quorate_model::topic::path::PathError;
+use quorate_protocol::ErrorCode;
+use quorate_transport::{BindError, TlsError};
 
 /// Why no session was opened.
 #[derive(Debug, thiserror::Error)]

@@ -7,6 +7,7 @@
 //! pause, and an [`Event::Moved`].
 //!
 //! ```no_run
+//! # mod quorate { pub use quorate_client as client; }
 //! use quorate::client::{Authority, Client, ClientConfig, TopicType};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -51,6 +52,8 @@
 //! number, and the command may still be applied. When no node can be reached for
 //! [`Patience::reconnect`], or [`Patience::outage`] if that is longer, the session is over: every
 //! waiting call returns an error, every stream ends, and [`Client::states`] gives the reason.
+
+#![warn(missing_docs)]
 
 mod completion;
 mod config;
@@ -101,46 +104,46 @@ pub use writing::publisher::{Acknowledgements, Publisher};
 pub use writing::update_stream::UpdateStream;
 pub use writing::{AddedTopic, SetTopic};
 
-pub use crate::domain::id::{ClusterId, Index, Lineage, Position, SessionId, StreamId, TopicId};
-pub use crate::domain::selector::SelectorError;
-pub use crate::domain::topic::headers::{Headers, HeadersError};
-pub use crate::domain::topic::path::{PathError, TopicPath};
-pub use crate::domain::topic::series::range::{SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan};
-pub use crate::domain::topic::specification::{Specification, SpecificationError, TopicType};
-pub use crate::domain::topic::update_options::UpdateOptions;
-pub use crate::protocol::ErrorCode;
-pub use crate::protocol::command::{LockScope, SessionChange, SessionControl};
-pub use crate::protocol::delivery::UnsubscribeReason;
-pub use crate::protocol::handshake::{Credentials, NodeAddress, ResetReason, StartFrom};
-pub use crate::protocol::read::authentication::Allowance;
-pub use crate::protocol::read::metrics::{
+pub use quorate_model::id::{ClusterId, Index, Lineage, Position, SessionId, StreamId, TopicId};
+pub use quorate_model::selector::SelectorError;
+pub use quorate_model::topic::headers::{Headers, HeadersError};
+pub use quorate_model::topic::path::{PathError, TopicPath};
+pub use quorate_model::topic::series::range::{SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan};
+pub use quorate_model::topic::specification::{Specification, SpecificationError, TopicType};
+pub use quorate_model::topic::update_options::UpdateOptions;
+pub use quorate_protocol::ErrorCode;
+pub use quorate_protocol::command::{LockScope, SessionChange, SessionControl};
+pub use quorate_protocol::delivery::UnsubscribeReason;
+pub use quorate_protocol::handshake::{Credentials, NodeAddress, ResetReason, StartFrom};
+pub use quorate_protocol::read::authentication::Allowance;
+pub use quorate_protocol::read::metrics::{
     Counted, ListedCollector, MetricCollector, MetricsQuestion, MissingMetrics, NodeDetail,
     NodeMetrics, TopicGrouping,
 };
-pub use crate::protocol::read::remotes::{
+pub use quorate_protocol::read::remotes::{
     Link as RemoteLink, LinkState as RemoteLinkState, ListedRemote, WireRemote as RemoteServer,
 };
-pub use crate::protocol::read::requests::{
+pub use quorate_protocol::read::requests::{
     HandlerKey, HandlerPurpose, ListedHandler, MissingTopics,
 };
-pub use crate::protocol::read::security::{
+pub use quorate_protocol::read::security::{
     AuditEvent, PermissionDecision, PermissionQuestion, SecurityRevision, SecurityRules,
 };
-pub use crate::protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
-pub use crate::protocol::read::session_trees::{ListedMapping, MappingRow};
-pub use crate::protocol::read::views::{
+pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
+pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
+pub use quorate_protocol::read::views::{
     ListedView, PreviewedTopic, TopicExplanation, ViewClaim, ViewPreview, ViewResult, ViewState,
     ViewTopic,
 };
-pub use crate::protocol::read::{
+pub use quorate_protocol::read::{
     Bound as PathBound, DeepBranches, Fetch, History, HistoryStart, Level as ReadLevel,
     Limit as FetchLimit, ListedLock, ListedSession, PastUpdate, SessionChanged, SessionEvent,
     SessionInfo, SessionPage, UpdatePage,
 };
-pub use crate::protocol::record::Target;
-pub use crate::protocol::topic::{ConstraintNode, JsonCondition, Operator, WireValue};
-pub use crate::transport::tls::{Authority, Identity};
-pub use crate::transport::{BindError, TlsError};
+pub use quorate_protocol::record::Target;
+pub use quorate_protocol::topic::{ConstraintNode, JsonCondition, Operator, WireValue};
+pub use quorate_transport::tls::{Authority, Identity};
+pub use quorate_transport::{BindError, TlsError};
 
 use connection::attempts::{Accepted, Backoff, Purpose, RoundFailed, round};
 use connection::dial::Dialer;
@@ -149,9 +152,9 @@ use deliveries::StreamKind;
 use deliveries::event::Guard;
 use shared::{Shared, scope_of};
 
-use crate::domain::selector::Selector;
-use crate::protocol::command::ClientCommand;
-use crate::supervisor::Supervisor;
+use quorate_model::selector::Selector;
+use quorate_protocol::command::ClientCommand;
+use quorate_runtime::supervisor::Supervisor;
 
 /// A session of a cluster; clones share it. The session ends with [`close`](Self::close) or when the
 /// last clone is dropped; event streams alone do not keep it open.
@@ -195,7 +198,7 @@ impl Client {
         }
         let dialer = Dialer::new(endpoint.clone(), &config)?;
         let welcomed = open(&dialer, &config).await?;
-        let asked_ms = crate::clock::milliseconds(config.patience.reconnect);
+        let asked_ms = quorate_runtime::clock::milliseconds(config.patience.reconnect);
         let given_ms = welcomed.link.welcome.limits.reconnect_timeout_ms;
         if given_ms < asked_ms {
             tracing::warn!(asked_ms, given_ms, "the session outlives its connection for less long");
@@ -215,7 +218,8 @@ impl Client {
     }
 
     /// Why the node accepts no commands, if it has said so; with `request`, none like this one.
-    pub(crate) fn obstacle(&self, request: Option<u64>) -> Option<ErrorCode> {
+    #[doc(hidden)]
+    pub fn obstacle(&self, request: Option<u64>) -> Option<ErrorCode> {
         let state = self.shared().state.borrow().clone();
         match state {
             ConnectionState::Suspended { code, .. } => Some(code),
@@ -358,7 +362,8 @@ impl Client {
     /// The position at which the replay of past events ends; the start of the log if the session began
     /// with current values. `None` until the topics have been introduced.
     #[cfg(feature = "server")]
-    pub(crate) fn past_end(&self) -> Option<Position> {
+    #[doc(hidden)]
+    pub fn past_end(&self) -> Option<Position> {
         self.shared().deliveries().past_end()
     }
 
@@ -387,7 +392,7 @@ impl Client {
 
 /// Tries all addresses repeatedly until one opens a session.
 async fn open(dialer: &Dialer, config: &ClientConfig) -> Result<Accepted, ConnectFailed> {
-    let clock = crate::clock::Clock::system();
+    let clock = quorate_runtime::clock::Clock::system();
     let deadline = clock.now() + config.patience.connect;
     let mut backoff = Backoff::default();
     loop {

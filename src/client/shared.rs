@@ -12,14 +12,14 @@ use super::deliveries::{StreamKind, SubscriptionState};
 use super::error::SessionEnded;
 use super::outbox::{Outbox, Window};
 use super::sessions::calls::CallReceivers;
-use crate::clock::Clock;
-use crate::domain::id::{ClusterId, Lineage, SessionId};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::{
+use quorate_model::id::{ClusterId, Lineage, SessionId};
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::replicated::ReplicatedTopics;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::handshake::{
     LocalBranches, NodeAddress, SECRET_BYTES, SessionLimits, Verdict, Welcome,
 };
+use quorate_runtime::clock::Clock;
 
 /// Limit of clean-up commands that wait for a place in the window; further ones are dropped, and
 /// the cluster keeps their selections and locks until the session ends.

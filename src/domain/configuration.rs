@@ -18,7 +18,7 @@ use super::security::store::SecurityStore;
 use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::session::trees::{SessionTree, SessionTrees};
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
+use crate::hash::{ItemKind, ItemSum, digest, item};
 
 /// Starts of former members that are kept. Identifiers rise with each node that joins.
 const FORMER_RUNS_MAX: usize = 16;
@@ -116,7 +116,7 @@ impl Configuration {
     }
 
     /// The audit trail, to be added to.
-    pub(in crate::domain) fn audit_mut(&mut self) -> &mut AuditTrail {
+    pub(crate) fn audit_mut(&mut self) -> &mut AuditTrail {
         &mut self.audit
     }
 
@@ -127,7 +127,7 @@ impl Configuration {
     }
 
     /// The collectors, to be changed.
-    pub(in crate::domain) fn collectors_mut(&mut self) -> &mut CollectorTable {
+    pub(crate) fn collectors_mut(&mut self) -> &mut CollectorTable {
         &mut self.collectors
     }
     /// The branch mappings, which say at which paths sessions see topics.
@@ -137,7 +137,7 @@ impl Configuration {
     }
 
     /// The branch mappings, to be changed.
-    pub(in crate::domain) fn trees_mut(&mut self) -> &mut SessionTrees {
+    pub(crate) fn trees_mut(&mut self) -> &mut SessionTrees {
         &mut self.trees
     }
 
@@ -170,7 +170,7 @@ impl Configuration {
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum
             .value()
             .wrapping_add(self.members.hash())
@@ -182,7 +182,7 @@ impl Configuration {
     }
 
     /// Fixes cluster and lineage.
-    pub(in crate::domain) fn set_identity(&mut self, identity: ClusterIdentity) {
+    pub(crate) fn set_identity(&mut self, identity: ClusterIdentity) {
         if let Some(before) = self.identity.replace(identity) {
             self.sum.remove(identity_item(before));
         }
@@ -190,12 +190,12 @@ impl Configuration {
     }
 
     /// The members, to be changed.
-    pub(in crate::domain) fn members_mut(&mut self) -> &mut Members {
+    pub(crate) fn members_mut(&mut self) -> &mut Members {
         &mut self.members
     }
 
     /// Records a start of a node.
-    pub(in crate::domain) fn set_run(&mut self, node: NodeId, run: NodeRun) {
+    pub(crate) fn set_run(&mut self, node: NodeId, run: NodeRun) {
         self.sum.add(run_item(node, run));
         if let Some(before) = self.runs.insert(node, run) {
             self.sum.remove(run_item(node, before));
@@ -204,7 +204,7 @@ impl Configuration {
 
     /// Forgets the starts of former members, except those of `last`, which was removed just now, and of the newest
     /// [`FORMER_RUNS_MAX`]: commands that they had sent before are refused by them.
-    pub(in crate::domain) fn forget_former_runs(&mut self, last: NodeId) {
+    pub(crate) fn forget_former_runs(&mut self, last: NodeId) {
         let is_former = |node: &NodeId| *node != last && self.members.get(*node).is_none();
         let former: Vec<NodeId> = self.runs.keys().copied().filter(is_former).collect();
         let surplus = former.len().saturating_sub(FORMER_RUNS_MAX);
@@ -216,21 +216,18 @@ impl Configuration {
     }
 
     /// Raises the cluster's feature level to the one that all members can read, if that is higher.
-    pub(in crate::domain) fn raise_feature_level(&mut self) {
+    pub(crate) fn raise_feature_level(&mut self) {
         let common = self.members.iter().map(|(node, _)| self.run(node).feature_level).min();
         self.feature_level = self.feature_level.max(common.unwrap_or_default());
     }
 
     /// Sets the level of a restored state.
-    pub(in crate::domain) fn restore_feature_level(&mut self, level: FeatureLevel) {
+    pub(crate) fn restore_feature_level(&mut self, level: FeatureLevel) {
         self.feature_level = level;
     }
 
     /// Changes the security store of a cluster whose members cannot all read its revisions.
-    pub(in crate::domain) fn change_unversioned(
-        &mut self,
-        change: impl FnOnce(&mut SecurityStore),
-    ) {
+    pub(crate) fn change_unversioned(&mut self, change: impl FnOnce(&mut SecurityStore)) {
         self.security.change_unversioned(change);
         self.security_hash = hash_of(&self.security);
     }
@@ -239,10 +236,7 @@ impl Configuration {
     ///
     /// # Errors
     /// [`Rejection::InvalidScript`]: the host has checked it against another state.
-    pub(in crate::domain) fn change_security(
-        &mut self,
-        revision: Revision,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn change_security(&mut self, revision: Revision) -> Result<(), Rejection> {
         let script = Script::parse(&revision.script).map_err(|_| Rejection::InvalidScript)?;
         if !script.is_storable() || self.security.change(revision).is_err() {
             return Err(Rejection::InvalidScript);
@@ -252,13 +246,13 @@ impl Configuration {
     }
 
     /// Sets the security store of a restored state.
-    pub(in crate::domain) fn restore_security(&mut self, security: VersionedStore) {
+    pub(crate) fn restore_security(&mut self, security: VersionedStore) {
         self.security = security;
         self.security_hash = hash_of(&self.security);
     }
 
     /// Computes the part's share of the state hash from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let sum: ItemSum = (self.identity.into_iter().map(identity_item))
             .chain(self.runs().map(|(node, run)| run_item(node, run)))
             .collect();

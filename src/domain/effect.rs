@@ -71,13 +71,13 @@ pub enum Effect {
 impl Effect {
     /// A session has changed its selections or listeners.
     #[must_use]
-    pub(in crate::domain) fn selections(session: SessionId, change: InterestChange) -> Self {
+    pub(crate) fn selections(session: SessionId, change: InterestChange) -> Self {
         Self::SelectionsChanged { session, change: Arc::new(change), by_other: false }
     }
 
     /// A change of a session, which is given as it is afterwards, or as it was when it ended.
     #[must_use]
-    pub(in crate::domain) fn of_session(session: &Session, change: SessionChange) -> Self {
+    pub(crate) fn of_session(session: &Session, change: SessionChange) -> Self {
         Self::Session(Arc::new(ChangedSession {
             session: session.id(),
             epoch: session.epoch(),

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// What an item is. Numbers are part of the hash on every node: never reused, never changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(in crate::domain) enum ItemKind {
+pub(crate) enum ItemKind {
     /// Log and wall time.
     Clock = 1,
     /// The next topic identifier.
@@ -104,33 +104,33 @@ pub(in crate::domain) enum ItemKind {
 
 /// The hash of an item that is a few numbers. Inlined, its length is known, which halves its time.
 #[inline]
-pub(in crate::domain) fn item<const WORDS: usize>(kind: ItemKind, words: [u64; WORDS]) -> u64 {
+pub(crate) fn item<const WORDS: usize>(kind: ItemKind, words: [u64; WORDS]) -> u64 {
     let bytes = words.map(u64::to_le_bytes);
     xxh3_64_with_seed(bytes.as_flattened(), kind as u64)
 }
 
 /// The hash of a text or value, used as a word of an item.
-pub(in crate::domain) fn digest(bytes: &[u8]) -> u64 {
+pub(crate) fn digest(bytes: &[u8]) -> u64 {
     xxh3_64(bytes)
 }
 
 /// The sum of the items that one part of the machine holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::domain) struct ItemSum(u64);
+pub(crate) struct ItemSum(u64);
 
 impl ItemSum {
     /// Adds an item.
-    pub(in crate::domain) fn add(&mut self, item: u64) {
+    pub(crate) fn add(&mut self, item: u64) {
         self.0 = self.0.wrapping_add(item);
     }
 
     /// Removes an item.
-    pub(in crate::domain) fn remove(&mut self, item: u64) {
+    pub(crate) fn remove(&mut self, item: u64) {
         self.0 = self.0.wrapping_sub(item);
     }
 
     /// The sum.
-    pub(in crate::domain) fn value(self) -> u64 {
+    pub(crate) fn value(self) -> u64 {
         self.0
     }
 }

@@ -1,11 +1,11 @@
 //! What the cluster knows and decides, as pure code.
 //!
-//! Nothing in this folder reads a clock, draws a random number, touches a file or a socket, logs,
+//! Nothing in this crate reads a clock, draws a random number, touches a file or a socket, logs,
 //! awaits, or iterates in hash order. [`Machine::apply`](machine::Machine::apply) of the same log
 //! gives the same state, the same outcomes and the same events on every node and in every run;
 //! `tests/architecture/` checks this.
 //!
-//! The folder has floors. A module names only those below it; `tests/architecture/rules.rs` lists
+//! The crate has floors. A module names only those below it; `tests/architecture/rules.rs` lists
 //! the few exceptions.
 //!
 //! | modules | hold |
@@ -24,53 +24,26 @@
 //! | `node` | names, addresses, members, feature levels |
 //! | `hash`, `id`, `limits`, `reader` | the state hash, identifiers, limits, the text reader |
 //!
-//! The state machine is behind the feature `machine`; clients use identifiers, limits, paths,
-//! selectors and comparison operators only.
+//! The types that clients use too are in `quorate-model`, and are re-exported here under the same paths.
 
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 mod apply;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod collectors;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod command;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod configuration;
-#[cfg_attr(feature = "machine", expect(missing_docs, reason = "no interface for applications"))]
 pub mod constraint;
-#[cfg(feature = "machine")]
 mod context;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod effect;
-pub mod encoding;
-#[cfg(feature = "machine")]
 pub mod fetch;
-#[cfg(feature = "machine")]
 mod hash;
-pub mod id;
-pub mod limits;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod machine;
 pub mod node;
-#[cfg(feature = "machine")]
 pub mod outcome;
-#[cfg(feature = "machine")]
-mod reader;
-#[cfg(feature = "machine")]
 pub mod removal;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod security;
 pub mod selector;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod session;
 pub mod topic;
-#[cfg(feature = "machine")]
-#[expect(missing_docs, reason = "no interface for applications")]
 pub mod views;
+
+use quorate_model::reader;
+pub use quorate_model::{encoding, id, limits};

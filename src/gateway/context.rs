@@ -8,34 +8,34 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::config::settings::{LimitSettings, MqttSettings};
-use crate::domain::machine::Machine;
-use crate::domain::session::record::Session;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::journal_cursor::branch_index::BranchIndex;
-use crate::gateway::delivery::log_delivery::LogDelivery;
-use crate::gateway::delivery::scheduling_delay::SchedulingDelay;
-use crate::gateway::flapping::Flapping;
-use crate::gateway::log::Log;
-use crate::gateway::metrics::NodeFigures;
-use crate::gateway::permits::Permits;
-use crate::gateway::session::calls::pending::PendingCalls;
-use crate::gateway::session::credentials::password::Passwords;
-use crate::gateway::session::credentials::refusal_audit::Refusals;
-use crate::gateway::session::credentials::rights_cache::RightsCache;
-use crate::gateway::session::credentials::secret::NoEntropy;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::session::registry::Registry;
-use crate::gateway::stream_front::StreamFront;
-use crate::local::LocalLog;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{NODES_MAX, NodeAddress};
-use crate::protocol::read::authentication::{CredentialsVerdict, ShownCredentials};
-use crate::rate_limit::{AddressRateLimiters, Quota};
-use crate::replication::{DrainPlan, Replication};
+use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::branch_index::BranchIndex;
+use crate::delivery::log_delivery::LogDelivery;
+use crate::delivery::scheduling_delay::SchedulingDelay;
+use crate::flapping::Flapping;
+use crate::log::Log;
+use crate::metrics::NodeFigures;
+use crate::permits::Permits;
 use crate::routing::Router;
-use crate::supervisor::Supervisor;
+use crate::session::calls::pending::PendingCalls;
+use crate::session::credentials::password::Passwords;
+use crate::session::credentials::refusal_audit::Refusals;
+use crate::session::credentials::rights_cache::RightsCache;
+use crate::session::credentials::secret::NoEntropy;
+use crate::session::refusal::OpenRefused;
+use crate::session::registry::Registry;
+use crate::stream_front::StreamFront;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::record::Session;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{NODES_MAX, NodeAddress};
+use quorate_protocol::read::authentication::{CredentialsVerdict, ShownCredentials};
+use quorate_replication::local::LocalLog;
+use quorate_replication::{DrainPlan, Replication};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::{LimitSettings, MqttSettings};
+use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::supervisor::Supervisor;
 
 /// Limits for the clients of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Default for GatewayLimits {
 /// an offence. Thousands of clients behind one address may have been disconnected until it expired.
 const EXPIRED: Quota = Quota { count: 4_096, per_s: 64 };
 /// Reads of one session that may be unanswered.
-pub(super) const READS_MAX: usize = 64;
+pub const READS_MAX: usize = 64;
 /// Fetches of one session that are evaluated, or whose rows wait to be sent; further ones wait.
 pub(super) const FETCHES_UNSENT_MAX: usize = 4;
 /// The longest that a request to another client may take.
@@ -108,7 +108,7 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The shortest interval that a client may ask for instead.
 pub(super) const HEARTBEAT_MIN: Duration = Duration::from_millis(250);
 /// The longest interval that a client may ask for.
-pub(super) const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
+pub const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
 
 /// The logs whose topics a gateway serves.
 #[derive(Debug, Clone)]
@@ -127,19 +127,19 @@ impl From<Replication> for Logs {
 
 /// The parts that all connections of this node share.
 #[derive(Debug)]
-pub(super) struct GatewayContext {
+pub struct GatewayContext {
     /// The cluster's log, with its state and journal.
-    pub(super) replication: Replication,
+    pub replication: Replication,
     cluster_delivery: Arc<LogDelivery>,
     /// `None` if all topics are replicated.
     node_delivery: Option<Arc<LogDelivery>>,
     /// Of the cluster's log, from the first session on that needs it.
     pub(super) branch_index: OnceLock<Arc<BranchIndex>>,
     /// Spawns every task of the gateway.
-    pub(super) supervisor: Supervisor,
-    pub(super) clock: Clock,
+    pub supervisor: Supervisor,
+    pub clock: Clock,
     /// Sessions that are connected to this node.
-    pub(super) registry: Arc<Registry>,
+    pub registry: Arc<Registry>,
     pub(super) passwords: Arc<Passwords>,
     /// Refused credentials that wait to be recorded in the audit trail.
     pub(super) refusals: Refusals,
@@ -154,22 +154,22 @@ pub(super) struct GatewayContext {
     pub(super) drain: watch::Sender<Option<DrainPlan>>,
     /// Starts the task that spreads sessions over the members.
     pub(super) rebalancing: Once,
-    pub(super) rights: RightsCache,
+    pub rights: RightsCache,
     /// How long event sources wait to run.
     pub(super) scheduling_delay: SchedulingDelay,
     /// Attempts with expired credentials or sessions, by address.
     expired: Mutex<AddressRateLimiters>,
-    pub(super) flapping: Flapping,
+    pub flapping: Flapping,
     /// Set when the node begins to hand its clients over.
-    pub(super) is_leaving: AtomicBool,
+    pub is_leaving: AtomicBool,
     /// Serves MQTT on streams that other fronts accept. The node installs it when it starts.
-    pub(super) stream_front: OnceLock<Arc<dyn StreamFront>>,
-    pub(super) limits: GatewayLimits,
-    pub(super) permits: Permits,
+    pub stream_front: OnceLock<Arc<dyn StreamFront>>,
+    pub limits: GatewayLimits,
+    pub permits: Permits,
     /// Every node that a client may try.
     pub(super) nodes: watch::Receiver<Vec<NodeAddress>>,
     /// Numbers connections in log lines.
-    pub(super) connections: AtomicU64,
+    pub connections: AtomicU64,
     /// When the node last lost its quorum, in microseconds of the gateway's run; zero while it sees one.
     quorum_lost_us: AtomicU64,
     started: Instant,
@@ -244,7 +244,7 @@ impl GatewayContext {
 
     /// The topics that a session receives in this state of the replicated log.
     #[must_use]
-    pub(super) fn interest_of(&self, view: &Machine, session: &Session) -> Interest {
+    pub fn interest_of(&self, view: &Machine, session: &Session) -> Interest {
         let tree = self.registry.tree_of(view, session);
         Interest::of(session).readable_by(&self.rights.of(view, session)).in_tree(tree)
     }
@@ -256,13 +256,13 @@ impl GatewayContext {
 
     /// When the connections of this node, which is stopping, end at the latest.
     #[must_use]
-    pub(super) fn stops_by(&self) -> Instant {
+    pub fn stops_by(&self) -> Instant {
         self.stops_by.get().copied().unwrap_or_else(|| self.clock.now())
     }
 
     /// Completes when a client that has its last message has had the time to close the connection. Clients
     /// of a stopping node have less.
-    pub(super) async fn close_timeout(&self) {
+    pub async fn close_timeout(&self) {
         let mut stop = self.supervisor.stop_signal();
         let stopping = async {
             stop.stopped().await;
@@ -275,7 +275,7 @@ impl GatewayContext {
     }
 
     /// Waits before a client that broke a limit or a rule may go on. A node that stops does not wait for that.
-    pub(super) async fn pause(&self, time: Duration) {
+    pub async fn pause(&self, time: Duration) {
         let mut stop = self.supervisor.stop_signal();
         tokio::select! {
             () = tokio::time::sleep(time) => {}
@@ -290,7 +290,7 @@ impl GatewayContext {
     }
 
     /// Counts a refusal against the address of a client. `guessed` and `penalize` do that on its connection.
-    pub(super) fn count_refusal(
+    pub fn count_refusal(
         &self,
         refusal: &OpenRefused,
         from: Option<IpAddr>,
@@ -325,7 +325,7 @@ impl GatewayContext {
 
     /// Microseconds since the gateway began, never zero.
     #[must_use]
-    pub(super) fn now_us(&self) -> u64 {
+    pub fn now_us(&self) -> u64 {
         let run = self.clock.since(self.started).as_micros();
         u64::try_from(run).unwrap_or(u64::MAX).max(1)
     }
@@ -347,7 +347,7 @@ impl GatewayContext {
 
     /// Every node that a client may try, as many as a message names.
     #[must_use]
-    pub(super) fn node_addresses(&self) -> Vec<NodeAddress> {
+    pub fn node_addresses(&self) -> Vec<NodeAddress> {
         self.nodes.borrow().iter().take(NODES_MAX).cloned().collect()
     }
 }

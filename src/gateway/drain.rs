@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::domain::id::{NodeId, SessionId};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::request::reads::refused;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::replication::{CallPurpose, NodeState, NodeStatus, PeerFault};
+use crate::context::GatewayContext;
+use crate::session::request::reads::refused;
+use quorate_domain::id::{NodeId, SessionId};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_replication::{CallPurpose, NodeState, NodeStatus, PeerFault};
 
 /// How long a member waits for the reports of the others before it is drained, each of which may take half of it on a busy
 /// machine. It is less than the 5 s in which a member has to answer the request of another one.
@@ -24,7 +24,7 @@ const IS_NEEDED: &[u8] = &[1];
 ///
 /// # Errors
 /// A refusal: no other member serves clients, or this one does not answer.
-pub(in crate::gateway) async fn drain_member(
+pub(crate) async fn drain_member(
     context: &GatewayContext,
     session: SessionId,
     node: NodeId,
@@ -56,7 +56,7 @@ pub(in crate::gateway) async fn drain_member(
 }
 
 /// Lets the other members have this node drained.
-pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
+pub(crate) fn serve_members(context: &Arc<GatewayContext>) {
     // The context holds what holds this.
     let gateway = Arc::downgrade(context);
     context.replication.calls().handle(CallPurpose::Drain, move |_| {

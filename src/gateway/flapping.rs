@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
 
 /// Connections of one address that have a will, and end without a goodbye within [`FLAP_PAUSE`].
 const FLAPS: Quota = Quota { count: 64, per_s: 8 };
@@ -24,7 +24,7 @@ const VIOLATORS_MAX: usize = 256;
 const LOGGED_REFUSALS: Quota = Quota { count: 32, per_s: 1 };
 
 #[derive(Debug)]
-pub(super) struct Flapping {
+pub struct Flapping {
     flaps: Mutex<AddressRateLimiters>,
     violations: Mutex<AddressRateLimiters>,
     violators: Semaphore,
@@ -44,7 +44,7 @@ impl Default for Flapping {
 
 impl Flapping {
     /// A connection with a will, which was accepted at `since`, has ended without a goodbye.
-    pub(super) fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
+    pub fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
         if now < since + FLAP_PAUSE {
             let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
             flaps.record_at_most(address, FLAP_PAUSE, now);
@@ -52,18 +52,18 @@ impl Flapping {
     }
 
     /// How long a new connection with a will waits.
-    pub(super) fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+    pub fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
     }
 
     /// Whether a refusal may be logged; if so, it is counted.
-    pub(super) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
+    pub fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
     }
 
     /// Records a violation. Returns how long its answer waits, and a permit that is kept until the connection has ended. The
     /// waits of an address end in turn, so that its clients do not all reconnect at once.
-    pub(super) fn violated(
+    pub fn violated(
         &self,
         address: IpAddr,
         now: Instant,
@@ -77,7 +77,7 @@ impl Flapping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[test]
     fn only_many_short_connections_delay_their_address() {

@@ -34,22 +34,21 @@
 //! | detach | per session whose end is to be recorded | its work, or the gateway |
 //! | missing topics | per selection that may need a handler, as many as the limits allow | its work, or the gateway |
 
-mod context;
+pub mod context;
 pub mod delivery;
 mod drain;
-mod flapping;
+pub mod flapping;
 mod log;
 mod metrics;
-mod mqtt;
-mod native;
-mod permits;
+pub mod native;
+pub mod permits;
 mod remotes;
+mod routing;
 pub mod session;
 pub mod stream_front;
-mod tcp;
+pub mod tcp;
 #[cfg(test)]
 mod tests;
-mod web;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -58,28 +57,23 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::clock::Clock;
-use crate::gateway::log::Log;
-use crate::gateway::session::open::{ClientAddress, Front, Opened};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::stream_front::Stream;
-use crate::protocol::handshake::{Hello, NodeAddress};
-use crate::supervisor::{Supervisor, Task};
-use crate::telemetry::event;
-use crate::transport::Endpoint;
+use crate::log::Log;
+use crate::session::open::{ClientAddress, Front, Opened};
+use crate::session::refusal::OpenRefused;
+use crate::stream_front::Stream;
+use quorate_protocol::handshake::{Hello, NodeAddress};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{Supervisor, Task};
+use quorate_runtime::telemetry::event;
+use quorate_transport::Endpoint;
 
 pub use context::{GatewayLimits, Logs};
 pub use metrics::NodeFigures;
-#[cfg(feature = "fuzzing")]
-#[doc(hidden)]
-pub use mqtt::fuzzing as mqtt_fuzzing;
-pub use mqtt::{MqttFront, MqttListener};
 pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
 pub use session::request::{status_json, waiting_json};
 pub use tcp::ListenError;
-pub use web::WebListener;
 
 /// What another node needs to take over a session, and at most for all of them.
 const HAND_OVER_TIME: Duration = Duration::from_millis(5);
@@ -168,18 +162,18 @@ impl Gateway {
 
     /// The parts that all fronts share.
     #[must_use]
-    pub(crate) fn context(&self) -> &Arc<context::GatewayContext> {
+    pub fn context(&self) -> &Arc<context::GatewayContext> {
         &self.context
     }
 
     /// The client port, whose limits count the connections of all fronts.
     #[must_use]
-    pub(crate) fn endpoint(&self) -> &Endpoint {
+    pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
     /// Takes the task with which a front accepts connections, and ends it when the gateway stops listening.
-    pub(crate) fn add_listener(&self, accepting: Task) {
+    pub fn add_listener(&self, accepting: Task) {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(accepting);
     }
 

@@ -1,6 +1,6 @@
 //! The two logs that a session writes to and follows.
 
-use crate::domain::id::LOCAL;
+use quorate_domain::id::LOCAL;
 
 /// One of the two logs. Requests, indexes, topics and bulk streams of the node's log have [`LOCAL`] set in their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

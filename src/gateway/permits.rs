@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use crate::gateway::context::GatewayLimits;
-use crate::gateway::session::network_permits::NetworkPermits;
+use crate::context::GatewayLimits;
+use crate::session::network_permits::NetworkPermits;
 
 /// Large fetches that are evaluated at once.
 const FETCHES_MAX: usize = 2;
@@ -18,10 +18,10 @@ const MISSING_TOPICS_MAX: usize = 512;
 
 /// A permit is taken before its work starts. [`NetworkPermits`] also limit the share of one network.
 #[derive(Debug)]
-pub(super) struct Permits {
-    pub(super) handshakes: Arc<NetworkPermits>,
+pub struct Permits {
+    pub handshakes: Arc<NetworkPermits>,
     /// For writing to a bulk stream.
-    pub(super) bulk: Semaphore,
+    pub bulk: Semaphore,
     /// For rows that wait to be sent on bulk streams.
     pub(super) unsent_rows: Arc<NetworkPermits>,
     /// For large fetches, and for texts of metrics.

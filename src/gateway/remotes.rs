@@ -1,17 +1,13 @@
 //! The list of remote servers.
 
-use crate::domain::machine::Machine;
-use crate::domain::topic::tree::remotes::{Remote, RemoteDefinition};
-use crate::gateway::context::GatewayContext;
-use crate::protocol::read::Answer;
-use crate::protocol::read::remotes::{ListedRemote, REMOTES_LISTED_MAX, WireRemote};
+use crate::context::GatewayContext;
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::tree::remotes::{Remote, RemoteDefinition};
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::remotes::{ListedRemote, REMOTES_LISTED_MAX, WireRemote};
 
 /// The remote servers after a name.
-pub(in crate::gateway) fn page(
-    context: &GatewayContext,
-    view: &Machine,
-    after: Option<&str>,
-) -> Answer {
+pub(crate) fn page(context: &GatewayContext, view: &Machine, after: Option<&str>) -> Answer {
     let remotes = view.topics().remotes().iter();
     let mut later = remotes.filter(|remote| {
         let name = remote.definition.name.as_str();

@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::domain::id::{NodeId, SessionId};
-use crate::entropy::HashMap;
+use quorate_domain::id::{NodeId, SessionId};
+use quorate_runtime::entropy::HashMap;
 
 /// Choices that are remembered; past it all are forgotten, and most are made again as they were.
 const CHOICES_MAX: usize = 65_536;

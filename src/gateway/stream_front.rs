@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::transport::ConnectionPermit;
+use quorate_transport::ConnectionPermit;
 
 /// The carrier of a connection's bytes.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

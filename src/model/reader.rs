@@ -14,25 +14,27 @@ pub struct TextError {
 }
 
 /// The result of reading, or the first error.
-pub(super) type Parsed<T> = Result<T, TextError>;
+pub type Parsed<T> = Result<T, TextError>;
 
 /// A place in a text.
-pub(super) struct Reader<'a> {
+pub struct Reader<'a> {
     text: &'a str,
-    pub(super) at: usize,
+    /// The byte that is read next.
+    pub at: usize,
     /// The start of the text in the one that errors are about.
-    pub(super) offset: usize,
+    pub offset: usize,
     /// Whether a character is part of a word.
     is_letter: fn(char) -> bool,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(text: &'a str, is_letter: fn(char) -> bool) -> Self {
+    /// A reader at the start of the text.
+    pub fn new(text: &'a str, is_letter: fn(char) -> bool) -> Self {
         Self { text, at: 0, offset: 0, is_letter }
     }
 
     /// An error at a place of this text.
-    pub(super) fn error(&self, at: usize, text: impl Into<String>) -> TextError {
+    pub fn error(&self, at: usize, text: impl Into<String>) -> TextError {
         TextError { at: self.offset + at, text: text.into() }
     }
 
@@ -42,33 +44,34 @@ impl<'a> Reader<'a> {
     }
 
     /// The unread text after white space, which is skipped.
-    pub(super) fn rest(&mut self) -> &'a str {
+    pub fn rest(&mut self) -> &'a str {
         let trimmed = self.ahead().trim_start();
         self.at = self.text.len() - trimmed.len();
         trimmed
     }
 
     /// The next character.
-    pub(super) fn next(&mut self) -> Option<char> {
+    pub fn next(&mut self) -> Option<char> {
         let next = self.ahead().chars().next()?;
         self.at += next.len_utf8();
         Some(next)
     }
 
     /// The next word, after white space.
-    pub(super) fn word(&mut self) -> &'a str {
+    pub fn word(&mut self) -> &'a str {
         let rest = self.rest();
         rest.split(|letter| !(self.is_letter)(letter)).next().unwrap_or("")
     }
 
     /// Skips a word, in any case, if it is the next.
-    pub(super) fn take(&mut self, word: &str) -> bool {
+    pub fn take(&mut self, word: &str) -> bool {
         let is_next = self.word().eq_ignore_ascii_case(word);
         self.at += if is_next { word.len() } else { 0 };
         is_next
     }
 
-    pub(super) fn expect(&mut self, word: &str) -> Parsed<()> {
+    /// Takes this word, or fails.
+    pub fn expect(&mut self, word: &str) -> Parsed<()> {
         match self.take(word) {
             true => Ok(()),
             false => Err(self.error(self.at, format!("expected {word}"))),
@@ -76,13 +79,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips a sign if it is the next, after white space.
-    pub(super) fn take_sign(&mut self, sign: &str) -> bool {
+    pub fn take_sign(&mut self, sign: &str) -> bool {
         let is_next = self.rest().starts_with(sign);
         self.at += if is_next { sign.len() } else { 0 };
         is_next
     }
 
-    pub(super) fn expect_sign(&mut self, sign: &str) -> Parsed<()> {
+    /// Takes this sign, or fails.
+    pub fn expect_sign(&mut self, sign: &str) -> Parsed<()> {
         match self.take_sign(sign) {
             true => Ok(()),
             false => Err(self.error(self.at, format!("expected {sign}"))),
@@ -90,7 +94,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether a quote comes next, after white space.
-    pub(super) fn is_quoted(&mut self) -> bool {
+    pub fn is_quoted(&mut self) -> bool {
         self.rest().starts_with(['\'', '"'])
     }
 }

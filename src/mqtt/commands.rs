@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use super::reasons::Refusal;
-use crate::domain::command::Command;
-use crate::gateway::session::service::{RequestedCommand, SessionEvent};
+use quorate_domain::command::Command;
+use quorate_gateway::session::service::{RequestedCommand, SessionEvent};
 
 /// Unanswered packets and commands from which on no more packets are read.
 const UNANSWERED_MAX: usize = 256;
@@ -126,10 +126,10 @@ impl<P> Commands<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::{PublishMessage, SetByPath, TopicAction};
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::value::TypedValue;
+    use quorate_domain::command::{PublishMessage, SetByPath, TopicAction};
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::TopicType;
+    use quorate_domain::topic::value::TypedValue;
 
     fn message(bytes: usize) -> Action {
         let value =

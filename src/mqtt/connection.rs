@@ -16,15 +16,15 @@ use super::outgoing::{Events, Pause};
 use super::reasons::{self, Refusal};
 use super::server_reference::last_packet;
 use super::socket::{Progress, Socket};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::event_source::{Delivery, EventSource};
-use crate::gateway::mqtt::MqttFront;
-use crate::gateway::session::inbox::{Inbox, wait_until};
-use crate::gateway::session::service::{End, Response, Session, SessionEvent};
-use crate::protocol::ErrorCode;
-use crate::protocol::server_message::{Acknowledged, Reply};
-use crate::telemetry::metrics::{self, PacketCounts};
-use crate::transport::ConnectionPermit;
+use crate::MqttFront;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::event_source::{Delivery, EventSource};
+use quorate_gateway::session::inbox::{Inbox, wait_until};
+use quorate_gateway::session::service::{End, Response, Session, SessionEvent};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::server_message::{Acknowledged, Reply};
+use quorate_runtime::telemetry::metrics::{self, PacketCounts};
+use quorate_transport::ConnectionPermit;
 
 /// Bytes of answers that a client has not read, from which on no more of its packets are.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024;

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 
 use super::codec::{Connect, Reason, ServerPacket, Version, id};
 use super::reasons::Refusal;
-use crate::protocol::ErrorCode;
-use crate::telemetry::metrics;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::telemetry::metrics;
 
 /// Characters of an explanation that a client is sent.
 const EXPLANATION_LETTERS_MAX: usize = 1_024;

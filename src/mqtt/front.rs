@@ -9,11 +9,11 @@ use futures::future::BoxFuture;
 use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::RETAINED_PER_TURN;
 use super::server_reference;
-use crate::gateway::Gateway;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::stream_front::{Stream, StreamFront};
-use crate::rate_limit::{Quota, RateLimiters};
-use crate::transport::ConnectionPermit;
+use quorate_gateway::Gateway;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::stream_front::{Stream, StreamFront};
+use quorate_runtime::rate_limit::{Quota, RateLimiters};
+use quorate_transport::ConnectionPermit;
 
 /// The MQTT front of a node.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use super::codec::{
 use super::handshake::PACKET_BYTES_MAX;
 use super::message::{self, Envelope};
 use super::names;
-use crate::domain::topic::headers::Headers;
+use quorate_domain::topic::headers::Headers;
 
 /// What a client sends, in both versions: packets, and what the node makes of their names, filters and properties.
 pub fn client_packets(bytes: &[u8]) {

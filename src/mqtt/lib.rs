@@ -18,6 +18,7 @@ mod conversation;
 mod format;
 mod front;
 #[cfg(feature = "fuzzing")]
+#[doc(hidden)]
 pub mod fuzzing;
 mod handshake;
 mod incoming;
@@ -37,16 +38,16 @@ use self::connection::Connection;
 pub use self::front::MqttFront;
 use self::server_reference::Port;
 use self::socket::Socket;
-use crate::gateway::Gateway;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::inbox::Inbox;
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::stream_front::Stream;
-use crate::gateway::tcp::{self, ListenError, TcpClient, TcpPort};
-use crate::protocol::ErrorCode;
-use crate::telemetry::{event, metrics};
-use crate::transport::ConnectionPermit;
-use crate::transport::tls::Identity;
+use quorate_gateway::Gateway;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::session::inbox::Inbox;
+use quorate_gateway::session::open::ClientAddress;
+use quorate_gateway::stream_front::Stream;
+use quorate_gateway::tcp::{self, ListenError, TcpClient, TcpPort};
+use quorate_protocol::ErrorCode;
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::ConnectionPermit;
+use quorate_transport::tls::Identity;
 
 /// A port for MQTT, before anything is accepted on it.
 pub struct MqttListener(TcpPort);

@@ -19,10 +19,10 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use bytes::Bytes;
 
 use super::codec::{Properties, Property, PropertyValue, Publish, Qos, id};
-use crate::domain::id::SessionId;
-use crate::domain::topic::headers::{Headers, HeadersError};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value::{self, TypedValue};
+use quorate_domain::id::SessionId;
+use quorate_domain::topic::headers::{Headers, HeadersError};
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::value::{self, TypedValue};
 
 const OWN: &str = "mqtt-";
 const QOS: &str = "mqtt-qos";

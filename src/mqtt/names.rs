@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use crate::domain::limits::{PATH_BYTES_MAX, SELECTOR_BYTES_MAX};
-use crate::domain::topic::path::TopicPath;
+use quorate_domain::limits::{PATH_BYTES_MAX, SELECTOR_BYTES_MAX};
+use quorate_domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
 const SHARED: &str = "$share/";
@@ -125,7 +125,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::selector::Selector;
+    use quorate_domain::selector::Selector;
 
     #[test]
     fn only_levels_of_percent_signs_differ_from_their_segments() {

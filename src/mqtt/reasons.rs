@@ -1,7 +1,7 @@
 //! Error codes as reason codes. The standard allows other ones in each kind of packet.
 
 use super::codec::Reason;
-use crate::protocol::ErrorCode;
+use quorate_protocol::ErrorCode;
 
 /// Why a command was not carried out, for the client.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::codec::{Reason, ServerPacket};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::mqtt::MqttFront;
-use crate::replication::{CallPurpose, NodeState};
+use crate::MqttFront;
+use quorate_gateway::context::GatewayContext;
+use quorate_replication::{CallPurpose, NodeState};
 
 /// How long a stop waits for the answers of the other members.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);

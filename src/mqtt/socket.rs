@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 use super::codec::{Violation, take_packet};
 use super::server_reference::Port;
-use crate::gateway::stream_front::Stream;
+use quorate_gateway::stream_front::Stream;
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;

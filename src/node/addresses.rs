@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::protocol::handshake;
-use crate::replication::Replication;
-use crate::supervisor::Supervisor;
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::handshake;
+use quorate_replication::Replication;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Interval at which the members' addresses are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

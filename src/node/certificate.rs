@@ -10,13 +10,13 @@ use super::NodeError;
 use super::expiry::Expiry;
 use super::files::{warnings, with_causes};
 use super::web_certificate::WebCertificate;
-use crate::clock::Clock;
-use crate::config::settings::{NodeSettings, TlsFiles};
-use crate::domain::node::name::NodeName;
-use crate::supervisor::Supervisor;
-use crate::telemetry::{event, metrics};
-use crate::transport::tls::{self, Authority, Identity};
-use crate::transport::{TlsError, certificate};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::{NodeSettings, TlsFiles};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::tls::{self, Authority, Identity};
+use quorate_transport::{TlsError, certificate};
 
 /// Interval at which the certificate files are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -205,12 +205,12 @@ pub(super) mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::RunFlags;
-    use crate::node::check;
-    use crate::transport::certificate::{Pem, make_ca, make_node, paths};
+    use crate::check;
+    use quorate_runtime::config::RunFlags;
+    use quorate_transport::certificate::{Pem, make_ca, make_node, paths};
 
     /// Settings with certificates for a node `n1` below `dir`, and the authority.
-    pub(in crate::node) fn settings(dir: &Path) -> (NodeSettings, Pem) {
+    pub(crate) fn settings(dir: &Path) -> (NodeSettings, Pem) {
         let ca = make_ca("test").unwrap();
         let (certificate, key) = paths(dir, "ca");
         ca.store(&certificate, &key).unwrap();
@@ -224,7 +224,7 @@ pub(super) mod tests {
     }
 
     /// Replaces the old certificate by a new one.
-    pub(in crate::node) fn renew(dir: &Path, ca: &Pem, name: &str) {
+    pub(crate) fn renew(dir: &Path, ca: &Pem, name: &str) {
         let made = make_node(ca, &NodeName::parse(name).unwrap(), &[]).unwrap();
         let (certificate, key) = paths(dir, "node");
         std::fs::write(certificate, made.certificate).unwrap();

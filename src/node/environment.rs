@@ -7,11 +7,11 @@ use quorate_storage::disk::RealDisk;
 use quorate_storage::index::IndexLocation;
 use tokio::sync::watch;
 
-use crate::clock::Clock;
-use crate::config::settings::NodeSettings;
-use crate::replication::{BootstrapSettings, Replication};
-use crate::telemetry::prometheus::Recorder;
-use crate::transport::tls::{Authority, Identity};
+use quorate_replication::{BootstrapSettings, Replication};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::NodeSettings;
+use quorate_runtime::telemetry::prometheus::Recorder;
+use quorate_transport::tls::{Authority, Identity};
 
 /// What a node runs on.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub enum Network {
         /// The metrics to serve; without them `/metrics` is 404.
         recorder: Option<Recorder>,
     },
-    /// That of the simulated [host](crate::simulated_host) on which the node is started. It has no files
+    /// That of the simulated [host](quorate_runtime::simulated_host) on which the node is started. It has no files
     /// beside its disk, and no HTTP.
     #[doc(hidden)]
     Simulated(Box<SimulatedNode>),
@@ -55,7 +55,7 @@ pub struct SimulatedNode {
     pub request_entries: u64,
     /// The versions of the peer protocol that the node offers.
     pub peer_versions: (u16, u16),
-    /// A planted fault: see [`Timing`](crate::replication::Timing).
+    /// A planted fault: see [`Timing`](quorate_replication::Timing).
     pub are_deadlines_short: bool,
     /// Receives the node's replication as soon as that runs: a node may lead before its start has ended.
     pub replication: watch::Sender<Option<Replication>>,

@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::directory::Holder;
-use crate::config::ConfigError;
-use crate::gateway::ListenError;
-use crate::local::LocalLogError;
-use crate::probes::ProbesError;
-use crate::replication::{AcceptLossError, StartError};
-use crate::supervisor::{Exit, ExitCode, SpawnError};
-use crate::transport::{BindError, TlsError};
+use quorate_gateway::ListenError;
+use quorate_replication::local::LocalLogError;
+use quorate_replication::{AcceptLossError, StartError};
+use quorate_runtime::config::ConfigError;
+use quorate_runtime::supervisor::{Exit, ExitCode, SpawnError};
+use quorate_transport::{BindError, TlsError};
+use quorate_web::probes::ProbesError;
 
 /// A node cannot start.
 #[derive(Debug, thiserror::Error)]

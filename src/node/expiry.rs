@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::telemetry::event;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 
 /// How long before its expiry a certificate is warned of, and how often.
 const WARN_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::NodeError;
 use super::web_certificate::{WebCertificate, doubt};
-use crate::clock::Clock;
-use crate::config::read_password;
-use crate::config::settings::{NodeSettings, TlsFiles};
-use crate::transport::tls::{self, Identity};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::read_password;
+use quorate_runtime::config::settings::{NodeSettings, TlsFiles};
+use quorate_transport::tls::{self, Identity};
 
 /// Opens and checks every file that these settings name, as a start does. Returns warnings for what
 /// is legal but inadvisable. Changes nothing; the node may be running.
@@ -77,7 +77,7 @@ pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::certificate::tests::{renew, settings};
+    use crate::certificate::tests::{renew, settings};
 
     #[test]
     fn what_a_start_would_refuse_is_refused() {

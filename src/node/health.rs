@@ -3,13 +3,13 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::clock::Clock;
-use crate::replication::{DiskTrouble, NodeState, Replication, Waiting};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
-use crate::telemetry::health::{Health, Verdict};
-use crate::transport::Endpoint;
-use crate::transport::tls::Identity;
+use quorate_replication::{DiskTrouble, NodeState, Replication, Waiting};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::health::{Health, Verdict};
+use quorate_transport::Endpoint;
+use quorate_transport::tls::Identity;
 
 /// Interval at which health is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -20,6 +20,7 @@
 
 mod addresses;
 mod certificate;
+pub mod commands;
 mod directory;
 mod environment;
 mod error;
@@ -36,6 +37,8 @@ mod web_certificate;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 pub use self::directory::Holder;
 use self::directory::LockedDirectory;
 pub use self::directory::password_request::{PasswordRequestError, request_password};
@@ -51,16 +54,16 @@ pub use self::offline::{
 pub(crate) use self::part_settings::workers;
 pub use self::remotes::spawn_remote_links;
 use self::start::build;
-use crate::config::settings::NodeSettings;
-use crate::domain::node::address::WebAddress;
-use crate::gateway::Gateway;
-use crate::local::LocalLog;
-pub use crate::replica::Retention;
-use crate::replication::Replication;
-pub(crate) use crate::replication::hash_password;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
-use crate::telemetry::health::Health;
+use quorate_domain::node::address::WebAddress;
+use quorate_gateway::Gateway;
+use quorate_replication::Replication;
+pub(crate) use quorate_replication::hash_password;
+use quorate_replication::local::LocalLog;
+pub use quorate_replication::replica::Retention;
+use quorate_runtime::config::settings::NodeSettings;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::health::Health;
 
 /// How long a task has to end after its signal.
 const TASK_PATIENCE: Duration = Duration::from_secs(2);
@@ -101,7 +104,15 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`] with the exit code that goes with it.
-    pub async fn start(
+    pub fn start(
+        settings: NodeSettings,
+        environment: Environment,
+    ) -> BoxFuture<'static, Result<Self, NodeError>> {
+        // The body of an `async fn` is compiled in each crate that awaits it.
+        Box::pin(Self::lock_and_build(settings, environment))
+    }
+
+    async fn lock_and_build(
         settings: NodeSettings,
         environment: Environment,
     ) -> Result<Self, NodeError> {

@@ -9,19 +9,19 @@ use quorate_storage::disk::RealDisk;
 
 use super::NodeError;
 use super::directory::LockedDirectory;
-use crate::clock::Clock;
-use crate::domain::machine::Machine;
-use crate::domain::node::name::NodeName;
-pub use crate::replica::{Explained, LogDifference, OfflineError, Subject};
-pub use crate::replication::{AcceptedLoss, Backup, BackupError};
-use crate::{replica, replication};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::name::NodeName;
+pub use quorate_replication::replica::{Explained, LogDifference, OfflineError, Subject};
+use quorate_replication::{self as replication, replica};
+pub use quorate_replication::{AcceptedLoss, Backup, BackupError};
+use quorate_runtime::clock::Clock;
 
 fn disk() -> Arc<dyn Disk> {
     Arc::new(RealDisk)
 }
 
 /// Makes a stopped single node with a damaged log startable without the lost entries; see [`quorate
-/// log repair`](crate::cli). `None` when nothing is damaged. With `dry_run` nothing is written.
+/// log repair`](quorate_cli). `None` when nothing is damaged. With `dry_run` nothing is written.
 ///
 /// # Errors
 /// [`NodeError::DirectoryInUse`] while a process runs on it, [`NodeError::Loss`] when there is

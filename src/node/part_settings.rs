@@ -9,12 +9,14 @@ use quorate_storage::index::{IndexLocation, MemoryStore};
 
 use super::Retention;
 use super::start::Setup;
-use crate::config::settings::{ClusterSettings, NodeRole, NodeSettings};
-use crate::domain::id::NodeId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::local::LocalLogSettings;
-use crate::replication::{Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting};
-use crate::transport::EndpointLimits;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_replication::local::LocalLogSettings;
+use quorate_replication::{
+    Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting,
+};
+use quorate_runtime::config::settings::{ClusterSettings, NodeRole, NodeSettings};
+use quorate_transport::EndpointLimits;
 
 /// Where a node keeps its logs.
 pub(super) struct Disks {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::{Node, TASK_PATIENCE};
-use crate::replication::{Quorum, Replication};
-use crate::supervisor::{Exit, ExitCode, Supervisor};
-use crate::telemetry::event;
+use quorate_replication::{Quorum, Replication};
+use quorate_runtime::supervisor::{Exit, ExitCode, Supervisor};
+use quorate_runtime::telemetry::event;
 
 /// How long a node that is asked to stop still serves the clients that it has asked to use another one.
 const HAND_OVER_PATIENCE: Duration = Duration::from_millis(150);

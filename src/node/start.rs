@@ -19,23 +19,22 @@ use super::part_settings::{self, Disks};
 use super::remotes::spawn_remote_links;
 use super::shutdown::spawn_quorum_duty;
 use super::{Environment, ListenAddresses, Network, Node, SimulatedNode, files};
-use crate::clock::Clock;
-use crate::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::gateway::{
-    self, Gateway, GatewayLimits, ListenError, Logs, MqttFront, MqttListener, NodeFigures,
-    WebListener,
-};
-use crate::local::LocalLog;
-use crate::probes::{self, Sources};
-use crate::protocol::peer_message::PEER_VERSIONS;
-use crate::replication::{BootstrapSettings, Quorum, Replication, Timing, Waiting};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
-use crate::telemetry::health::Health;
-use crate::telemetry::prometheus::Recorder;
-use crate::transport::tls::{Authority, Identity, ServerTls};
-use crate::transport::{Endpoint, ResetKey};
+use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_gateway::{self as gateway, Gateway, GatewayLimits, ListenError, Logs, NodeFigures};
+use quorate_mqtt::{MqttFront, MqttListener};
+use quorate_protocol::peer_message::PEER_VERSIONS;
+use quorate_replication::local::LocalLog;
+use quorate_replication::{BootstrapSettings, Quorum, Replication, Timing, Waiting};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::{NodeSettings, OnQuorumLoss, StartWhen};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::health::Health;
+use quorate_runtime::telemetry::prometheus::Recorder;
+use quorate_transport::tls::{Authority, Identity, ServerTls};
+use quorate_transport::{Endpoint, ResetKey};
+use quorate_web::WebListener;
+use quorate_web::probes::{self, Sources};
 
 /// How long `/status` may take to query the other members.
 const STATUS_PATIENCE: Duration = Duration::from_secs(2);

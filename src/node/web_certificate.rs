@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use super::expiry::Expiry;
 use super::files::with_causes;
-use crate::clock::{Clock, milliseconds};
-use crate::config::settings::{NodeSettings, TlsFiles};
-use crate::telemetry::{event, metrics};
-use crate::transport::TlsError;
-use crate::transport::certificate::{Pem, key_beside, make_web};
-use crate::transport::tls::Identity;
+use quorate_runtime::clock::{Clock, milliseconds};
+use quorate_runtime::config::settings::{NodeSettings, TlsFiles};
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::TlsError;
+use quorate_transport::certificate::{Pem, key_beside, make_web};
+use quorate_transport::tls::Identity;
 
 /// How long before its end a node replaces a certificate that it has made.
 const RENEW_BEFORE: Duration = Duration::from_secs(60 * 24 * 3600);
@@ -179,8 +179,8 @@ fn log_refusal(file: &Path, error: &TlsError) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::certificate::tests::settings;
-    use crate::transport::certificate::paths;
+    use crate::certificate::tests::settings;
+    use quorate_transport::certificate::paths;
 
     const DAY_MS: u64 = 24 * 3_600 * 1_000;
     const NOW_MS: u64 = 1_790_000_000_000;

@@ -16,8 +16,8 @@ use super::read::remotes::WireRemote;
 use super::read::requests::HandlerPurpose;
 use super::read::session_trees::MappingRow;
 use super::topic::{ConstraintNode, WireSpecification, WireValue};
-use crate::domain::id::SessionId;
-use crate::domain::limits;
+use quorate_model::id::SessionId;
+use quorate_model::limits;
 
 /// A command of a client.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

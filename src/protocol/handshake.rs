@@ -8,10 +8,10 @@ use minicbor::{Decode, Encode};
 use super::codec::cbor;
 use super::codec::later_values::{Growing, growing};
 use super::read::Read;
-use crate::domain::id::{ClusterId, Index, Lineage, Position, SessionId};
-use crate::domain::limits;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::replicated::ReplicatedTopics;
+use quorate_model::id::{ClusterId, Index, Lineage, Position, SessionId};
+use quorate_model::limits;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::replicated::ReplicatedTopics;
 
 /// Bytes of the secret that resumes a session.
 pub const SECRET_BYTES: usize = 32;
@@ -158,7 +158,7 @@ pub struct Resume {
     pub session: SessionId,
     /// The secret from the newest welcome.
     #[cbor(n(1), with = "minicbor::bytes")]
-    #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::fields::secret"))]
+    #[cfg_attr(feature = "server", serde(with = "crate::json::fields::secret"))]
     pub secret: [u8; SECRET_BYTES],
     /// From the newest welcome or reset.
     #[n(2)]
@@ -226,7 +226,7 @@ pub struct Welcome {
     pub epoch: u32,
     /// Secret of the next resume; the previous one stays valid until this one is used.
     #[cbor(n(2), with = "minicbor::bytes")]
-    #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::fields::secret"))]
+    #[cfg_attr(feature = "server", serde(with = "crate::json::fields::secret"))]
     pub secret: [u8; SECRET_BYTES],
     /// The highest request number applied; the node expects the next one after it, and answers
     /// lower ones again.

@@ -14,6 +14,8 @@
 //! a named limit before anything is allocated, and every failure is a [`DecodeError`]. The module `json` spells the same
 //! messages for browsers.
 
+#![warn(missing_docs)]
+
 pub mod client_message;
 mod codec;
 pub mod command;
@@ -44,7 +46,7 @@ pub const VERSION: u16 = 1;
 pub const ALPN: &[u8] = b"quorate/1";
 /// The name of MQTT in the handshake of QUIC, on the port for clients.
 #[cfg(feature = "server")]
-pub(crate) const MQTT_ALPN: &[u8] = b"mqtt";
+pub const MQTT_ALPN: &[u8] = b"mqtt";
 /// The peer protocol's name in the TLS handshake.
 pub const PEER_ALPN: &[u8] = b"quorate-peer/1";
 

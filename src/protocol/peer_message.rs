@@ -12,9 +12,9 @@ use minicbor::{Decode, Encode};
 
 use super::DecodeError;
 use super::codec::cbor;
-use crate::domain::id::{ClusterId, NodeId};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::name::NodeName;
+use quorate_model::id::{ClusterId, NodeId};
+use quorate_model::node::address::{NodeAddress, WebAddress};
+use quorate_model::node::name::NodeName;
 
 /// The oldest and the newest supported version of the peer protocol. Two nodes use the newest that both support.
 ///

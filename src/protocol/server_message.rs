@@ -10,7 +10,7 @@ use super::handshake::{Refused, Welcome};
 use super::read::ReadReply;
 use super::read::requests::SessionCall;
 use super::{DecodeError, ErrorCode, kind};
-use crate::domain::id::{Index, StreamId, TopicId};
+use quorate_model::id::{Index, StreamId, TopicId};
 
 /// Limit of requests that one run of an acknowledgement frame covers.
 pub const RUN_MAX: u32 = 65_536;

@@ -12,9 +12,9 @@ use super::DecodeError;
 use super::codec::cbor;
 use super::codec::cbor::{blob, blob_option};
 use super::codec::fixed::{FixedReader, put_text};
-pub use crate::domain::constraint::Operator;
-use crate::domain::id::Index;
-use crate::domain::limits;
+pub use quorate_model::constraint::Operator;
+use quorate_model::id::Index;
+use quorate_model::limits;
 
 /// Limit of properties of a specification in a message.
 pub const SPECIFICATION_PROPERTIES_MAX: usize = 32;
@@ -25,11 +25,11 @@ pub const SPECIFICATION_PROPERTIES_MAX: usize = 32;
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct WireSpecification {
-    /// A [`TopicType`](crate::domain::topic::specification::TopicType)'s number.
+    /// A [`TopicType`](quorate_model::topic::specification::TopicType)'s number.
     #[n(0)]
     #[cfg_attr(
         feature = "server",
-        serde(rename = "type", deserialize_with = "crate::protocol::json::fields::topic_type")
+        serde(rename = "type", deserialize_with = "crate::json::fields::topic_type")
     )]
     pub topic_type: u8,
     /// Properties by name, at most [`SPECIFICATION_PROPERTIES_MAX`].
@@ -42,7 +42,7 @@ pub struct WireSpecification {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WireValue {
-    /// A [`TopicType`](crate::domain::topic::specification::TopicType)'s number.
+    /// A [`TopicType`](quorate_model::topic::specification::TopicType)'s number.
     #[n(0)]
     pub value_type: u8,
     /// The bytes; `None` is the null value of `string`, `int64` and `double`.
@@ -133,7 +133,7 @@ pub struct JsonCondition {
     pub operator: Option<Operator>,
     /// The value to compare with, as JSON text; empty without an operator.
     #[cbor(n(2), with = "blob", default)]
-    #[cfg_attr(feature = "server", serde(default, with = "crate::protocol::json::values::inline"))]
+    #[cfg_attr(feature = "server", serde(default, with = "crate::json::values::inline"))]
     pub value: Bytes,
 }
 

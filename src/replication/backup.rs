@@ -18,29 +18,27 @@ use quorate_storage::snapshot::{
 };
 use quorate_storage::{Disk, layout};
 
+use crate::bootstrap::data_dir::{Directory, random_number};
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::switches_note;
 use crate::cluster::{Roster, RosterEntry};
-use crate::domain::configuration::ClusterIdentity;
-use crate::domain::id::{ClusterId, Lineage, NodeId};
-use crate::domain::machine::Machine;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::node::name::NodeName;
+use crate::consensus::raft_codec::vote_bytes;
+use crate::consensus::raft_types::{Leader, Membership, StoredMembership, Vote, log_id};
+use crate::consensus::state_store::membership_bytes;
+use crate::error::StartError;
+use crate::members::committed::CommittedFile;
+use crate::members::note::QUARANTINED;
+use crate::repair::accept_loss::members;
 use crate::replica::Retention;
 use crate::replica::replay::offline::{OfflineError, OfflineReplica};
 use crate::replica::replay::replayer;
 use crate::replica::storage::{ReplicaStorage, StorageOptions, durably, restart_after};
-use crate::replication::bootstrap::data_dir::{Directory, random_number};
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::switches_note;
-use crate::replication::consensus::raft_codec::vote_bytes;
-use crate::replication::consensus::raft_types::{
-    Leader, Membership, StoredMembership, Vote, log_id,
-};
-use crate::replication::consensus::state_store::membership_bytes;
-use crate::replication::error::StartError;
-use crate::replication::members::committed::CommittedFile;
-use crate::replication::members::note::QUARANTINED;
-use crate::replication::repair::accept_loss::members;
-use crate::supervisor::Supervisor;
+use quorate_domain::configuration::ClusterIdentity;
+use quorate_domain::id::{ClusterId, Lineage, NodeId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::members::{Member, MemberRole};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::supervisor::Supervisor;
 
 /// How long the threads that write the log have to end.
 const WRITER_PATIENCE: Duration = Duration::from_secs(10);

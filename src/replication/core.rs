@@ -20,15 +20,15 @@ use super::proposing::proposer::{LeaderRoute, leader_route};
 use super::settings::Switches;
 use super::start::Groups;
 use super::status::{ClusterStatus, ConsensusStatus, NodeReport, NodeState, NodeStatus, Role};
-use crate::clock::Clock;
 use crate::cluster::{Calls, Peers, RosterEntry};
-use crate::domain::id::{Lineage, NodeId};
-use crate::domain::machine::Machine;
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::Hello;
 use crate::replica::replay::journal_reader::History;
 use crate::replica::{LogHealth, Replica};
+use quorate_domain::id::{Lineage, NodeId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
 
 /// Everything that a handle can reach.
 #[derive(Debug)]

@@ -9,14 +9,14 @@ use quorate_storage::{DiskFault, Hole, Lack, OpenError};
 
 use super::bootstrap::rules::BootstrapFault;
 use super::members::directory_check::Dismissal;
-use crate::domain::id::ClusterId;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::path::TopicPath;
 use crate::peer::MeshError;
 use crate::replica::Outdated;
 use crate::replica::error::StorageError;
-use crate::supervisor::{ExitCode, SpawnError};
+use quorate_domain::id::ClusterId;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
+use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::supervisor::{ExitCode, SpawnError};
 
 /// A linearizable read could not be ordered in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +71,7 @@ fn with_article(role: MemberRole) -> &'static str {
 pub enum StartError {
     /// The operating system provides no random bytes.
     #[error(transparent)]
-    Randomness(#[from] crate::entropy::NoRandomness),
+    Randomness(#[from] quorate_runtime::entropy::NoRandomness),
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskFault),
@@ -233,7 +233,7 @@ impl From<StorageError> for StartError {
 
 impl StartError {
     /// Whether the error is a full disk, which is temporary.
-    pub(in crate::replication) fn is_disk_full(&self) -> bool {
+    pub(crate) fn is_disk_full(&self) -> bool {
         match self {
             Self::Disk(fault) | Self::Storage(OpenError::Disk(fault)) => fault.is_full(),
             Self::Snapshots(error) => error.is_full(),
@@ -242,7 +242,7 @@ impl StartError {
     }
 
     /// Whether this node cannot continue under its identifier, whatever its peers have.
-    pub(in crate::replication) fn is_beyond_repair(&self) -> bool {
+    pub(crate) fn is_beyond_repair(&self) -> bool {
         matches!(self, Self::LogMissing { .. } | Self::VoteUnproven { .. })
     }
 

@@ -14,17 +14,17 @@ use super::error::{ReadError, TransferError};
 use super::settings::Switches;
 use super::status::{self, ClusterStatus, ConsensusStatus, DrainPlan, NodeState, Quorum};
 use crate::cluster::Calls;
-use crate::domain::command::Command;
-use crate::domain::id::{ClusterId, Index, Lineage, NodeId, Position, SessionId};
-use crate::domain::machine::{Answered, Machine};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::name::NodeName;
-use crate::domain::outcome::Outcome;
 use crate::replica::{
     DiskTrouble, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth,
     ProposeError, SessionProposer,
 };
+use quorate_domain::command::Command;
+use quorate_domain::id::{ClusterId, Index, Lineage, NodeId, Position, SessionId};
+use quorate_domain::machine::{Answered, Machine};
+use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::name::NodeName;
+use quorate_domain::outcome::Outcome;
 
 /// The identity of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,7 +153,7 @@ impl Replication {
     }
 
     /// The health of the replicated log.
-    pub(crate) fn log_health(&self) -> &LogHealth {
+    pub fn log_health(&self) -> &LogHealth {
         &self.core.health
     }
 
@@ -322,7 +322,7 @@ impl Replication {
 
     /// Calls to parts of the other members that replication does not know, and from them.
     #[must_use]
-    pub(crate) fn calls(&self) -> &Calls {
+    pub fn calls(&self) -> &Calls {
         &self.core.calls
     }
 

@@ -1,4 +1,4 @@
-//! Replication: one order of commands for the whole cluster. The only folder that uses the Raft
+//! Replication: one order of commands for the whole cluster. The only crate that uses the Raft
 //! library.
 //!
 //! Commands enter through `SessionProposer::submit` and [`Replication::propose`], reach the
@@ -15,19 +15,23 @@
 mod background;
 mod backup;
 mod bootstrap;
+mod cluster;
 mod consensus;
 mod core;
 mod error;
 mod handle;
+pub mod local;
 mod members;
+pub mod peer;
 mod proposing;
 mod repair;
+pub mod replica;
 mod settings;
 mod start;
 mod status;
 mod stop;
 
-pub(crate) use crate::cluster::{CallPurpose, PeerFault};
+pub use crate::cluster::{CallPurpose, Calls, PeerFault};
 pub use crate::replica::DiskTrouble;
 
 pub use background::remote_links::RemoteLinks;

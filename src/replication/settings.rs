@@ -9,13 +9,13 @@ use std::time::Duration;
 use quorate_storage::Disk;
 use quorate_storage::index::IndexLocation;
 
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::replicated::ReplicatedTopics;
+use crate::background::waiting::Waiting;
 use crate::peer::{Authority, Identity};
 use crate::replica::Retention;
-use crate::replication::background::waiting::Waiting;
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::name::NodeName;
+use quorate_domain::topic::replicated::ReplicatedTopics;
 
 /// Settings of replication.
 #[derive(Debug, Clone)]
@@ -87,7 +87,7 @@ impl Formation {
     }
 
     /// The founders to wait for; none if this node only joins.
-    pub(in crate::replication) fn founders(self) -> Option<usize> {
+    pub(crate) fn founders(self) -> Option<usize> {
         self.expect.filter(|_| !self.replica)
     }
 }
@@ -110,7 +110,7 @@ pub struct PeerSettings {
     /// The cluster's authority.
     pub authority: Authority,
     /// The versions of the peer protocol that the node offers:
-    /// [`PEER_VERSIONS`](crate::protocol::peer_message::PEER_VERSIONS), or in a test those of an earlier release.
+    /// [`PEER_VERSIONS`](quorate_protocol::peer_message::PEER_VERSIONS), or in a test those of an earlier release.
     pub versions: (u16, u16),
 }
 

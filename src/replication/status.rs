@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::watch;
 
-use crate::domain::id::{ClusterId, Lineage, NodeId};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
+use quorate_domain::id::{ClusterId, Lineage, NodeId};
+use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
 
 /// State of a node: the one table of states that logs, metrics, health and the command line show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,7 +84,7 @@ impl NodeState {
 }
 
 /// Returns once a node is quarantined; never if the node ends before.
-pub(in crate::replication) async fn quarantined(mut state: watch::Receiver<NodeState>) {
+pub(crate) async fn quarantined(mut state: watch::Receiver<NodeState>) {
     if state.wait_for(|state| *state == NodeState::Quarantined).await.is_err() {
         std::future::pending::<()>().await;
     }

@@ -8,7 +8,7 @@ use quorate_storage::LogState;
 use super::core::Core;
 use super::status::NodeState;
 use crate::replica::pending::AdmissionState;
-use crate::telemetry::event;
+use quorate_runtime::telemetry::event;
 
 /// Interval at which the progress of a stop is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -69,7 +69,7 @@ impl Default for Clock {
 /// The system's wall time in nanoseconds: spans are shorter than milliseconds.
 #[cfg(feature = "otlp")]
 #[expect(clippy::disallowed_methods, reason = "this is the clock")]
-pub(crate) fn system_wall_ns() -> u128 {
+pub fn system_wall_ns() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
 }
 
@@ -92,7 +92,7 @@ pub fn since_boot() -> Duration {
 }
 
 /// A wall time, milliseconds since 1970, as RFC 3339.
-#[cfg(feature = "machine")]
+#[cfg(feature = "server")]
 #[must_use]
 pub fn wall_time_text(wall_time_ms: u64) -> String {
     use time::OffsetDateTime;

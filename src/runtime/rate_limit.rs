@@ -13,20 +13,20 @@ use tokio::time::Instant;
 use crate::entropy::HashMap;
 
 /// Addresses or other keys that are tracked. While all of these are in use, further ones are not limited.
-pub(crate) const ADDRESSES_MAX: usize = 4_096;
+pub const ADDRESSES_MAX: usize = 4_096;
 
 /// What a limiter allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Quota {
+pub struct Quota {
     /// Size of a burst.
-    pub(crate) count: u32,
+    pub count: u32,
     /// Sustained rate per second.
-    pub(crate) per_s: u32,
+    pub per_s: u32,
 }
 
 /// The limiter of one session, address or queue.
 #[derive(Debug, Default)]
-pub(crate) struct RateLimiter {
+pub struct RateLimiter {
     /// When the whole burst is available again; `None`: it is.
     replenished_at: Option<Instant>,
 }
@@ -39,7 +39,7 @@ impl Quota {
 
 impl RateLimiter {
     /// Records one request, also over the quota: the wait then grows.
-    pub(crate) fn record(&mut self, quota: Quota, now: Instant) {
+    pub fn record(&mut self, quota: Quota, now: Instant) {
         self.replenished_at = Some(self.replenished_at(now) + quota.each());
     }
 
@@ -51,13 +51,13 @@ impl RateLimiter {
     }
 
     /// As [`record`](Self::record), but the wait grows to `most` only.
-    pub(crate) fn record_at_most(&mut self, quota: Quota, most: Duration, now: Instant) {
+    pub fn record_at_most(&mut self, quota: Quota, most: Duration, now: Instant) {
         let full = now + quota.each() * quota.count + most;
         self.replenished_at = Some((self.replenished_at(now) + quota.each()).min(full));
     }
 
     /// Records one request if it is within the quota; returns whether it is.
-    pub(crate) fn admit(&mut self, quota: Quota, now: Instant) -> bool {
+    pub fn admit(&mut self, quota: Quota, now: Instant) -> bool {
         let is_admitted = self.next_at(quota).is_none_or(|at| at <= now);
         if is_admitted {
             self.record(quota, now);
@@ -66,18 +66,18 @@ impl RateLimiter {
     }
 
     /// Reduces what is left of the burst to at most `count`.
-    pub(crate) fn limit_burst(&mut self, quota: Quota, count: u32, now: Instant) {
+    pub fn limit_burst(&mut self, quota: Quota, count: u32, now: Instant) {
         let used = quota.each() * quota.count.saturating_sub(count);
         self.replenished_at = Some(self.replenished_at(now).max(now + used));
     }
 
     /// When the next request will be within the quota; `None`: now, as the whole burst is available.
-    pub(crate) fn next_at(&self, quota: Quota) -> Option<Instant> {
+    pub fn next_at(&self, quota: Quota) -> Option<Instant> {
         self.replenished_at?.checked_sub(quota.each() * quota.count.saturating_sub(1))
     }
 
     /// When the next request may be served, if more than the quota was recorded; `None`: now.
-    pub(crate) fn waits_until(&self, quota: Quota, now: Instant) -> Option<Instant> {
+    pub fn waits_until(&self, quota: Quota, now: Instant) -> Option<Instant> {
         let until = self.replenished_at?.checked_sub(quota.each() * quota.count)?;
         (until > now).then_some(until)
     }
@@ -89,7 +89,7 @@ impl RateLimiter {
     }
 
     /// Whether the whole burst is available.
-    pub(crate) fn is_idle(&self, now: Instant) -> bool {
+    pub fn is_idle(&self, now: Instant) -> bool {
         self.replenished_at.is_none_or(|replenished_at| replenished_at <= now)
     }
 
@@ -98,23 +98,23 @@ impl RateLimiter {
     }
 }
 
-pub(crate) type AddressRateLimiters = RateLimiters<IpAddr>;
+pub type AddressRateLimiters = RateLimiters<IpAddr>;
 
 /// A limiter for each address, principal or other key.
 #[derive(Debug)]
-pub(crate) struct RateLimiters<K> {
+pub struct RateLimiters<K> {
     quota: Quota,
     keys: HashMap<K, RateLimiter>,
 }
 
 impl<K: Hash + Eq> RateLimiters<K> {
     /// Limiters of this quota; no key is tracked yet.
-    pub(crate) fn new(quota: Quota) -> Self {
+    pub fn new(quota: Quota) -> Self {
         Self { quota, keys: HashMap::default() }
     }
 
     /// Records one request of a key; false when it is over the quota.
-    pub(crate) fn record(&mut self, key: K, now: Instant) -> bool {
+    pub fn record(&mut self, key: K, now: Instant) -> bool {
         let quota = self.quota;
         let Some(rate_limiter) = self.limiter(key, now) else { return true };
         rate_limiter.record(quota, now);
@@ -122,13 +122,13 @@ impl<K: Hash + Eq> RateLimiters<K> {
     }
 
     /// As [`RateLimiter::admit`].
-    pub(crate) fn admit(&mut self, key: K, now: Instant) -> bool {
+    pub fn admit(&mut self, key: K, now: Instant) -> bool {
         let quota = self.quota;
         self.limiter(key, now).is_none_or(|rate_limiter| rate_limiter.admit(quota, now))
     }
 
     /// As [`RateLimiter::record_up_to_burst`].
-    pub(crate) fn record_up_to_burst(&mut self, key: K, now: Instant) {
+    pub fn record_up_to_burst(&mut self, key: K, now: Instant) {
         let quota = self.quota;
         if let Some(rate_limiter) = self.limiter(key, now) {
             rate_limiter.record_up_to_burst(quota, now);
@@ -136,7 +136,7 @@ impl<K: Hash + Eq> RateLimiters<K> {
     }
 
     /// As [`RateLimiter::record_at_most`].
-    pub(crate) fn record_at_most(&mut self, key: K, most: Duration, now: Instant) {
+    pub fn record_at_most(&mut self, key: K, most: Duration, now: Instant) {
         let quota = self.quota;
         if let Some(rate_limiter) = self.limiter(key, now) {
             rate_limiter.record_at_most(quota, most, now);
@@ -144,13 +144,13 @@ impl<K: Hash + Eq> RateLimiters<K> {
     }
 
     /// How much of its burst a key has used, in requests.
-    pub(crate) fn used(&self, key: K, now: Instant) -> f64 {
+    pub fn used(&self, key: K, now: Instant) -> f64 {
         self.keys.get(&key).map_or(0.0, |rate_limiter| rate_limiter.used(self.quota, now))
     }
 
     /// Number of tracked keys.
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
+    #[cfg(feature = "simulation")]
+    pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 
@@ -166,7 +166,7 @@ impl<K: Hash + Eq> RateLimiters<K> {
     }
 
     /// How long a key has to wait; none: not at all.
-    pub(crate) fn waits(&self, key: K, now: Instant) -> Option<Duration> {
+    pub fn waits(&self, key: K, now: Instant) -> Option<Duration> {
         Some(self.keys.get(&key)?.waits_until(self.quota, now)? - now)
     }
 }
@@ -186,11 +186,11 @@ mod tests {
         for number in 2..2 * ADDRESSES_MAX as u32 {
             assert!(limiters.record(address(number), now));
         }
-        assert_eq!(limiters.keys.len(), ADDRESSES_MAX);
+        assert_eq!(limiters.keys.key_count(), ADDRESSES_MAX);
         assert!(!limiters.record(address(1), now));
         let later = now + Duration::from_secs(60);
         assert!(limiters.record(address(0), later));
-        assert_eq!(limiters.keys.len(), 1);
+        assert_eq!(limiters.keys.key_count(), 1);
     }
 
     #[test]

@@ -67,13 +67,13 @@ mod verifier {
     use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
     use super::Authority;
-    use crate::transport::profile::EndpointRole;
-    use crate::transport::tls::provider;
+    use crate::profile::EndpointRole;
+    use crate::tls::provider;
 
     /// Verifies the certificates that a node is shown against the authorities that are trusted at that time. The
     /// library's own verifiers do the work; they never change theirs.
     #[derive(Debug)]
-    pub(in crate::transport) struct Verifier {
+    pub(crate) struct Verifier {
         authority: Authority,
         /// A peer must show a certificate; a client may have other credentials.
         role: EndpointRole,
@@ -82,7 +82,7 @@ mod verifier {
     }
 
     impl Verifier {
-        pub(in crate::transport) fn new(authority: &Authority, role: EndpointRole) -> Self {
+        pub(crate) fn new(authority: &Authority, role: EndpointRole) -> Self {
             let hints = match role {
                 EndpointRole::Client => authority.roots().subjects(),
                 EndpointRole::Peer => Vec::new(),

@@ -21,9 +21,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::TlsError;
 use super::tls::{ANY_NODE, node_server_name};
-use crate::config::new_files::{self, Unwritten};
-use crate::config::settings::TlsFiles;
-use crate::domain::node::name::NodeName;
+use quorate_model::node::name::NodeName;
+use quorate_runtime::config::new_files::{self, Unwritten};
+use quorate_runtime::config::settings::TlsFiles;
 
 /// A certificate and its private key, both as PEM text.
 #[derive(Debug, Clone)]

@@ -25,7 +25,7 @@ use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket::{self, Side};
 #[cfg(feature = "server")]
-use crate::protocol::MQTT_ALPN;
+use quorate_protocol::MQTT_ALPN;
 
 /// Why a connection or stream was closed; the numbers belong to the layer above.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -395,14 +395,14 @@ impl Connection {
     }
 
     /// The permit of a connection whose client has chosen MQTT in the handshake.
-    pub(crate) fn mqtt_permit(&self) -> Option<&ConnectionPermit> {
+    pub fn mqtt_permit(&self) -> Option<&ConnectionPermit> {
         let Inner::Quic(connection) = &self.inner else { return None };
         let chosen = connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol?;
         self.permit.as_deref().filter(|_| chosen == MQTT_ALPN)
     }
 
     /// The other side's next bidirectional stream of QUIC, without frames; `None` if the connection is over.
-    pub(crate) async fn accept_bytes(&self) -> Option<impl AsyncRead + AsyncWrite + use<>> {
+    pub async fn accept_bytes(&self) -> Option<impl AsyncRead + AsyncWrite + use<>> {
         let Inner::Quic(connection) = &self.inner else { return None };
         let (send, receive) = connection.accept_bi().await.ok()?;
         Some(tokio::io::join(receive, send))

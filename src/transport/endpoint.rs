@@ -17,7 +17,7 @@ use super::profile::{EndpointRole, PACKET_BYTES_MAX};
 use super::simulated;
 use super::steady_socket::{ReceiveFault, Receiving, SteadySocket};
 use super::tls::ClientTls;
-use crate::telemetry::event;
+use quorate_runtime::telemetry::event;
 
 /// Buffer size requested from the kernel for each direction of a socket; with its default of some 200
 /// KiB one bulk packet in a hundred was lost.

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::connection::CloseCode;
-use crate::domain::node::name::NodeName;
-use crate::protocol::frame::FrameError;
+use quorate_model::node::name::NodeName;
+use quorate_protocol::frame::FrameError;
 
 /// Why a connection has ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

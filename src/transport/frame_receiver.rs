@@ -12,7 +12,7 @@ use super::error::ReceiveError;
 use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket;
-use crate::protocol::frame::{self, FrameError};
+use quorate_protocol::frame::{self, FrameError};
 
 /// Pieces taken from the library in one read.
 const PIECES_MAX: usize = 8;
@@ -102,7 +102,7 @@ impl FrameReceiver {
     /// # Errors
     /// As [`next`](Self::next).
     #[cfg(feature = "server")]
-    pub(crate) async fn next_byte(&mut self) -> Result<Option<u8>, ReceiveError> {
+    pub async fn next_byte(&mut self) -> Result<Option<u8>, ReceiveError> {
         loop {
             if let Some(piece) = self.piece() {
                 return Ok(Some(piece.get_u8()));

@@ -13,7 +13,7 @@ use super::error::SendError;
 use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket;
-use crate::protocol::frame;
+use quorate_protocol::frame;
 
 /// Limit of bytes that wait for a flush; only a caller that does not flush exceeds it.
 pub const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -141,7 +141,7 @@ impl FrameSender {
     }
 
     /// Queues bytes outside any frame: the lane byte at the head of a peer stream.
-    pub(crate) fn queue_raw(&mut self, bytes: Bytes) {
+    pub fn queue_raw(&mut self, bytes: Bytes) {
         self.add(bytes.len());
         if bytes.len() < SHARED_BODY_BYTES_MIN {
             self.tail.put_slice(&bytes);

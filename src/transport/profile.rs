@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::frame::PAYLOAD_BYTES_MAX;
-use crate::protocol::{ALPN, PEER_ALPN};
+use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
+use quorate_protocol::{ALPN, PEER_ALPN};
 
 /// Whether an endpoint serves clients or peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

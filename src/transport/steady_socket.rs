@@ -18,10 +18,10 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::time::{Instant, Sleep};
 
 use super::profile::EndpointRole;
-use crate::clock::Clock;
-use crate::telemetry::event;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 #[cfg(feature = "server")]
-use crate::telemetry::metrics::{self, Traffic};
+use quorate_runtime::telemetry::metrics::{self, Traffic};
 
 /// Shortest and longest pause after consecutive failures; it doubles in between.
 const PAUSE_MIN: Duration = Duration::from_millis(5);

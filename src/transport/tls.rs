@@ -32,11 +32,11 @@ use super::error::TlsError;
 #[cfg(feature = "server")]
 pub use super::listening::ServerTls;
 use super::profile::{CLIENT_IDLE_TIMEOUT, EndpointRole};
+use quorate_model::node::name::NodeName;
 #[cfg(feature = "server")]
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 #[cfg(feature = "server")]
-use crate::config::settings::TlsFiles;
-use crate::domain::node::name::NodeName;
+use quorate_runtime::config::settings::TlsFiles;
 
 /// DNS name that every node's certificate contains beside the node's own name. Peers are dialled under
 /// it, since the name of the node at an address is not known before.

@@ -11,8 +11,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::gateway::web::WebContext;
-use crate::protocol::handshake::NodeAddress;
+use crate::WebContext;
+use quorate_protocol::handshake::NodeAddress;
 
 const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_client_and_the_console_is_served() {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/gateway/web");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"));
         for folder in ["client", "console"] {
             for file in files_below(&source.join(folder)) {
                 let is_served = FILES.iter().any(|served| file.ends_with(served));

@@ -13,12 +13,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-use crate::clock::Clock;
-use crate::gateway::tcp::REFUSED_PAUSE;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::supervisor::Placement;
-use crate::transport::ConnectionPermit;
+use crate::problem::Problem;
+use quorate_gateway::tcp::REFUSED_PAUSE;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Placement;
+use quorate_transport::ConnectionPermit;
 
 /// A connection on which no byte moves in either direction for so long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -268,11 +268,11 @@ impl AsyncWrite for ClientStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::node::name::NodeName;
-    use crate::transport::certificate::{make_ca, make_node};
-    use crate::transport::profile::EndpointRole;
-    use crate::transport::tls::{Identity, ServerTls};
-    use crate::transport::{Endpoint, EndpointLimits, ResetKey};
+    use quorate_domain::node::name::NodeName;
+    use quorate_transport::certificate::{make_ca, make_node};
+    use quorate_transport::profile::EndpointRole;
+    use quorate_transport::tls::{Identity, ServerTls};
+    use quorate_transport::{Endpoint, EndpointLimits, ResetKey};
 
     #[tokio::test(start_paused = true)]
     async fn clients_behind_a_proxy_do_not_wait_for_each_other() {

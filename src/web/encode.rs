@@ -1,4 +1,4 @@
-//! Items as lines of JSON, for clients of the [JSON protocol](crate::protocol::json).
+//! Items as lines of JSON, for clients of the [JSON protocol](quorate_protocol::json).
 //!
 //! ```text
 //! {"p":"78.4","last":true,"t":"17","v":{"bid":1943.5}}
@@ -13,11 +13,11 @@ use std::fmt::{self, Write as _};
 
 use bytes::BytesMut;
 
-use crate::domain::id::Position;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::gateway::delivery::item::{Encoding, Item};
-use crate::protocol::json;
+use quorate_domain::id::Position;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_gateway::delivery::item::{Encoding, Item};
+use quorate_protocol::json;
 
 /// Items as lines of JSON. Clients of it read headers and transient values, and no deltas.
 pub(super) const JSON: Encoding = Encoding::new(1, put);
@@ -128,13 +128,13 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::domain::id::{Index, TopicId};
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::protocol::delivery::{BulkMessage, Event, EventMessage, NewValue};
-    use crate::protocol::json::golden::{lines_of, native_messages};
-    use crate::protocol::kind;
-    use crate::protocol::topic::WireSpecification;
+    use quorate_domain::id::{Index, TopicId};
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
+    use quorate_protocol::delivery::{BulkMessage, Event, EventMessage, NewValue};
+    use quorate_protocol::json::samples::{lines_of, native_messages};
+    use quorate_protocol::kind;
+    use quorate_protocol::topic::WireSpecification;
 
     fn line(item: &Item<'_>) -> String {
         let mut buffer = BytesMut::new();

@@ -2,7 +2,7 @@
 //!
 //! | path | file |
 //! |---|---|
-//! | `/v1/ws`: a session, in the [JSON protocol](crate::protocol::json) or the native one | `socket/` |
+//! | `/v1/ws`: a session, in the [JSON protocol](quorate_protocol::json) or the native one | `socket/` |
 //! | `/v1/topics`, `/v1/updates`, `/v1/tickets`, `/v1/login`, `/v1/logout`, `/openapi.json` | `rest/` |
 //! | `/v1/events`: a selection as server-sent events | `events/` |
 //! | `/v1/nodes`: where the nodes are, for everybody | here |
@@ -31,6 +31,7 @@ mod encode;
 mod events;
 mod listener;
 mod origin;
+pub mod probes;
 mod problem;
 mod rest;
 mod socket;
@@ -50,23 +51,23 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::node::address::WebAddress;
-use crate::gateway::Gateway;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::native::encode::NATIVE;
-use crate::gateway::session::open::{self, ClientAddress, Front, Opened};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::web::caller::Callers;
-use crate::gateway::web::credentials::log_in_cookie::LogInCookie;
-use crate::gateway::web::credentials::tickets::Tickets;
-use crate::gateway::web::origin::{Encryption, Origins};
-use crate::gateway::web::problem::{Delayed, Problem};
-use crate::protocol::frame::PAYLOAD_BYTES_MAX;
-use crate::protocol::handshake::{Credentials, Hello, NODES_MAX, NodeAddress};
-use crate::protocol::{ErrorCode, VERSION};
-use crate::telemetry::{event, metrics};
-use crate::transport::Endpoint;
+use crate::caller::Callers;
+use crate::credentials::log_in_cookie::LogInCookie;
+use crate::credentials::tickets::Tickets;
+use crate::origin::{Encryption, Origins};
+use crate::problem::{Delayed, Problem};
+use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_domain::node::address::WebAddress;
+use quorate_gateway::Gateway;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::native::encode::NATIVE;
+use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
+use quorate_protocol::handshake::{Credentials, Hello, NODES_MAX, NodeAddress};
+use quorate_protocol::{ErrorCode, VERSION};
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::Endpoint;
 
 pub use listener::WebListener;
 
@@ -79,7 +80,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 
 /// The parts that all HTTP requests share.
 #[derive(Debug)]
-pub(in crate::gateway) struct WebContext {
+pub(crate) struct WebContext {
     gateway: Arc<GatewayContext>,
     /// The port for clients, whose limits count connections here too.
     endpoint: Endpoint,
@@ -98,7 +99,7 @@ pub(in crate::gateway) struct WebContext {
 impl WebContext {
     /// A client, as sessions and limits see it.
     #[must_use]
-    pub(in crate::gateway) fn client(&self, remote: SocketAddr) -> ClientAddress {
+    pub(crate) fn client(&self, remote: SocketAddr) -> ClientAddress {
         ClientAddress { remote, network: self.endpoint.network(remote), certificate: None }
     }
 

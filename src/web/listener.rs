@@ -32,18 +32,18 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
-use crate::gateway::web::WebContext;
-use crate::gateway::web::client_stream::{BODIES_MAX, ClientConnection, ClientStream};
-use crate::gateway::web::origin::Encryption;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::unread;
-use crate::protocol::ErrorCode;
-use crate::supervisor::Supervisor;
-use crate::telemetry::metrics;
-use crate::transport::tls::Identity;
+use crate::WebContext;
+use crate::client_stream::{BODIES_MAX, ClientConnection, ClientStream};
+use crate::origin::Encryption;
+use crate::problem::Problem;
+use crate::unread;
+use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
+use quorate_protocol::ErrorCode;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::tls::Identity;
 
 /// The names of HTTP/2 and HTTP/1.1 in the TLS handshake.
 const H2: &[u8] = b"h2";
@@ -317,7 +317,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::supervisor::ExitCode;
+    use quorate_runtime::supervisor::ExitCode;
 
     /// The first bytes of a client of HTTP/2, and its settings: none.
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

@@ -12,11 +12,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use tokio::sync::watch;
 
-use crate::domain::node::address::WebAddress;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::problem::{Delayed, Problem};
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::NodeAddress;
+use crate::WebContext;
+use crate::problem::{Delayed, Problem};
+use quorate_domain::node::address::WebAddress;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::NodeAddress;
 
 /// What pages of other origins may send, and may read of the answers.
 const METHODS: &str = "GET, PUT, POST, DELETE";
@@ -38,7 +38,7 @@ pub(super) enum Encryption {
 
 /// What sends a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) enum Sender {
+pub(crate) enum Sender {
     /// A program, or a page that a node has served.
     Own,
     /// A page of another server, which the settings allow.
@@ -47,7 +47,7 @@ pub(in crate::gateway) enum Sender {
 
 /// The origins of pages that may use the node.
 #[derive(Debug)]
-pub(in crate::gateway) struct Origins {
+pub(crate) struct Origins {
     listed: Vec<WebAddress>,
     nodes: watch::Receiver<Vec<NodeAddress>>,
     encryption: Encryption,
@@ -65,7 +65,7 @@ impl Origins {
 
     /// What sends a request with these headers; none: a page that may not.
     #[must_use]
-    pub(in crate::gateway) fn sender(&self, headers: &HeaderMap) -> Option<Sender> {
+    pub(crate) fn sender(&self, headers: &HeaderMap) -> Option<Sender> {
         let host = headers.get(header::HOST).map(|host| host.to_str().unwrap_or_default());
         let is_certified = self.encryption == Encryption::Node;
         if !is_certified && host.is_some_and(|host| !self.is_known_host(host)) {

@@ -4,8 +4,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use crate::gateway::session::refusal::OpenRefused;
-use crate::protocol::ErrorCode;
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_protocol::ErrorCode;
 
 /// What a client that has no credentials, or wrong ones, is asked for.
 const CHALLENGE: &str = "Basic realm=\"quorate\", charset=\"UTF-8\"";
@@ -14,7 +14,7 @@ pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// Why a request has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct Problem {
+pub(crate) struct Problem {
     pub(super) status: StatusCode,
     /// The wire error.
     pub(super) code: ErrorCode,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use tokio::time::Instant;
 
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 
 /// What has to be read in time, in bytes: little, for the sake of slow connections.
 const READ_BYTES: usize = 16 * 1024;

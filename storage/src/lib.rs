@@ -43,6 +43,8 @@
 //!
 //! `tests/log/flushes.rs` fails each flush of an open log, `tests/snapshots.rs` those of snapshots.
 
+#![warn(missing_docs)]
+
 pub mod damage;
 pub mod disk;
 pub mod error;

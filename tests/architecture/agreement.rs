@@ -18,9 +18,14 @@ fn source(folder: &str) -> String {
 /// Every setting has an effect: the node hands it to the part that it belongs to.
 #[test]
 fn every_setting_has_a_reader() {
-    let mut readers = ["src/node", "src/cli/nodes", "src/gateway/mqtt"].map(source).concat();
+    let mut readers = ["src/node", "src/cli/nodes", "src/mqtt"].map(source).concat();
     // The gateway has the section whole.
-    for rest in source("src/gateway").split("limits.configured.").skip(1) {
+    for rest in ["src/gateway", "src/mqtt", "src/web"]
+        .map(source)
+        .concat()
+        .split("limits.configured.")
+        .skip(1)
+    {
         readers.extend("limits.".chars().chain(rest.chars().take(64)));
     }
     readers.retain(|letter| !letter.is_whitespace());
@@ -58,7 +63,7 @@ fn every_error_code_and_refusal_has_its_counters() {
     let codes = entries(&source, "\nerror_codes! {");
     let codes: Vec<&str> = codes.into_iter().map(|(number, _)| number).collect();
     assert_eq!(CODE.1, codes);
-    let source = page("src/peer/error.rs");
+    let source = page("src/replication/peer/error.rs");
     let refusals = entries(&source, "\nrefusals! {").into_iter().map(|(_, label)| label);
     // The handshake fails before there is a reason in the protocol.
     let refusals: Vec<&str> = std::iter::once("certificate").chain(refusals).collect();

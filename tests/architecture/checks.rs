@@ -3,56 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rules::{
-    ANNEXES, COMMAND_LISTS, COMMAND_TABLE, COMMANDS_NAMED_MAX, DATA_NAME, EMPTY_NAMES,
-    ENTRIES_PER_FOLDER_MAX, FLOORS, FREE, GOLDEN_COMMANDS, IMPURE, IMPURE_WORDS, KEPT_IN, LAYERS,
-    LISTS, LOWEST, NOT_ON_THE_WIRE, OLD_IDIOM, PLAIN_ENGLISH, PROTOCOL_PAGE, STAIRS, WALLS,
+    ANNEXES, COMMAND_LISTS, COMMAND_TABLE, COMMANDS_NAMED_MAX, CRATE_FILES, DATA_NAME, EMPTY_NAMES,
+    ENTRIES_PER_FOLDER_MAX, FLOORS, GOLDEN_COMMANDS, IMPURE, IMPURE_WORDS, KEPT_IN, LISTS,
+    NOT_ON_THE_WIRE, OLD_IDIOM, PLAIN_ENGLISH, PROTOCOL_PAGE, PURE, STAIRS, WALLS,
 };
 use crate::source::Source;
 
 pub(crate) type Report<'a> = &'a mut dyn FnMut(usize, String);
-
-/// The layer table, for files of `src/`.
-pub(crate) fn check_layers(path: &str, source: &Source, report: Report<'_>) {
-    let Some(unit) = unit_of(path) else { return };
-    if unit == "lib" {
-        return;
-    }
-    let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == unit) else {
-        report(1, format!("{unit} is not in the layer table"));
-        return;
-    };
-    for used in &source.paths {
-        let target: Vec<&str> = match used.segments.first().map(String::as_str) {
-            Some("crate") => used.segments.iter().skip(1).map(String::as_str).collect(),
-            Some("quorate") if unit == "main" => {
-                used.segments.iter().skip(1).map(String::as_str).collect()
-            }
-            Some("quorate_storage") => std::iter::once("storage")
-                .chain(used.segments.iter().skip(1).map(String::as_str))
-                .collect(),
-            _ => continue,
-        };
-        let Some(first) = target.first() else { continue };
-        if *first == unit || *first == "self" {
-            continue;
-        }
-        let free = FREE.contains(first) && !LOWEST.contains(&unit);
-        let named = allowed.iter().any(|rule| {
-            let rule: Vec<&str> = rule.split("::").collect();
-            target.starts_with(&rule)
-        });
-        if !free && !named {
-            report(used.line, format!("{unit} may not use {}", target.join("::")));
-        }
-    }
-}
 
 /// The walls inside of folders.
 pub(crate) fn check_walls(path: &str, source: &Source, report: Report<'_>) {
     for (room, closed) in WALLS.iter().filter(|(room, _)| path.starts_with(room)) {
         for used in &source.paths {
             let text = used.segments.join("::");
-            let Some(text) = text.strip_prefix("crate::") else { continue };
+            let text = text.strip_prefix("crate::").unwrap_or(&text);
             for target in *closed {
                 if text == *target || text.starts_with(&format!("{target}::")) {
                     report(used.line, format!("{room} may not name {text}"));
@@ -64,8 +28,8 @@ pub(crate) fn check_walls(path: &str, source: &Source, report: Report<'_>) {
 
 /// The floors of the domain.
 pub(crate) fn check_floors(path: &str, source: &Source, report: Report<'_>) {
-    let Some(file) = path.strip_prefix("src/domain/") else { return };
-    if file == "mod.rs" || is_for_tests(path) {
+    let Some(file) = in_pure_crate(path) else { return };
+    if file == "lib.rs" || is_for_tests(path) {
         return;
     }
     let first = file.split(['/', '.']).next().unwrap_or(file);
@@ -75,7 +39,8 @@ pub(crate) fn check_floors(path: &str, source: &Source, report: Report<'_>) {
     };
     for used in source.paths.iter().filter(|used| !used.in_tests) {
         let text = used.segments.join("::");
-        let Some(target) = text.strip_prefix("crate::domain::") else { continue };
+        let target = PURE.iter().find_map(|name| text.strip_prefix(&format!("crate::{name}::")));
+        let Some(target) = target else { continue };
         let named = room_of(target.split("::").next().unwrap_or(target));
         let is_below = named.is_some_and(|(other, lower)| other == room || lower < floor);
         let has_stairs = STAIRS.iter().any(|(from, to)| {
@@ -153,16 +118,14 @@ fn is_for_tests(path: &str) -> bool {
     path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("/fixture.rs")
 }
 
-/// The part of the layer table that a file of `src/` belongs to.
-fn unit_of(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix("src/")?;
-    let first = inside.split('/').next()?;
-    Some(first.strip_suffix(".rs").unwrap_or(first))
+/// The path of a file within its crate, if that is a pure one.
+fn in_pure_crate(path: &str) -> Option<&str> {
+    PURE.iter().find_map(|name| path.strip_prefix(&format!("src/{name}/")))
 }
 
 /// The domain decides and does nothing else.
 pub(crate) fn check_purity(path: &str, source: &Source, report: Report<'_>) {
-    if !path.starts_with("src/domain/") {
+    if in_pure_crate(path).is_none() {
         return;
     }
     for used in &source.paths {
@@ -208,15 +171,18 @@ pub(crate) fn check_kept_places(path: &str, source: &Source, report: Report<'_>)
                     .all(|(one, other)| one == other)
         };
         let reads_clock = ends_with(&["Instant", "now"]) || ends_with(&["SystemTime", "now"]);
-        if reads_clock && path != "src/clock.rs" {
-            report(used.line, "the clock is read in src/clock.rs only".to_owned());
+        if reads_clock && path != "src/runtime/clock.rs" {
+            report(used.line, "the clock is read in src/runtime/clock.rs only".to_owned());
         }
         let spawns = ends_with(&["tokio", "spawn"])
             || ends_with(&["task", "spawn"])
             || ends_with(&["task", "spawn_blocking"])
             || ends_with(&["thread", "spawn"]);
-        if spawns && path.starts_with("src/") && !path.starts_with("src/supervisor/") {
-            report(used.line, "tasks and threads are started in src/supervisor/ only".to_owned());
+        if spawns && path.starts_with("src/") && !path.starts_with("src/runtime/supervisor/") {
+            report(
+                used.line,
+                "tasks and threads are started in src/runtime/supervisor/ only".to_owned(),
+            );
         }
         if ends_with(&["io", "stdout"]) && path != "src/cli/output.rs" {
             report(used.line, "src/cli/output.rs is the one file that prints".to_owned());
@@ -373,7 +339,10 @@ fn is_root(path: &str) -> bool {
         whole => whole,
     };
     match parts {
-        ["src", "lib.rs" | "main.rs"] | ["src", "bin", _] | ["build.rs"] => true,
+        ["src", "lib.rs" | "main.rs"]
+        | ["src", _, "lib.rs"]
+        | ["tests", "features", "lib.rs"]
+        | ["build.rs"] => true,
         ["tests" | "benches" | "examples", file] => file.ends_with(".rs"),
         ["tests" | "benches" | "examples", _, "main.rs"] | ["fuzz_targets", _, ..] => true,
         // An application of its own.
@@ -390,7 +359,9 @@ pub(crate) fn bad_names(files: &BTreeMap<String, String>) -> Vec<(String, String
         let parts: Vec<&str> = path.split('/').collect();
         for (depth, part) in parts.iter().enumerate() {
             let folder = parts.get(..depth).unwrap_or(&[]).join("/");
-            folders.entry(folder).or_default().insert((*part).to_owned());
+            if !CRATE_FILES.contains(part) {
+                folders.entry(folder).or_default().insert((*part).to_owned());
+            }
             let stem = part.strip_suffix(".rs").unwrap_or(part);
             if path.ends_with(".rs") && stem.split('_').any(|word| EMPTY_NAMES.contains(&word)) {
                 found.push((path.clone(), format!("{stem} says nothing about what it holds")));

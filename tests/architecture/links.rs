@@ -79,7 +79,7 @@ fn broken(files: &BTreeMap<String, String>) -> Vec<String> {
 fn links_and_named_pages_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = BTreeMap::from([("README.md".to_owned(), String::new())]);
-    for folder in ["src", "storage", "tests", "benches", "examples", "docs", ".ci"] {
+    for folder in ["src", "clients", "storage", "tests", "benches", "examples", "docs", ".ci"] {
         read_tree(root, &root.join(folder), &mut files);
     }
     // Scripts and alerts name pages too. A file that is no text names none.

@@ -6,6 +6,7 @@
 
 mod agreement;
 mod checks;
+mod crates;
 mod links;
 mod planted;
 mod reference;
@@ -18,8 +19,7 @@ use std::path::Path;
 
 use checks::{
     bad_names, check_command_lists, check_floors, check_guards, check_idiom, check_kept_places,
-    check_layers, check_markers, check_pages, check_purity, check_walls, check_wire_commands,
-    dead_files,
+    check_markers, check_pages, check_purity, check_walls, check_wire_commands, dead_files,
 };
 use source::Source;
 
@@ -35,7 +35,7 @@ struct Offence {
 fn the_source_tree_keeps_to_the_design() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = BTreeMap::new();
-    for folder in ["src", "storage", "tests", "benches", "fuzz", "docs"] {
+    for folder in ["src", "storage", "tests", "benches", "fuzz", "docs", "clients"] {
         read_tree(root, &root.join(folder), &mut files);
     }
     let readme = fs::read_to_string(root.join("README.md")).expect("there is a README");
@@ -87,7 +87,6 @@ fn offences(files: &BTreeMap<String, String>) -> Vec<Offence> {
         let mut report = |line: usize, rule: String| {
             found.insert(Offence { path: (*path).to_owned(), line, rule });
         };
-        check_layers(path, source, &mut report);
         check_floors(path, source, &mut report);
         check_command_lists(path, source, &mut report);
         check_walls(path, source, &mut report);

@@ -1,113 +1,31 @@
 //! What the source tree is held to.
 
-/// The layer table: what a folder (or file) of `src/` may use of the others. A path of several
-/// segments allows that part only. `storage` is the storage crate.
-pub(crate) const LAYERS: &[(&str, &[&str])] = &[
-    ("main", &["cli", "node", "client", "config", "telemetry", "storage::inspect"]),
-    (
-        "cli",
-        &[
-            "node",
-            "client",
-            "config",
-            "telemetry",
-            "storage::inspect",
-            "storage::snapshot::format::MAGIC",
-            "supervisor",
-            "transport::tls",
-            "transport::certificate",
-            "transport::TlsError",
-            "domain",
-        ],
-    ),
-    (
-        "node",
-        &[
-            "gateway",
-            "probes",
-            "replication",
-            "local",
-            "routing",
-            "replica",
-            "cluster",
-            "peer",
-            "client",
-            "transport",
-            "protocol",
-            "domain",
-            "storage",
-        ],
-    ),
-    ("gateway", &["replication", "local", "routing", "replica", "protocol", "transport", "domain"]),
-    ("probes", &["replication", "routing", "protocol", "transport", "domain"]),
-    // Sources of a replica's log: consensus of many nodes, or this node alone.
-    ("replication", &["replica", "cluster", "peer", "domain", "protocol", "storage"]),
-    ("local", &["replica", "domain", "storage"]),
-    ("routing", &["cluster", "peer", "domain", "protocol", "storage"]),
-    // It does not know who orders its log: neither `openraft` nor `peer` is named there.
-    ("replica", &["domain", "storage"]),
-    ("cluster", &["peer", "domain", "protocol"]),
-    ("peer", &["transport", "protocol", "domain"]),
-    ("client", &["transport", "protocol", "domain"]),
-    // The protocols' names stand with the protocols, and a peer's certificate carries its name.
-    (
-        "transport",
-        &[
-            "protocol::frame",
-            "protocol::ALPN",
-            "protocol::MQTT_ALPN",
-            "protocol::PEER_ALPN",
-            "domain::node::name",
-        ],
-    ),
-    ("protocol", DOMAIN_TYPES),
-    ("config", DOMAIN_TYPES),
-    ("telemetry", DOMAIN_TYPES),
-    // A task that panicked or hung is a lifecycle event with a code.
-    // What it spawns stands on the host that it stands on itself.
-    ("supervisor", &["telemetry::event", "simulated_host", "exit_code"]),
-    ("exit_code", &[]),
-    ("simulated_host", &["entropy"]),
-    ("entropy", &[]),
-    ("rate_limit", &["clock", "entropy"]),
-    ("clock", DOMAIN_TYPES),
-    ("domain", &[]),
+/// The crates of `src/`, each with the crates directly below it in the picture of `docs/architecture.md`. A crate may
+/// depend on those and on all that are below them.
+pub(crate) const CRATES: &[(&str, &[&str])] = &[
+    ("node", &["mqtt", "web", "cli"]),
+    ("mqtt", &["gateway"]),
+    ("web", &["gateway"]),
+    ("cli", &["client", "domain", "storage"]),
+    ("gateway", &["replication"]),
+    ("client", &["transport"]),
+    ("replication", &["domain", "storage", "transport"]),
+    ("transport", &["protocol", "runtime"]),
+    ("domain", &["model"]),
+    ("protocol", &["model"]),
+    ("runtime", &["model"]),
+    ("model", &[]),
 ];
+/// The crates that decide and do nothing else.
+pub(crate) const PURE: &[&str] = &["domain", "model"];
+/// The only libraries of those crates. None reads a clock, draws a random number or does I/O as they use it.
+pub(crate) const PURE_LIBRARIES: &str = "base64 bytes imbl minicbor quorate-model regex regex-syntax rkyv serde \
+    serde_json smol_str thiserror time xxhash-rust";
+/// Libraries on which only one crate depends.
+pub(crate) const KEPT_IN_CRATE: &[(&str, &str)] =
+    &[("openraft", "replication"), ("quinn", "transport")];
 
-/// What line 1 of the table may use: ids, names, paths, limits.
-pub(crate) const DOMAIN_TYPES: &[&str] = &[
-    "domain::constraint::Operator",
-    "domain::encoding",
-    "domain::id",
-    "domain::node::address",
-    "domain::node::feature_level",
-    "domain::node::name",
-    "domain::topic::headers",
-    "domain::topic::path",
-    "domain::topic::replicated",
-    "domain::topic::series::range",
-    "domain::topic::specification::TopicType",
-    "domain::topic::update_options",
-    "domain::limits",
-];
-/// What lines 2 and up may use without being named in the table.
-pub(crate) const FREE: &[&str] =
-    &["config", "telemetry", "supervisor", "clock", "entropy", "rate_limit", "simulated_host"];
-/// Lines 0 and 1: they have no free use.
-pub(crate) const LOWEST: &[&str] = &[
-    "protocol",
-    "config",
-    "telemetry",
-    "supervisor",
-    "exit_code",
-    "clock",
-    "entropy",
-    "rate_limit",
-    "simulated_host",
-    "domain",
-];
-
-/// The floors of `src/domain`, from the lowest. Product code may name its own room and the rooms on
+/// The floors of `src/domain` and `src/model`, from the lowest. Product code may name its own room and the rooms on
 /// lower floors; tests may name all.
 pub(crate) const FLOORS: &[&[&str]] = &[
     &["hash", "id", "limits", "reader"],
@@ -126,7 +44,7 @@ pub(crate) const FLOORS: &[&[&str]] = &[
 ];
 /// Folders of `src/domain` that belong to another room: the table of commands lists the files of `apply`.
 pub(crate) const ANNEXES: &[(&str, &str)] = &[("apply", "command")];
-/// The imports that run up: a file of `src/domain`, and the path that it may name all the same.
+/// The imports that run up: a file of one of the two crates, and the path that it may name all the same.
 pub(crate) const STAIRS: &[(&str, &str)] = &[
     // The outcome of a removal lists paths.
     ("outcome.rs", "topic::path"),
@@ -148,14 +66,31 @@ pub(crate) const COMMANDS_NAMED_MAX: usize = 5;
 pub(crate) const COMMAND_LISTS: &[&str] =
     &["src/domain/machine/", "src/gateway/session/request/translate.rs"];
 
-/// Paths that rooms of a folder may not name. Sessions and delivery know no protocol: a front encodes for
-/// them, and another protocol needs another front only.
-pub(crate) const WALLS: &[(&str, &[&str])] =
-    &[("src/gateway/session/", FRONT_ONLY), ("src/gateway/delivery/", FRONT_ONLY)];
+/// Paths that the modules of a folder may not name, within or below their own crate.
+pub(crate) const WALLS: &[(&str, &[&str])] = &[
+    // Sessions and delivery know no protocol: a front encodes for them, so another protocol needs only another front.
+    ("src/gateway/session/", FRONT_ONLY),
+    ("src/gateway/delivery/", FRONT_ONLY),
+    // A replica does not know who orders its log, and the local log has no consensus.
+    ("src/replication/replica/", NO_CONSENSUS),
+    ("src/replication/local/", NO_CONSENSUS),
+    ("src/replication/cluster/", &["openraft", "replication::consensus", "replication::replica"]),
+    (
+        "src/replication/peer/",
+        &["openraft", "replication::consensus", "replication::cluster", "replication::replica"],
+    ),
+];
+pub(crate) const NO_CONSENSUS: &[&str] = &[
+    "openraft",
+    "replication::cluster",
+    "replication::consensus",
+    "replication::peer",
+    "transport",
+];
 pub(crate) const FRONT_ONLY: &[&str] = &[
     "transport",
     "gateway::native",
-    "gateway::web",
+    "gateway::stream_front",
     "protocol::ClientMessage",
     "protocol::ServerMessage",
     "protocol::codec",
@@ -171,7 +106,7 @@ pub(crate) const FRONT_ONLY: &[&str] = &[
     "protocol::server_message::ServerMessage",
 ];
 
-/// Paths that no file of the domain may name.
+/// Paths that no file of a pure crate may name.
 pub(crate) const IMPURE: &[&str] = &[
     "std::time",
     "core::time",
@@ -181,35 +116,21 @@ pub(crate) const IMPURE: &[&str] = &[
     "std::thread",
     "std::env",
     "std::process",
-    "tokio",
-    "futures",
-    "rand",
-    "getrandom",
-    "tracing",
-    "metrics",
-    "log",
-    "quorate_storage",
 ];
-/// Words that no file of the domain may use: no awaiting, no iteration in hash order.
+/// Words that no file of a pure crate may use: no awaiting, no iteration in hash order.
 pub(crate) const IMPURE_WORDS: &[&str] = &["async", "await", "HashMap", "HashSet", "RandomState"];
 
-/// Crates that are named in one place only.
-pub(crate) const KEPT_IN: &[(&str, &str)] = &[
-    ("openraft", "src/replication/"),
-    ("openraft_rt", "src/replication/"),
-    ("openraft_rt_tokio", "src/replication/"),
-    ("quinn", "src/transport/"),
-    ("quinn_proto", "src/transport/"),
-    ("quinn_udp", "src/transport/"),
-    ("sled", "storage/src/index/on_sled.rs"),
-];
+/// Libraries that are named in one file only.
+pub(crate) const KEPT_IN: &[(&str, &str)] = &[("sled", "storage/src/index/on_sled.rs")];
 
 /// Names that say nothing about what a module holds.
 pub(crate) const EMPTY_NAMES: &[&str] =
     &["util", "utils", "utility", "common", "helper", "helpers", "manager", "misc"];
 pub(crate) const ENTRIES_PER_FOLDER_MAX: usize = 15;
-/// Folders whose entries another rule fixes: the layer table, the floors, and one file for each command.
-pub(crate) const LISTS: &[&str] = &["src", "src/domain", "src/domain/apply"];
+/// Folders whose entries another rule fixes: the floors, one file for each command, and the parts of a crate.
+pub(crate) const LISTS: &[&str] = &["src/domain", "src/domain/apply", "src/replication"];
+/// Files that every crate has. They do not count as entries.
+pub(crate) const CRATE_FILES: &[&str] = &["Cargo.toml", "LICENSE-APACHE", "LICENSE-MIT", "lib.rs"];
 
 /// Words of an old idiom for which the field has terms: `docs/internals/glossary.md`. Refused in names, comments,
 /// messages and documentation, in any spelling: `TwinFile` is `twin file`.

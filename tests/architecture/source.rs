@@ -8,7 +8,7 @@ pub(crate) struct Token {
     pub(crate) in_tests: bool,
 }
 
-/// A path such as `crate::domain::id` as the file uses it, groups spread out and `super` resolved.
+/// A path that a file uses, with groups spread out, `super` resolved, and its crate named: `crate::domain::id`.
 #[derive(Debug)]
 pub(crate) struct UsedPath {
     pub(crate) segments: Vec<String>,
@@ -74,14 +74,28 @@ impl Source {
     pub(crate) fn read(path: &str, text: &str) -> Self {
         let mut reader = Reader { module: module_of(path), ..Reader::new(tokenize(text)) };
         reader.read();
+        let own = path.strip_prefix("src/").and_then(|inside| inside.split_once('/'));
+        for used in &mut reader.paths {
+            qualify(&mut used.segments, own.map(|(name, _)| name));
+        }
         Self { tokens: reader.tokens, paths: reader.paths, modules: reader.modules }
     }
 }
 
-/// The module path of a file of `src/`, `crate` first; others are their own crate's root.
+/// Writes a path that begins with `crate` or with a crate of the workspace as `crate::NAME::…`, wherever it is used.
+fn qualify(segments: &mut Vec<String>, own_crate: Option<&str>) {
+    let Some(first) = segments.first().cloned() else { return };
+    let name = if first == "crate" { own_crate } else { first.strip_prefix("quorate_") };
+    if let Some(name) = name {
+        segments.splice(..1, ["crate".to_owned(), name.to_owned()]);
+    }
+}
+
+/// The module path of a file within its crate, `crate` first. Tests and benchmarks are their own crate's root.
 fn module_of(path: &str) -> Vec<String> {
     let mut module = vec!["crate".to_owned()];
-    let inside = path.strip_prefix("src/").or_else(|| path.strip_prefix("storage/src/"));
+    let in_member = path.strip_prefix("src/").and_then(|inside| Some(inside.split_once('/')?.1));
+    let inside = in_member.or_else(|| path.strip_prefix("storage/src/"));
     for part in inside.unwrap_or("").split('/') {
         let name = part.strip_suffix(".rs").unwrap_or(part);
         if !["", "mod", "lib", "main"].contains(&name) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
-use crate::cli::output;
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::report::{Column, Report, Row, column};
 use super::testbed::{self, TestbedArguments};
@@ -27,7 +27,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// Updates that the follower misses.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     updates: u64,

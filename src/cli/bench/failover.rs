@@ -10,10 +10,10 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::cli::output;
-use crate::client::{Client, Target};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_client::{Client, Target};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::during;
 use super::report::{Column, Latency, Report, Row, column, latencies};
@@ -39,7 +39,7 @@ const COLUMNS: &[Column] = &[
     after_help = "The gap of a stop is the longest time between two acknowledgements, from the stop until three \
 seconds later."
 )]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// How often the leader is stopped.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     stops: u32,

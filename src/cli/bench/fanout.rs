@@ -11,14 +11,14 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::cli::feed::pace::Pace;
-use crate::cli::output;
-use crate::client::{
+use crate::feed::pace::Pace;
+use crate::output;
+use quorate_client::{
     Acknowledgement, Acknowledgements, Client, Event, EventStream, Publisher, Target,
 };
-use crate::clock::Clock;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::supervisor::{ExitCode, OwnedTask, Supervisor};
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, OwnedTask, Supervisor};
 
 use super::measure::Reading;
 use super::report::{Column, Latency, Report, Row, column, latencies};
@@ -55,7 +55,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// Subscribers of the topic, a session each; without it 1, 100 and 1000 in turn.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     subscribers: Option<u32>,

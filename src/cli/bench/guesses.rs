@@ -6,10 +6,10 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
-use crate::cli::output;
-use crate::client::{Client, ClientConfig, Target};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_client::{Client, ClientConfig, Target};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::report::{Column, Report, Row, column, latencies};
 use super::testbed::{self, Testbed, TestbedArguments};
@@ -35,7 +35,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     #[command(flatten)]
     load: guesser::Load,
     /// How often to measure without guesses and with them, in turn.

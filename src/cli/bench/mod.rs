@@ -27,8 +27,8 @@ use clap::Subcommand;
 use futures::StreamExt as _;
 use serde_json::{Map, Value};
 
-use crate::client::Client;
-use crate::supervisor::ExitCode;
+use quorate_client::Client;
+use quorate_runtime::supervisor::ExitCode;
 
 /// How long a load runs before it is measured.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ const CLOSING_MAX: usize = 256;
 Examples:
   quorate bench publish --window 1024
   quorate bench fanout --subscribers 1000 --rate 1000 --json")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     scenario: Scenario,
 }
@@ -78,7 +78,7 @@ enum Scenario {
     Guesser(workload::guesser::Arguments),
 }
 
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     match &arguments.scenario {
         Scenario::Publish(arguments) => publish::run(arguments),
         Scenario::Requests(arguments) => requests::run(arguments),

@@ -11,10 +11,10 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::cli::output;
-use crate::client::{Client, Event, EventStream, Patience, Pending, Target, TopicId};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_client::{Client, Event, EventStream, Patience, Pending, Target, TopicId};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::report::{Column, Latency, Report, Row, column, latencies};
 use super::testbed::{self, ClientPool, Testbed, TestbedArguments};
@@ -47,7 +47,7 @@ const COLUMNS: &[Column] = &[
     after_help = "Every session is subscribed to all topics, whose values are numbered. The pause is that between the \
 last event from one node and the first from another."
 )]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// How many sessions.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     sessions: u32,

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::cli::output;
-use crate::cli::runtime::Threads;
-use crate::client::{Client, Target};
-use crate::supervisor::ExitCode;
+use crate::output;
+use crate::runtime::Threads;
+use quorate_client::{Client, Target};
+use quorate_runtime::supervisor::ExitCode;
 
 use super::report::{Column, Report, Row, column};
 use super::testbed::{self, ProfileChoice, Testbed, TestbedArguments};
@@ -27,7 +27,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// Updates in flight at any time; without it 1, 64 and 1024 in turn.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: Option<u32>,

@@ -3,7 +3,7 @@
 use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 
-use crate::cli::output;
+use crate::output;
 
 use super::measure::Cost;
 
@@ -143,47 +143,47 @@ fn cell(figure: Option<f64>, digits: usize) -> String {
 pub(super) mod column {
     use super::*;
 
-    pub(in crate::cli::bench) fn window(row: &Row) -> String {
+    pub(in crate::bench) fn window(row: &Row) -> String {
         cell(row.window.map(f64::from), 0)
     }
 
-    pub(in crate::cli::bench) fn subscribers(row: &Row) -> String {
+    pub(in crate::bench) fn subscribers(row: &Row) -> String {
         cell(row.subscribers.map(f64::from), 0)
     }
 
-    pub(in crate::cli::bench) fn rate(row: &Row) -> String {
+    pub(in crate::bench) fn rate(row: &Row) -> String {
         cell(row.rate_per_s, 0)
     }
 
-    pub(in crate::cli::bench) fn latency(row: &Row) -> String {
+    pub(in crate::bench) fn latency(row: &Row) -> String {
         row.latency.map_or_else(|| "–".to_owned(), |latency| latency.cell())
     }
 
-    pub(in crate::cli::bench) fn server_cpu(row: &Row) -> String {
+    pub(in crate::bench) fn server_cpu(row: &Row) -> String {
         cell(row.cost.server_cpu_s_per_million, 2)
     }
 
-    pub(in crate::cli::bench) fn client_cpu(row: &Row) -> String {
+    pub(in crate::bench) fn client_cpu(row: &Row) -> String {
         cell(row.cost.client_cpu_s_per_million, 2)
     }
 
-    pub(in crate::cli::bench) fn rss(row: &Row) -> String {
+    pub(in crate::bench) fn rss(row: &Row) -> String {
         let Some(bytes) = &row.cost.server_rss_bytes else { return "–".to_owned() };
         let mb = |bytes: &u64| format!("{:.0}", *bytes as f64 / 1e6);
         bytes.iter().map(mb).collect::<Vec<_>>().join("/")
     }
 
-    pub(in crate::cli::bench) fn disk(row: &Row) -> String {
+    pub(in crate::bench) fn disk(row: &Row) -> String {
         cell(row.cost.disk_bytes_per_op, 0)
     }
 
     /// A figure of the scenario's own.
-    pub(in crate::cli::bench) fn figure(row: &Row, name: &str, digits: usize) -> String {
+    pub(in crate::bench) fn figure(row: &Row, name: &str, digits: usize) -> String {
         cell(row.figures.get(name).and_then(Value::as_f64), digits)
     }
 
     /// A setting of the run.
-    pub(in crate::cli::bench) fn setting(row: &Row, name: &str) -> String {
+    pub(in crate::bench) fn setting(row: &Row, name: &str) -> String {
         match row.settings.get(name) {
             None | Some(Value::Null) => "–".to_owned(),
             Some(Value::String(text)) => text.clone(),

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 
-use crate::cli::runtime::Threads;
-use crate::cli::{output, profile};
-use crate::client::{Client, HandlerOptions, RequestHandler};
-use crate::clock::Clock;
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::runtime::Threads;
+use crate::{output, profile};
+use quorate_client::{Client, HandlerOptions, RequestHandler};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::WARM_UP;
 use super::measure::Reading;
@@ -26,7 +26,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// Requests in flight at any time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     window: u32,
@@ -82,7 +82,7 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 async fn echo(mut requests: RequestHandler) {
     while let Some(request) = requests.next().await {
         let answer = match request.value() {
-            Some(crate::client::Value::String(text)) => text.to_owned(),
+            Some(quorate_client::Value::String(text)) => text.to_owned(),
             _ => String::new(),
         };
         request.respond(answer.as_str());

@@ -7,10 +7,10 @@ use anyhow::{Context as _, ensure};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::cli::output;
-use crate::client::{Client, ClientConfig, Patience, Target};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_client::{Client, ClientConfig, Patience, Target};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::Reading;
 use super::report::{Column, Report, Row, column};
@@ -40,7 +40,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// Updates before the nodes are killed.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     updates: u64,

@@ -7,10 +7,10 @@ use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::cli::output;
-use crate::client::{Client, EventStream, SessionControl, SessionId};
-use crate::clock::Clock;
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::output;
+use quorate_client::{Client, EventStream, SessionControl, SessionId};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::CONNECTING_MAX;
 use super::measure::Reading;
@@ -39,7 +39,7 @@ const COLUMNS: &[Column] = &[
     after_help = "At the end a session filter is timed over all sessions, and those with the property Number, which \
 the benchmark's own have, are closed."
 )]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// How many sessions; 64 connect at a time.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,

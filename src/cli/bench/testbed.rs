@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::{Map, Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::nodes::local_cluster::{LocalCluster, NodePlace, Plan, free_base_port};
-use crate::cli::nodes::scratch;
-use crate::cli::output;
-use crate::cli::profile::{self, ProfileArguments};
-use crate::cli::runtime::Threads;
-use crate::client::{Client, ClientConfig, ClientEndpoint, Patience};
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::nodes::local_cluster::{LocalCluster, NodePlace, Plan, free_base_port};
+use crate::nodes::scratch;
+use crate::output;
+use crate::profile::{self, ProfileArguments};
+use crate::runtime::Threads;
+use quorate_client::{Client, ClientConfig, ClientEndpoint, Patience};
+use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::{DiskMeter, Machine, Servers, file_system};
 use super::workload::EVERYTHING;
@@ -220,14 +220,16 @@ impl Testbed {
     /// # Errors
     /// When the profile cannot be read.
     pub(super) fn configuration(&self) -> anyhow::Result<ClientConfig> {
-        let config = self.profile.configuration()?;
+        let mut config = self.profile.configuration()?;
         let patience = Patience {
             connect: CONNECT_TIMEOUT,
             attempt: ATTEMPT_TIMEOUT,
             request: REQUEST_TIMEOUT,
             ..config.patience
         };
-        Ok(ClientConfig { retain_values: false, patience, ..config })
+        config.retain_values = false;
+        config.patience = patience;
+        Ok(config)
     }
 
     /// A client that the leader serves.

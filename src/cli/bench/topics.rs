@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::json;
 
-use crate::cli::output;
-use crate::client::{Client, ClientConfig, Event};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::output;
+use quorate_client::{Client, ClientConfig, Event};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::{Reading, Servers};
 use super::report::{Column, Report, Row, column};
@@ -36,7 +36,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// How many topics.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     count: u32,

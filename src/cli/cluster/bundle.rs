@@ -8,15 +8,15 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Map, Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::profile::{ProfileArguments, unseen};
-use crate::cli::{output, runtime};
-use crate::client::{MetricsQuestion, NodeDetail, NodeMetrics, SessionlessReadError};
-use crate::clock::{Clock, wall_time_text};
-use crate::config::new_files;
-use crate::domain::node::name::NodeName;
-use crate::supervisor::ExitCode;
-use crate::telemetry::{event, exposition};
+use crate::failure::Failure;
+use crate::profile::{ProfileArguments, unseen};
+use crate::{output, runtime};
+use quorate_client::{MetricsQuestion, NodeDetail, NodeMetrics, SessionlessReadError};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::{Clock, wall_time_text};
+use quorate_runtime::config::new_files;
+use quorate_runtime::supervisor::ExitCode;
+use quorate_runtime::telemetry::{event, exposition};
 
 /// The fields of these events may quote what a client sent: a value, or a password in place of a name.
 const QUOTING_EVENTS: [&str; 4] = [
@@ -32,7 +32,7 @@ const LEVELS: [&str; 3] = ["INFO", "WARN", "ERROR"];
 #[command(
     after_help = "It works without a quorum. If a part is missing, the rest is written, and the exit code is 1."
 )]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     /// The archive, which must not exist.
@@ -53,7 +53,7 @@ struct Bundle {
     cut: Vec<String>,
 }
 
-pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let file = arguments.file.display().to_string();
     if arguments.file.exists() {
         return Err(Failure::usage(format!("{file} exists; remove it, or name another file")));

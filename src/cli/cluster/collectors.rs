@@ -3,12 +3,12 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Listing};
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime;
-use crate::client::{Counted, ListedCollector, MetricCollector, TopicGrouping};
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::output::{self, Listing};
+use crate::profile::ProfileArguments;
+use crate::runtime;
+use quorate_client::{Counted, ListedCollector, MetricCollector, TopicGrouping};
+use quorate_runtime::supervisor::ExitCode;
 
 const LISTING: Listing<ListedCollector> = Listing {
     heads: &["collector", "counts", "that match", "by", "groups", "exported"],
@@ -23,7 +23,7 @@ const LISTING: Listing<ListedCollector> = Listing {
   quorate metrics --filter 'quorate_collector_.*'
 
 Session filters are explained in `quorate sessions --help`, selectors in `quorate topics --help`.")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -73,7 +73,7 @@ struct Put {
     drop_empty: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(profile.in_session(async |client| match &command {
         Subcommands::Put(asked) => {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use crate::client::Client;
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use quorate_client::Client;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::super::failure::Failure;
 use super::super::output;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use crate::cli::profile::{ProfileArguments, unseen};
-use crate::cli::{output, runtime};
-use crate::client::{ErrorCode, MetricsQuestion, NodeMetrics};
-use crate::supervisor::ExitCode;
-use crate::telemetry::exposition::{Family, Sample, parse};
+use crate::profile::{ProfileArguments, unseen};
+use crate::{output, runtime};
+use quorate_client::{ErrorCode, MetricsQuestion, NodeMetrics};
+use quorate_runtime::supervisor::ExitCode;
+use quorate_runtime::telemetry::exposition::{Family, Sample, parse};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -17,7 +17,7 @@ use crate::telemetry::exposition::{Family, Sample, parse};
   quorate metrics --node n2 --json
 
 The exit code is 1 if a node did not answer. docs/monitoring.md explains the metrics.")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     /// Only of the node of this name.
@@ -31,7 +31,7 @@ pub(in crate::cli) struct Arguments {
     json: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, node, filter, json } = arguments;
     let filter = (!filter.is_empty()).then(|| filter.join("|"));
     let nodes = runtime::block_on(async {

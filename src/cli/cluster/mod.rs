@@ -1,16 +1,16 @@
 //! `quorate cluster`: the state of the cluster, and its members.
 
-pub(super) mod bundle;
-pub(super) mod collectors;
+pub mod bundle;
+pub mod collectors;
 mod feed_tree;
 mod members;
-pub(super) mod metrics;
-pub(super) mod remotes;
+pub mod metrics;
+pub mod remotes;
 mod status;
 
 use clap::Subcommand;
 
-use crate::supervisor::ExitCode;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::profile::ProfileArguments;
 use super::runtime;
@@ -19,7 +19,7 @@ use super::runtime;
 #[command(
     after_help = "A node joins by itself: start it with the cluster's seeds and an empty directory."
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     /// One JSON object.
@@ -51,7 +51,7 @@ enum Subcommands {
     },
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, json, command } = arguments;
     runtime::block_on(async {
         if let Subcommands::Status { watch } = command {

@@ -3,11 +3,11 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::output::{self, Listing};
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime;
-use crate::client::{Client, ListedRemote, Position, RemoteLinkState, RemoteServer};
-use crate::supervisor::ExitCode;
+use crate::output::{self, Listing};
+use crate::profile::ProfileArguments;
+use crate::runtime;
+use quorate_client::{Client, ListedRemote, Position, RemoteLinkState, RemoteServer};
+use quorate_runtime::supervisor::ExitCode;
 
 const LISTING: Listing<ListedRemote> = Listing {
     heads: &["remote", "state", "since", "node", "position", "topics", "branch", "last error"],
@@ -22,7 +22,7 @@ const LISTING: Listing<ListedRemote> = Listing {
 Every node that may lead needs two files in the folder `remotes` of its directory:
 paris.pem with the certificate authority of the other cluster, and paris.password.
 See docs/remotes.md.")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -67,7 +67,7 @@ struct Put {
     credentials: Option<String>,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(profile.in_session(async |client| match command {
         Subcommands::Put(put) => {

@@ -7,10 +7,10 @@ use anyhow::Context as _;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::cli::profile::{ProfileArguments, unseen};
-use crate::cli::{output, runtime};
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::profile::{ProfileArguments, unseen};
+use crate::{output, runtime};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 /// Interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ const DIGITS_MAX: usize = 15;
 
 /// How numbers with a fraction are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(in crate::cli) enum DecimalMark {
+pub(crate) enum DecimalMark {
     /// 1234.5
     Point,
     /// 1234,5
@@ -35,7 +35,7 @@ pub(super) enum Reading {
 #[error(
     "{cell:?} can be a number with a fraction or with thousands: add --decimal point, --decimal comma or --text"
 )]
-pub(in crate::cli) struct Ambiguous {
+pub(crate) struct Ambiguous {
     cell: String,
 }
 

@@ -5,11 +5,11 @@ use std::io::{self, BufRead, Read as _};
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder, Terminator};
 
 use super::LINE_BYTES_MAX;
-use crate::config::text_file::{NotText, not_utf8};
+use quorate_runtime::config::text_file::{NotText, not_utf8};
 
 /// A row that cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum RowProblem {
+pub(crate) enum RowProblem {
     /// The operating system refused, or a compressed file is damaged.
     #[error("{0}")]
     Io(#[from] io::Error),

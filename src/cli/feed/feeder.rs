@@ -10,17 +10,17 @@ use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::cli::failure::Failure;
-use crate::cli::profile::attended;
-use crate::client::{
+use crate::failure::Failure;
+use crate::profile::attended;
+use quorate_client::{
     Acknowledgement, Acknowledgements, Answered, Client, Detail, ErrorCode, Pending, Publisher,
     RequestError, Target, Value,
 };
-use crate::clock::Clock;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::supervisor::{ExitCode, Supervisor};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::Specification;
+use quorate_domain::topic::update_options::UpdateOptions;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::pace::Pace;
 use super::tally::Tally;
@@ -32,19 +32,19 @@ const READ_AHEAD: usize = 1_024;
 
 /// How updates are sent.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct FeedOptions {
+pub(crate) struct FeedOptions {
     /// Updates a second; none is as fast as the cluster takes them.
-    pub(in crate::cli) rate: Option<u32>,
+    pub(crate) rate: Option<u32>,
     /// Updates that may be unanswered.
-    pub(in crate::cli) window: u32,
+    pub(crate) window: u32,
     /// What missing topics are added as.
-    pub(in crate::cli) specification: Specification,
+    pub(crate) specification: Specification,
     /// How long the cluster may give no answer.
-    pub(in crate::cli) patience: Duration,
+    pub(crate) patience: Duration,
 }
 
 /// One stream of updates being sent.
-pub(in crate::cli) struct Feeder {
+pub(crate) struct Feeder {
     client: Client,
     publisher: Publisher,
     answers: Acknowledgements,
@@ -74,7 +74,7 @@ struct Sent {
 
 impl Feeder {
     /// A feeder that sends through `client`.
-    pub(in crate::cli) fn new(client: Client, options: FeedOptions, progress: ProgressBar) -> Self {
+    pub(crate) fn new(client: Client, options: FeedOptions, progress: ProgressBar) -> Self {
         let (publisher, answers) = client.publisher(options.window as usize);
         let clock = Clock::system();
         Self {
@@ -101,7 +101,7 @@ impl Feeder {
     /// # Errors
     /// When the input cannot be read, an update is refused for good, the session ends, or nothing is
     /// answered for too long.
-    pub(in crate::cli) async fn run(
+    pub(crate) async fn run(
         &mut self,
         updates: impl Iterator<Item = Result<Update, InputError>> + Send + 'static,
     ) -> anyhow::Result<()> {
@@ -115,7 +115,7 @@ impl Feeder {
     ///
     /// # Errors
     /// When something was refused, or nothing is answered for too long.
-    pub(in crate::cli) async fn settle(&mut self) -> anyhow::Result<()> {
+    pub(crate) async fn settle(&mut self) -> anyhow::Result<()> {
         while self.answers.outstanding() > 0 {
             self.wait_for_answers().await?;
         }
@@ -169,17 +169,17 @@ impl Feeder {
     }
 
     /// Updates that were sent.
-    pub(in crate::cli) fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent
     }
 
     /// Topics of the updates so far.
-    pub(in crate::cli) fn topics(&self) -> usize {
+    pub(crate) fn topics(&self) -> usize {
         self.targets.len()
     }
 
     /// The statistics of their answers.
-    pub(in crate::cli) fn tally(&self) -> &Tally {
+    pub(crate) fn tally(&self) -> &Tally {
         &self.tally
     }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 
-use crate::config::text_file::{decode, is_wide, without_mark};
+use quorate_runtime::config::text_file::{decode, is_wide, without_mark};
 
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -19,7 +19,7 @@ const GZIP: &[u8] = b"\x1f\x8b";
 
 /// An input that is no text, or no readable one.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum Refused {
+pub(crate) enum Refused {
     /// It cannot be opened or read.
     #[error("cannot read {name}: {error}")]
     Io {

@@ -10,31 +10,31 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::domain::id::Position;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::json::topic_line::{TopicLine, TopicLineError};
-use crate::domain::topic::path::{PathError, TopicPath};
-use crate::domain::topic::specification::{Specification, SpecificationError, TopicType};
+use quorate_domain::id::Position;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::json::topic_line::{TopicLine, TopicLineError};
+use quorate_domain::topic::path::{PathError, TopicPath};
+use quorate_domain::topic::specification::{Specification, SpecificationError, TopicType};
 
 /// What an input asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) struct Update {
+pub(crate) struct Update {
     /// Which topic.
-    pub(in crate::cli) topic: TopicPath,
+    pub(crate) topic: TopicPath,
     /// Its type, if it has to be added.
-    pub(in crate::cli) topic_type: TopicType,
+    pub(crate) topic_type: TopicType,
     /// The same with its properties, if the line has them.
-    pub(in crate::cli) specification: Option<Box<Specification>>,
-    pub(in crate::cli) change: Change,
+    pub(crate) specification: Option<Box<Specification>>,
+    pub(crate) change: Change,
     /// What is sent with the value.
-    pub(in crate::cli) headers: Headers,
+    pub(crate) headers: Headers,
     /// Its line in the file, counted from 1.
-    pub(in crate::cli) line: u64,
+    pub(crate) line: u64,
 }
 
 /// What happens to the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) enum Change {
+pub(crate) enum Change {
     /// It has this value, as a topic of its type holds it; none is null. Of a JSON value the text as it is written in the
     /// line.
     Set(Option<Bytes>),
@@ -44,7 +44,7 @@ pub(in crate::cli) enum Change {
 
 impl Update {
     /// A JSON value, for a topic with the usual properties.
-    pub(in crate::cli) fn json(topic: TopicPath, value: Bytes, line: u64) -> Self {
+    pub(crate) fn json(topic: TopicPath, value: Bytes, line: u64) -> Self {
         Self {
             topic,
             topic_type: TopicType::Json,
@@ -58,7 +58,7 @@ impl Update {
 
 /// Why a line is no update.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum LineProblem {
+pub(crate) enum LineProblem {
     /// Not JSON, or without a topic or a value.
     #[error("{}; a line is {{\"topic\": …, \"value\": …}}", within_line(.0))]
     Json(#[from] serde_json::Error),
@@ -267,7 +267,7 @@ fn written_headers(headers: &Headers) -> Headers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::topic::value;
+    use quorate_domain::topic::value;
 
     /// An update in one line: topic, type, properties, headers, value.
     fn shown(text: &str) -> Result<String, String> {

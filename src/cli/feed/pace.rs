@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// An even rate from a start on. After a delay at most [`BURST`] is made up at once.
-pub(in crate::cli) struct Pace {
+pub(crate) struct Pace {
     per_second: f64,
     next: Instant,
 }
@@ -15,12 +15,12 @@ const BURST: Duration = Duration::from_millis(20);
 
 impl Pace {
     /// This many a second, from `now` on.
-    pub(in crate::cli) fn new(per_second: u32, now: Instant) -> Self {
+    pub(crate) fn new(per_second: u32, now: Instant) -> Self {
         Self { per_second: f64::from(per_second.max(1)), next: now }
     }
 
     /// When the next one is due; reserves that slot.
-    pub(in crate::cli) fn take(&mut self, now: Instant) -> Instant {
+    pub(crate) fn take(&mut self, now: Instant) -> Instant {
         let earliest = now.checked_sub(BURST).unwrap_or(now);
         let due = self.next.max(earliest);
         self.next = due + Duration::from_secs_f64(1.0 / self.per_second);
@@ -31,7 +31,7 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[test]
     fn a_pause_is_not_made_up_in_one_burst() {

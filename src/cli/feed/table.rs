@@ -11,7 +11,7 @@ use super::LINE_BYTES_MAX;
 use super::cell::{self, Ambiguous, DecimalMark, Reading};
 use super::csv::{self, Row, RowProblem, Rows};
 use super::template::{PathProblem, Template};
-use crate::domain::topic::path::TopicPath;
+use quorate_domain::topic::path::TopicPath;
 
 /// Rows in which the head is looked for.
 const HEAD_ROWS_MAX: usize = 20;
@@ -20,18 +20,18 @@ const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// How tables are read.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct TableOptions {
+pub(crate) struct TableOptions {
     /// How topics are named.
-    pub(in crate::cli) template: Template,
+    pub(crate) template: Template,
     /// All cells are texts.
-    pub(in crate::cli) is_text: bool,
+    pub(crate) is_text: bool,
     /// How numbers are written.
-    pub(in crate::cli) decimal: Option<DecimalMark>,
+    pub(crate) decimal: Option<DecimalMark>,
 }
 
 /// What is wrong with a table.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum TableProblem {
+pub(crate) enum TableProblem {
     /// Perhaps with another spelling.
     #[error("the table has no column {column:?}, which --topic names; its columns are {columns:?}")]
     NoColumn {

@@ -6,13 +6,13 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::domain::id::{Index, Position};
+use quorate_domain::id::{Index, Position};
 
 /// Latencies are kept from 1 µs to 10 minutes in three significant digits.
 const LATENCY_US_MAX: u64 = 600_000_000;
 
 /// Counts acknowledgements as they arrive.
-pub(in crate::cli) struct Tally {
+pub(crate) struct Tally {
     started: Instant,
     last: Option<Instant>,
     latencies_us: Histogram<u64>,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Tally {
 
 impl Tally {
     /// Starts to count.
-    pub(in crate::cli) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         let latencies_us = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3);
         Self {
             started: now,
@@ -38,7 +38,7 @@ impl Tally {
     }
 
     /// One update that was sent at `sent` is acknowledged now.
-    pub(in crate::cli) fn record(&mut self, index: Index, sent: Instant, now: Instant) {
+    pub(crate) fn record(&mut self, index: Index, sent: Instant, now: Instant) {
         let latency = now.saturating_duration_since(sent).as_micros();
         self.latencies_us.saturating_record(u64::try_from(latency).unwrap_or(u64::MAX).max(1));
         let pause = now.saturating_duration_since(self.last.unwrap_or(now));
@@ -50,32 +50,32 @@ impl Tally {
     }
 
     /// How many.
-    pub(in crate::cli) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// The longest time between two of them.
-    pub(in crate::cli) fn longest_pause(&self) -> Duration {
+    pub(crate) fn longest_pause(&self) -> Duration {
         self.longest_pause
     }
 
     /// Latency at a quantile, in milliseconds.
-    pub(in crate::cli) fn latency_ms(&self, quantile: f64) -> f64 {
+    pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
         self.latencies_us.value_at_quantile(quantile) as f64 / 1000.0
     }
 
     /// Latencies as the JSON outputs show them; null when nothing was acknowledged.
-    pub(in crate::cli) fn latencies(&self) -> Value {
+    pub(crate) fn latencies(&self) -> Value {
         latencies(&self.latencies_us)
     }
 
     /// Seconds since the start.
-    pub(in crate::cli) fn seconds(&self, now: Instant) -> f64 {
+    pub(crate) fn seconds(&self, now: Instant) -> f64 {
         now.saturating_duration_since(self.started).as_secs_f64()
     }
 
     /// The fields of `topics load --json` but `sent` and `reconnects`.
-    pub(in crate::cli) fn report(&self, now: Instant) -> Value {
+    pub(crate) fn report(&self, now: Instant) -> Value {
         let seconds = self.seconds(now);
         let position =
             |index: Option<Index>| index.map(|index| Position { index, ordinal: 0 }.to_string());
@@ -91,7 +91,7 @@ impl Tally {
 }
 
 /// Latencies of a histogram of microseconds as the JSON outputs show them.
-pub(in crate::cli) fn latencies(histogram_us: &Histogram<u64>) -> Value {
+pub(crate) fn latencies(histogram_us: &Histogram<u64>) -> Value {
     if histogram_us.is_empty() {
         return Value::Null;
     }
@@ -107,7 +107,7 @@ pub(in crate::cli) fn latencies(histogram_us: &Histogram<u64>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[test]
     fn a_report_has_the_fields_that_tools_rely_on() {

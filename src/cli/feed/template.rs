@@ -1,10 +1,10 @@
 //! `shop/{city}/{article}`: how the topic of a row is made of its cells.
 
-use crate::domain::topic::path::{PathError, TopicPath};
+use quorate_domain::topic::path::{PathError, TopicPath};
 
 /// What a path is made of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cli) struct Template {
+pub(crate) struct Template {
     parts: Vec<Part>,
 }
 
@@ -17,7 +17,7 @@ enum Part {
 
 /// A cell that a path cannot have there.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum PathProblem {
+pub(crate) enum PathProblem {
     /// A path has no empty part.
     #[error("the cell of {column:?} is empty, and the topic is named by it")]
     Empty {
@@ -44,7 +44,7 @@ impl Template {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(in crate::cli) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((before, after)) = rest.split_once('{') {
             let Some((column, after)) = after.split_once('}') else {

@@ -13,15 +13,15 @@ use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
 use super::table::{Table, TableOptions, TableProblem};
-use crate::config::text_file::{NotText, not_utf8};
-use crate::domain::id::Position;
+use quorate_domain::id::Position;
+use quorate_runtime::config::text_file::{NotText, not_utf8};
 
 /// A JSON document is read as a whole up to this size.
 const DOCUMENT_BYTES_MAX: usize = 1 << 30;
 
 /// Why reading an input failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum InputError {
+pub(crate) enum InputError {
     /// It is nothing that can be loaded.
     #[error(transparent)]
     Refused(#[from] Refused),
@@ -64,7 +64,7 @@ pub(in crate::cli) enum InputError {
 
 /// What can be wrong with a line.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum Problem {
+pub(crate) enum Problem {
     /// It is no update.
     #[error("{0}")]
     Update(#[from] LineProblem),
@@ -85,7 +85,7 @@ pub(in crate::cli) enum Problem {
 }
 
 /// The updates of one input.
-pub(in crate::cli) struct Updates {
+pub(crate) struct Updates {
     name: String,
     form: Form,
     /// Of a history, in the order of their positions.
@@ -105,7 +105,7 @@ impl Updates {
     ///
     /// # Errors
     /// [`InputError`] when it cannot be opened, or is no text.
-    pub(in crate::cli) fn open(
+    pub(crate) fn open(
         path: &Path,
         table: Option<TableOptions>,
         progress: &ProgressBar,
@@ -117,7 +117,7 @@ impl Updates {
     ///
     /// # Errors
     /// [`InputError`] when they are no text.
-    pub(in crate::cli) fn from_bytes(name: &str, bytes: &'static [u8]) -> Result<Self, InputError> {
+    pub(crate) fn from_bytes(name: &str, bytes: &'static [u8]) -> Result<Self, InputError> {
         Self::of(Input::of(name.to_owned(), Cursor::new(bytes))?, None)
     }
 
@@ -360,7 +360,8 @@ mod tests {
 
     #[test]
     fn the_same_updates_are_read_from_every_kind_of_file() {
-        let folder = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/imports"));
+        let folder =
+            Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/imports"));
         let expected = [
             r#"prices/Berlin/A 1 {"city":"Berlin","article no":"A 1","price":19.50,"note":null}"#,
             r#"prices/Köln/007 {"city":"Köln","article no":"007","price":5,"note":"in \"green\", new"}"#,

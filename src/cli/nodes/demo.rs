@@ -12,18 +12,18 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
-use crate::cli::feed::feeder::{FeedOptions, Feeder};
-use crate::cli::feed::updates::{InputError, Updates};
-use crate::cli::feed::{Change, Update};
-use crate::cli::output;
-use crate::cli::profile::{self, ProfileArguments};
-use crate::cli::runtime::Threads;
-use crate::client::{Client, ClientConfig, Event};
-use crate::clock::Clock;
-use crate::domain::id::Position;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::feed::feeder::{FeedOptions, Feeder};
+use crate::feed::updates::{InputError, Updates};
+use crate::feed::{Change, Update};
+use crate::output;
+use crate::profile::{self, ProfileArguments};
+use crate::runtime::Threads;
+use quorate_client::{Client, ClientConfig, Event};
+use quorate_domain::id::Position;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::local_cluster::{LocalCluster, Plan, free_base_port};
 use super::scratch;
@@ -36,7 +36,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     /// NDJSON updates, plain or gzip; without it the flights included in this program.
     file: Option<PathBuf>,
     /// How many nodes: 1, or 3 to 7.
@@ -48,10 +48,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 /// `flights` are the updates that are streamed unless the arguments name a file.
-pub(in crate::cli) fn run(
-    arguments: Arguments,
-    flights: &'static [u8],
-) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments, flights: &'static [u8]) -> anyhow::Result<ExitCode> {
     scratch::run("demo", None, Threads::Two, |dir| demo(arguments, flights, dir))
 }
 

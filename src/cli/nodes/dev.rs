@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::local_cluster::{Death, LocalCluster, Plan};
-use crate::cli::{output, runtime};
-use crate::supervisor::ExitCode;
+use crate::{output, runtime};
+use quorate_runtime::supervisor::ExitCode;
 
 /// How long after its end a node is started again.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -15,7 +15,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
   quorate dev                          three nodes in ./quorate-dev, clients at 127.0.0.1:7400
   quorate dev --nodes 5 --dir data     the same directory continues where it stopped
   quorate dev --no-restart             a dead node stays dead")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     /// How many nodes: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Arguments {
     no_restart: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     runtime::block_on(dev(arguments))?
 }
 

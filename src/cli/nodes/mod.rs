@@ -1,14 +1,7 @@
-//! Runs nodes: one in this process, or several as child processes.
+//! Runs a cluster of child processes.
 
-pub(super) mod chaos;
-pub(super) mod configuration;
-pub(super) mod control;
-pub(super) mod demo;
-pub(super) mod dev;
-mod import;
-pub(super) mod local_cluster;
-mod log_lines;
-mod recording;
-pub(super) mod run;
-pub(super) mod scratch;
-mod systemd;
+pub mod chaos;
+pub mod demo;
+pub mod dev;
+pub mod local_cluster;
+pub(crate) mod scratch;

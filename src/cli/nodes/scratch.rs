@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use crate::cli::failure::Failure;
-use crate::cli::runtime::Threads;
-use crate::cli::{output, runtime};
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::runtime::Threads;
+use crate::{output, runtime};
+use quorate_runtime::supervisor::ExitCode;
 
 /// Attempts to remove a directory in which the last system call of a killed node may still create a
 /// file.
@@ -22,13 +22,13 @@ const REMOVAL_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// The scenario's own; exit code 1 after Ctrl-C.
-pub(in crate::cli) fn run<F: Future<Output = anyhow::Result<ExitCode>>>(
+pub(crate) fn run<F: Future<Output = anyhow::Result<ExitCode>>>(
     purpose: &str,
     parent: Option<&Path>,
     threads: Threads,
     scenario: impl FnOnce(PathBuf) -> F,
 ) -> anyhow::Result<ExitCode> {
-    let name = format!("quorate-{purpose}-{:016x}", crate::entropy::number()?);
+    let name = format!("quorate-{purpose}-{:016x}", quorate_runtime::entropy::number()?);
     let dir = parent.map_or_else(std::env::temp_dir, Path::to_owned).join(name);
     let result = runtime::block_on_threads(threads, async {
         tokio::select! {

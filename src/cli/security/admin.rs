@@ -5,19 +5,19 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Subcommand;
 
-use crate::cli::failure::Failure;
-use crate::cli::profile::ProfileArguments;
-use crate::cli::{output, runtime};
-use crate::client::{Client, ErrorCode, ScriptOptions};
-use crate::domain::security::script::quoted;
-use crate::domain::security::store::SecurityStore;
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::profile::ProfileArguments;
+use crate::{output, runtime};
+use quorate_client::{Client, ErrorCode, ScriptOptions};
+use quorate_domain::security::script::quoted;
+use quorate_domain::security::store::SecurityStore;
+use quorate_runtime::supervisor::ExitCode;
 
 /// A name that differs from every known one in more places than this gets no suggestion.
 const DISTANCE_MAX: usize = 3;
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -50,7 +50,7 @@ enum Subcommands {
     },
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(async {
         match command {
@@ -134,7 +134,7 @@ fn unknown(principal: &str, store: &SecurityStore) -> String {
 }
 
 /// The one line of a file, or of standard input.
-pub(in crate::cli) fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
+pub fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
     let (text, name) = match file {
         Some(file) => {
             let name = file.display().to_string();

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use clap::builder::PossibleValuesParser;
 use serde_json::json;
 
-use crate::cli::profile::ProfileArguments;
-use crate::cli::{output, runtime};
-use crate::client::{AuditEvent, Client};
-use crate::clock::Clock;
-use crate::domain::security::audit::AuditAct;
-use crate::supervisor::ExitCode;
+use crate::profile::ProfileArguments;
+use crate::{output, runtime};
+use quorate_client::{AuditEvent, Client};
+use quorate_domain::security::audit::AuditAct;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 /// How long one read waits for the next record, in milliseconds.
 const WAIT_MS: u32 = 5_000;
@@ -20,7 +20,7 @@ const WAIT_MS: u32 = 5_000;
   quorate audit --act refusal --limit 20
   quorate audit --principal ann --days 7
   quorate audit --follow --json")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     /// Wait for further records until Ctrl-C.
@@ -52,7 +52,7 @@ impl Arguments {
     }
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let now_ms = Clock::system().wall_ms();
     let work = async |client: &Client| {
         // The newest ones, until the end of what there is has been read.

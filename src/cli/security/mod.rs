@@ -1,8 +1,8 @@
 //! `quorate security`: who may connect, and who may do what.
 
-pub(super) mod admin;
-pub(super) mod audit;
-pub(super) mod revisions;
+pub mod admin;
+pub mod audit;
+pub mod revisions;
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
@@ -16,10 +16,10 @@ use serde_json::json;
 use super::failure::Failure;
 use super::profile::ProfileArguments;
 use super::{output, runtime};
-use crate::client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
-use crate::config::text_file;
-use crate::domain::security::script::{Script, Statement, quoted};
-use crate::supervisor::ExitCode;
+use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
+use quorate_domain::security::script::{Script, Statement, quoted};
+use quorate_runtime::config::text_file;
+use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -29,7 +29,7 @@ use crate::supervisor::ExitCode;
   quorate security add-token ann --days 30
 
 The language of the rules is in docs/security.md.")]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -100,7 +100,7 @@ enum Subcommands {
     },
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(async {
         match command {

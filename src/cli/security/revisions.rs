@@ -8,20 +8,20 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use super::read;
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Listing};
-use crate::cli::profile::ProfileArguments;
-use crate::client::{Client, ScriptOptions, SecurityRevision, SecurityRules};
-use crate::domain::security::script::{Script, Statement, quoted};
-use crate::domain::security::store::SecurityStore;
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::output::{self, Listing};
+use crate::profile::ProfileArguments;
+use quorate_client::{Client, ScriptOptions, SecurityRevision, SecurityRules};
+use quorate_domain::security::script::{Script, Statement, quoted};
+use quorate_domain::security::store::SecurityStore;
+use quorate_runtime::supervisor::ExitCode;
 
 const HISTORY: Listing<SecurityRevision> =
     Listing { heads: &["version", "time", "principal", "index", "change"], object: as_json, row };
 
 /// What is done with the rules of who may do what.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Subcommands {
+pub enum Subcommands {
     /// List the changes of the security rules, the newest last.
     History {
         #[command(flatten)]
@@ -69,7 +69,7 @@ pub(in crate::cli) enum Subcommands {
     },
 }
 
-pub(in crate::cli) async fn run(command: Subcommands) -> anyhow::Result<ExitCode> {
+pub async fn run(command: Subcommands) -> anyhow::Result<ExitCode> {
     match command {
         Subcommands::History { profile, json } => {
             let revisions =

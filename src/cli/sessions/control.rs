@@ -2,11 +2,11 @@
 
 use super::failure::{Failure, code_of};
 use super::{Wanted, list, output};
-use crate::client::{Client, SessionChange, SessionControl, SessionId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::selector::Selector;
-use crate::domain::session::profile::ProfileChange;
-use crate::supervisor::ExitCode;
+use quorate_client::{Client, SessionChange, SessionControl, SessionId};
+use quorate_domain::limits::PAGE_ITEMS_MAX;
+use quorate_domain::selector::Selector;
+use quorate_domain::session::profile::ProfileChange;
+use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SetArguments {

@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::failure::{Failure, code_of};
 use super::{output, watch};
-use crate::client::{
+use quorate_client::{
     Client, ErrorCode, Position, ReadLevel, SessionChanged, SessionEvent, SessionId,
 };
-use crate::supervisor::ExitCode;
+use quorate_runtime::supervisor::ExitCode;
 
 /// Prints the changes of a session until now, and how long it was without a connection.
 pub(super) async fn explain(

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::{Client, SessionLock};
-use crate::clock::{Clock, since_boot};
+use quorate_client::{Client, SessionLock};
+use quorate_runtime::clock::{Clock, since_boot};
 
 /// What a program has at most between SIGTERM and SIGKILL.
 const GRACE_MAX: Duration = Duration::from_secs(10);

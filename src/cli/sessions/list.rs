@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::output::{self, Listing};
-use crate::client::{Client, ListedSession, ReadLevel, RequestError, SessionId, SessionPage};
-use crate::supervisor::ExitCode;
+use quorate_client::{Client, ListedSession, ReadLevel, RequestError, SessionId, SessionPage};
+use quorate_runtime::supervisor::ExitCode;
 
 const LISTING: Listing<ListedSession> = Listing {
     heads: &["session", "principal", "client", "node", "state", "selections"],

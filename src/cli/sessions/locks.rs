@@ -14,10 +14,10 @@ use super::failure::Failure;
 use super::lease::{Lapse, lapses};
 use super::watchdog::{self, Watchdog};
 use super::{list, output, runtime};
-use crate::cli::output::Listing;
-use crate::cli::profile::ProfileArguments;
-use crate::client::{Client, ListedLock, LockScope, SessionLock};
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::output::Listing;
+use crate::profile::ProfileArguments;
+use quorate_client::{Client, ListedLock, LockScope, SessionLock};
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 /// Others wait for the lock of a command that was killed.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const LISTING: Listing<ListedLock> = Listing {
 };
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -92,7 +92,7 @@ A lock writer:PATH protects topics: while it is held, only updates under the loc
     Watchdog,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     match &command {
         Subcommands::Become { holder, program } => return Err(become_program(*holder, program)),

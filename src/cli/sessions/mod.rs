@@ -4,18 +4,18 @@ mod control;
 mod explain;
 mod lease;
 mod list;
-pub(super) mod locks;
-pub(super) mod requests;
-pub(super) mod trees;
+pub mod locks;
+pub mod requests;
+pub mod trees;
 mod watch;
 mod watchdog;
 
 use clap::Subcommand;
 
-use crate::client::{Position, SessionId};
-use crate::domain::session::filter::SessionFilter;
-use crate::domain::session::profile::FIXED;
-use crate::supervisor::ExitCode;
+use quorate_client::{Position, SessionId};
+use quorate_domain::session::filter::SessionFilter;
+use quorate_domain::session::profile::FIXED;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::profile::ProfileArguments;
 use super::{failure, output, runtime};
@@ -34,7 +34,7 @@ replacing the names:
   quorate sessions select '?news//' --filter 'Team is \"blue\"'
   quorate sessions close --filter 'has Team and (Team ne \"blue\" or $Principal is \"\")'"
 )]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -128,7 +128,7 @@ fn filter(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(async {
         let client = profile.connect(None).await?;

@@ -13,16 +13,16 @@ use tokio::sync::Semaphore;
 
 use super::failure::{Failure, not_registered};
 use super::{filter, list, output, runtime};
-use crate::cli::output::Listing;
-use crate::cli::profile::{ProfileArguments, watched};
-use crate::cli::topics::fields::value_in_line;
-use crate::client::{
+use crate::output::Listing;
+use crate::profile::{ProfileArguments, watched};
+use crate::topics::fields::value_in_line;
+use quorate_client::{
     Client, HandlerOptions, HandlerPurpose, IncomingRequest, ListedHandler, RequestError,
     RequestOptions, Response, SessionId, Value,
 };
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
-use crate::supervisor::{ExitCode, Supervisor};
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::value;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 /// Programs that answer requests at the same time; further requests wait.
 const PROGRAMS_MAX: u32 = 16;
@@ -40,7 +40,7 @@ const LISTING: Listing<ListedHandler> = Listing {
   quorate request serve greetings -- tr a-z A-Z        answer by a program, until Ctrl-C
   quorate request send greetings hello                 prints HELLO"
 )]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -110,7 +110,7 @@ struct Serve {
     program: Vec<String>,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(async {
         profile

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::cli::output;
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime;
-use crate::client::{Client, ListedMapping};
-use crate::domain::security::script::{Script, Statement, Trust};
-use crate::domain::session::filter::SessionFilter;
-use crate::supervisor::ExitCode;
+use crate::output;
+use crate::profile::ProfileArguments;
+use crate::runtime;
+use quorate_client::{Client, ListedMapping};
+use quorate_domain::security::script::{Script, Statement, Trust};
+use quorate_domain::session::filter::SessionFilter;
+use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -20,7 +20,7 @@ use crate::supervisor::ExitCode;
   quorate session-trees remove team
 
 The rules are in docs/session-trees.md.")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -63,7 +63,7 @@ fn row(text: &str) -> Result<(String, String), String> {
     }
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(profile.in_session(async |client| match &command {
         Subcommands::Put { branch, rows } => {
@@ -130,7 +130,7 @@ async fn list(client: &Client, json: bool) -> anyhow::Result<ExitCode> {
 #[cfg(test)]
 mod tests {
     use super::{Script, chosen, row};
-    use crate::domain::security::store::SecurityStore;
+    use quorate_domain::security::store::SecurityStore;
 
     #[test]
     fn properties_that_clients_choose_are_named() {

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{list, output};
-use crate::client::{Client, ErrorCode, ListedSession, Position, SessionChanged, SessionEvent};
-use crate::supervisor::ExitCode;
+use quorate_client::{Client, ErrorCode, ListedSession, Position, SessionChanged, SessionEvent};
+use quorate_runtime::supervisor::ExitCode;
 
 pub(super) async fn watch(
     client: &Client,

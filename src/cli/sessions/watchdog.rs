@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::clock::{milliseconds, since_boot};
+use quorate_runtime::clock::{milliseconds, since_boot};
 
 /// Between two readings of the clock: a timer does not count the time that the machine sleeps.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);

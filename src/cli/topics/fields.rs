@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use crate::cli::output;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
+use crate::output;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::value;
 
 /// The field `headers` of a line of JSON, if there are any.
-pub(in crate::cli) fn json_headers(headers: &Headers) -> String {
+pub fn json_headers(headers: &Headers) -> String {
     if headers.is_empty() {
         return String::new();
     }
@@ -17,7 +17,7 @@ pub(in crate::cli) fn json_headers(headers: &Headers) -> String {
 }
 
 /// The field `value` of a line of JSON, and `encoding` where it is needed.
-pub(in crate::cli) fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
+pub fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
     // It takes one line, however the value was written.
     let text = value::to_json(topic_type, bytes);
     let encoding = match (topic_type, bytes) {
@@ -28,7 +28,7 @@ pub(in crate::cli) fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) ->
 }
 
 /// A value as a part of a line of text.
-pub(in crate::cli) fn value_in_line(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
+pub fn value_in_line(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
     // Line breaks between the tokens of JSON mean nothing, and an escape sequence there would not be JSON.
     let text = match topic_type {
         TopicType::Json => value::to_json(topic_type, bytes),

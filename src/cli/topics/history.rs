@@ -7,12 +7,12 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::cli::output;
-use crate::cli::profile::{ProfileArguments, watched};
-use crate::client::{HistoryStart, PastUpdate, ReadLevel, UpdatePage};
-use crate::domain::id::Position;
-use crate::domain::topic::specification::TopicType;
-use crate::supervisor::ExitCode;
+use crate::output;
+use crate::profile::{ProfileArguments, watched};
+use quorate_client::{HistoryStart, PastUpdate, ReadLevel, UpdatePage};
+use quorate_domain::id::Position;
+use quorate_domain::topic::specification::TopicType;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, value_in_line};
 use super::manage::parse_path;
@@ -50,7 +50,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
         false => None,
     };
     loop {
-        let query = crate::client::History {
+        let query = quorate_client::History {
             path: path.to_string(),
             from,
             newest_first: !history.oldest_first,
@@ -145,7 +145,7 @@ pub(super) fn wall_time(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::Index;
+    use quorate_domain::id::Index;
 
     #[test]
     fn a_history_begins_at_a_position_or_a_time() {

@@ -6,15 +6,15 @@ use anyhow::Context as _;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 
-use crate::cli::failure::Failure;
-use crate::cli::feed::feeder::{FeedOptions, Feeder};
-use crate::cli::feed::updates::Updates;
-use crate::cli::feed::{DecimalMark, TableOptions, Template};
-use crate::cli::profile::ProfileArguments;
-use crate::cli::{output, runtime};
-use crate::clock::Clock;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::feed::feeder::{FeedOptions, Feeder};
+use crate::feed::updates::Updates;
+use crate::feed::{DecimalMark, TableOptions, Template};
+use crate::profile::ProfileArguments;
+use crate::{output, runtime};
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 /// As a shell sees a command that Ctrl-C has ended.
 const INTERRUPTED: ExitCode = ExitCode(130);

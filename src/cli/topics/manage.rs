@@ -4,21 +4,21 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::cli::profile::{ProfileArguments, unseen, watched};
-use crate::cli::runtime::with_waiting_notes;
-use crate::client::{
+use crate::failure::Failure;
+use crate::output;
+use crate::profile::{ProfileArguments, unseen, watched};
+use crate::runtime::with_waiting_notes;
+use quorate_client::{
     Answered, Client, ConstraintNode, Detail, ErrorCode, Fetch, FetchLimit, Fetched, FetchedTopic,
     Freshness, PathBound, ReadLevel, RequestError, SessionlessReader, SetTopic,
 };
-use crate::domain::id::Position;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType, print_owner};
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value;
-use crate::supervisor::ExitCode;
+use quorate_domain::id::Position;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType, print_owner};
+use quorate_domain::topic::update_options::UpdateOptions;
+use quorate_domain::topic::value;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, value_in_line};
 
@@ -250,7 +250,7 @@ async fn set_value(
     };
     let bytes = set.value.as_ref().map(|text| parse_value(path, topic_type, text)).transpose()?;
     let specification = set.add.map(Specification::plain);
-    let value = crate::client::Value::of_type(topic_type, bytes.as_deref())
+    let value = quorate_client::Value::of_type(topic_type, bytes.as_deref())
         .with_context(|| format!("a {topic_type} topic cannot have the null value"))?;
     let specification = specification.as_ref();
     let headers = Headers::new(set.headers).map_err(|error| Failure::usage(error.to_string()))?;

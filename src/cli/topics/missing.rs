@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::cli::failure::{Failure, not_registered};
-use crate::cli::profile::{ProfileArguments, watched};
-use crate::cli::{output, runtime};
-use crate::supervisor::ExitCode;
+use crate::failure::{Failure, not_registered};
+use crate::profile::{ProfileArguments, watched};
+use crate::{output, runtime};
+use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Missing {

@@ -1,17 +1,17 @@
 //! `quorate topics`: add, set, patch, get, list, history, append, edit, series, remove, watch, missing, load.
 
-pub(super) mod fields;
+pub mod fields;
 mod history;
 mod load;
 mod manage;
 mod missing;
 mod series;
-pub(super) mod views;
+pub mod views;
 mod watch;
 
 use clap::Subcommand;
 
-use crate::supervisor::ExitCode;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::profile::ProfileArguments;
 use super::runtime;
@@ -25,7 +25,7 @@ const SELECTORS: &str = "Selectors:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SELECTORS)]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -62,7 +62,7 @@ enum Subcommands {
     Load(load::Load),
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(async {
         match command {

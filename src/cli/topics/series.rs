@@ -3,16 +3,16 @@
 use anyhow::Context as _;
 use serde_json::json;
 
-use crate::cli::output;
-use crate::cli::profile::{ProfileArguments, watched};
-use crate::client::{
+use crate::output;
+use crate::profile::{ProfileArguments, watched};
+use quorate_client::{
     AppendedEvent, Client, ReadLevel, SeriesAnchor, SeriesQuery, SeriesRange, SeriesSpan,
     TimeSeriesEvent, TimeSeriesRead, Value,
 };
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::series::retained_range::duration_ms;
-use crate::domain::topic::specification::TopicType;
-use crate::supervisor::ExitCode;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::series::retained_range::duration_ms;
+use quorate_domain::topic::specification::TopicType;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_value, value_in_line};
 use super::history::wall_time;

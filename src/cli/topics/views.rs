@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Listing};
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime;
-use crate::client::{Client, ListedView, TopicExplanation, ViewPreview, ViewState};
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::output::{self, Listing};
+use crate::profile::ProfileArguments;
+use crate::runtime;
+use quorate_client::{Client, ListedView, TopicExplanation, ViewPreview, ViewState};
+use quorate_runtime::supervisor::ExitCode;
 
 /// Interval at which the state of a new view is read.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ const LISTING: Listing<ListedView> = Listing {
   quorate views explain delays/AA/1
 
 The language is in docs/views.md.")]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
     #[command(subcommand)]
@@ -71,7 +71,7 @@ enum Subcommands {
     },
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let Arguments { profile, command } = arguments;
     runtime::block_on(profile.in_session(async |client| match &command {
         Subcommands::Put { specification, dry_run: true, .. } => {

@@ -4,15 +4,15 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 use tokio::sync::watch::Receiver;
 
-use crate::cli::failure::Failure;
-use crate::cli::profile::{ProfileArguments, watched};
-use crate::cli::{output, runtime};
-use crate::client::{
+use crate::failure::Failure;
+use crate::profile::{ProfileArguments, watched};
+use crate::{output, runtime};
+use quorate_client::{
     ConnectionState, Event, EventStream, ResetReason, StartFrom, UnsubscribeReason,
 };
-use crate::domain::id::{Lineage, Position};
-use crate::domain::topic::specification::TopicType;
-use crate::supervisor::ExitCode;
+use quorate_domain::id::{Lineage, Position};
+use quorate_domain::topic::specification::TopicType;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, value_in_line};
 
@@ -93,6 +93,7 @@ async fn tell_moves(mut states: Receiver<ConnectionState>) {
 }
 
 /// A change of the connection as text; its end is reported by the exit code.
+#[warn(clippy::wildcard_enum_match_arm)]
 fn state_text(state: &ConnectionState) -> Option<String> {
     Some(match state {
         ConnectionState::Connected { node } => format!("{node} serves this session"),
@@ -101,6 +102,7 @@ fn state_text(state: &ConnectionState) -> Option<String> {
         }
         ConnectionState::Reconnecting => "the node is gone; trying the others".to_owned(),
         ConnectionState::Ended(_) => return None,
+        _ => return None,
     })
 }
 
@@ -135,6 +137,7 @@ async fn print(events: &mut EventStream, watch: &Watch) -> Option<String> {
 }
 
 /// The word for an event, or none for those that are not printed.
+#[warn(clippy::wildcard_enum_match_arm)]
 fn kind(event: &Event) -> Option<&'static str> {
     Some(match event {
         Event::Subscribed { .. } => "subscribed",
@@ -149,6 +152,7 @@ fn kind(event: &Event) -> Option<&'static str> {
         | Event::Lagged { .. }
         | Event::Progress { .. }
         | Event::Moved { .. } => return None,
+        _ => return None,
     })
 }
 
@@ -259,12 +263,12 @@ mod tests {
     #[test]
     fn events_are_named_by_six_words_and_a_reason() {
         let position = Position::START;
-        let topic = std::sync::Arc::new(crate::client::Topic {
-            id: crate::domain::id::TopicId(1),
-            path: crate::domain::topic::path::TopicPath::parse("a/b").unwrap(),
-            topic_type: Some(TopicType::Json),
-            properties: std::sync::Arc::default(),
-        });
+        let topic = std::sync::Arc::new(quorate_client::Topic::new(
+            quorate_domain::id::TopicId(1),
+            quorate_domain::topic::path::TopicPath::parse("a/b").unwrap(),
+            Some(TopicType::Json),
+            Default::default(),
+        ));
         let selected = json_line(&Event::Selected { position, topic: topic.clone() }).unwrap();
         let selected: Value = serde_json::from_str(&selected).unwrap();
         assert_eq!((&selected["kind"], &selected["reason"]), (&json!("added"), &json!("selected")));

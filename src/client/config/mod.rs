@@ -1,21 +1,22 @@
 //! Configuration of a client.
 
 #[cfg(feature = "profile")]
-pub(in crate::client) mod profile;
+pub(crate) mod profile;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::client::connection::search_progress::{Board, Search};
-use crate::domain::id::CLIENT_ID;
-use crate::protocol::handshake::{Credentials, StartFrom};
-use crate::transport::tls::{Authority, Identity};
+use crate::connection::search_progress::{Board, Search};
+use quorate_model::id::CLIENT_ID;
+use quorate_protocol::handshake::{Credentials, StartFrom};
+use quorate_transport::tls::{Authority, Identity};
 
 /// Configuration of a client; `new` gives the defaults.
 ///
 /// ```no_run
+/// # mod quorate { pub use quorate_client as client; }
 /// # use quorate::client::{Authority, ClientConfig};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let authority = Authority::load("ca.pem".as_ref())?;
@@ -47,12 +48,12 @@ pub struct ClientConfig {
     pub from: Option<StartFrom>,
     /// Set this with `from` if the program still has the state that an earlier session received up to
     /// that position. If branch mappings have changed since that position, the events start with
-    /// [`Event::Reset`](crate::client::Event::Reset) and current values.
+    /// [`Event::Reset`](crate::Event::Reset) and current values.
     pub continues: bool,
     /// Whether the client keeps the newest value of each subscribed topic, so that a later subscription
     /// to the same topics starts with it. Costs one copy of each value. On by default.
     pub retain_values: bool,
-    /// Whether event streams also contain [`Event::Progress`](crate::client::Event::Progress). Off by
+    /// Whether event streams also contain [`Event::Progress`](crate::Event::Progress). Off by
     /// default.
     pub progress: bool,
     /// The *window*: the limit of unanswered commands, 1,024 by default. The node's own limit may be
@@ -95,7 +96,7 @@ pub struct Patience {
     /// The time limit of one attempt at one address; 3 s by default.
     pub attempt: Duration,
     /// How long the client may be silent before its node considers the connection lost. The node then
-    /// releases the session's locks of [`LockScope::Connection`](crate::client::LockScope::Connection)
+    /// releases the session's locks of [`LockScope::Connection`](crate::LockScope::Connection)
     /// and starts its reconnect timeout. From 1 s to 60 s, which is the default. An idle client sends a
     /// packet after a third of this time.
     pub silence: Duration,
@@ -184,7 +185,7 @@ impl ClientConfig {
         Self { search: Some(search), ..self }
     }
 
-    pub(in crate::client) fn board(&self) -> Board<'_> {
+    pub(crate) fn board(&self) -> Board<'_> {
         Board(self.search.as_ref())
     }
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::client::config::ClientConfig;
-use crate::config::{ClientSettings, ConfigError};
-use crate::transport::TlsError;
-use crate::transport::tls::{Authority, Identity};
+use crate::config::ClientConfig;
+use quorate_runtime::config::{ClientSettings, ConfigError};
+use quorate_transport::TlsError;
+use quorate_transport::tls::{Authority, Identity};
 
 /// Why a profile cannot be used.
 #[derive(Debug, thiserror::Error)]

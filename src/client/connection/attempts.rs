@@ -7,11 +7,11 @@ use tokio::sync::Mutex;
 use super::dial::{Dialer, Link, Reached};
 use super::search_progress::Board;
 use super::stagger::first_of;
-use crate::client::config::ClientConfig;
-use crate::client::error::{AttemptFailed, SessionEnded};
-use crate::client::shared::Shared;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{NodeAddress, Resume, SECRET_BYTES};
+use crate::config::ClientConfig;
+use crate::error::{AttemptFailed, SessionEnded};
+use crate::shared::Shared;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{NodeAddress, Resume, SECRET_BYTES};
 
 /// Limit of stored addresses, configured and learned ones together.
 const ADDRESSES_MAX: usize = 64;
@@ -25,8 +25,8 @@ const FIRST_ROUNDS: u32 = 16;
 
 /// A welcome, and the resume that it answers.
 #[derive(Debug)]
-pub(in crate::client) struct Accepted {
-    pub(in crate::client) link: Link,
+pub(crate) struct Accepted {
+    pub(crate) link: Link,
     pub(super) shown: Option<[u8; SECRET_BYTES]>,
     pub(super) pending_resume: PendingResume,
 }
@@ -43,7 +43,7 @@ pub(super) enum PendingResume {
 }
 
 /// The purpose of a hello.
-pub(in crate::client) enum Purpose<'a> {
+pub(crate) enum Purpose<'a> {
     /// A new session.
     Open,
     /// Resume this session.
@@ -63,7 +63,7 @@ impl<'a> Purpose<'a> {
 
 /// Why no address of a round opened a session.
 #[derive(Debug)]
-pub(in crate::client) enum RoundFailed {
+pub(crate) enum RoundFailed {
     /// The session is over, whichever node is asked.
     Over(SessionEnded),
     /// Each address's failure, the newest last. Never empty.
@@ -72,19 +72,19 @@ pub(in crate::client) enum RoundFailed {
 
 /// Pauses between rounds: doubling, with jitter.
 #[derive(Debug, Default)]
-pub(in crate::client) struct Backoff {
+pub(crate) struct Backoff {
     rounds: u32,
 }
 
 impl Backoff {
     /// The next pause: between half and all of the doubled one.
-    pub(in crate::client) fn next(&mut self) -> Duration {
+    pub(crate) fn next(&mut self) -> Duration {
         let most = if self.rounds < FIRST_ROUNDS { FIRST_BACKOFF_MAX } else { BACKOFF_MAX };
         let whole = BACKOFF_MIN.saturating_mul(1 << self.rounds.min(10)).min(most);
         self.rounds += 1;
         let mut bytes = [0; 2];
         // If no random bytes are available, the pause merely lacks its jitter.
-        let _ = crate::entropy::fill(&mut bytes);
+        let _ = quorate_runtime::entropy::fill(&mut bytes);
         let jitter = u32::from(u16::from_le_bytes(bytes));
         whole / 2 + (whole / 2) * jitter / u32::from(u16::MAX)
     }
@@ -130,7 +130,7 @@ fn known_addresses<'a>(configured: &'a [String], nodes: &'a [NodeAddress]) -> Ve
 
 /// Tries each of these addresses once. Connections are opened in parallel, hellos sent one after the
 /// other: each hello that a node accepts changes the session's secret, which invalidates the one before.
-pub(in crate::client) async fn round(
+pub(crate) async fn round(
     dialer: &Dialer,
     config: &ClientConfig,
     purpose: &Purpose<'_>,

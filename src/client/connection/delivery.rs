@@ -11,13 +11,13 @@ use tokio::sync::mpsc;
 
 use super::end::End;
 use super::failure_detector::LastSeen;
-use crate::client::deliveries::event::Event;
-use crate::client::deliveries::{Flushed, SubscriptionState, Taken, Violation};
-use crate::client::shared::Shared;
-use crate::domain::id::Position;
-use crate::protocol::delivery::{BulkMessage, BulkPurpose, EventMessage};
-use crate::protocol::{DecodeError, ErrorCode, kind};
-use crate::transport::{Connection, Frame, FrameReceiver, ReceiveError};
+use crate::deliveries::event::Event;
+use crate::deliveries::{Flushed, SubscriptionState, Taken, Violation};
+use crate::shared::Shared;
+use quorate_model::id::Position;
+use quorate_protocol::delivery::{BulkMessage, BulkPurpose, EventMessage};
+use quorate_protocol::{DecodeError, ErrorCode, kind};
+use quorate_transport::{Connection, Frame, FrameReceiver, ReceiveError};
 
 /// Frames taken from one stream before the others are served.
 const TURN_FRAMES_MAX: usize = 1_024;
@@ -62,11 +62,7 @@ struct Streams<'a> {
 }
 
 /// Delivers until the connection ends.
-pub(in crate::client) async fn deliver(
-    shared: &Shared,
-    last_seen: &LastSeen,
-    connection: &Connection,
-) -> End {
+pub(crate) async fn deliver(shared: &Shared, last_seen: &LastSeen, connection: &Connection) -> End {
     let arriving = FuturesUnordered::new();
     let mut streams = Streams {
         shared,

@@ -6,20 +6,20 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::stagger::first_of;
-use crate::client::config::ClientConfig;
-use crate::client::error::{AttemptFailed, ConnectFailed};
-use crate::domain::node::address::WebAddress;
-use crate::protocol::conversation::Conversation;
-use crate::protocol::handshake::{
+use crate::config::ClientConfig;
+use crate::error::{AttemptFailed, ConnectFailed};
+use quorate_model::node::address::WebAddress;
+use quorate_protocol::conversation::Conversation;
+use quorate_protocol::handshake::{
     CALLS, CONTINUES, DELTAS, HEADERS, Hello, LATER_VALUES, LOCAL_LOGS, Refused, Resume, Welcome,
 };
-use crate::protocol::read::ReadReply;
-use crate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
-use crate::transport::profile::EndpointRole;
-use crate::transport::tls::ClientTls;
+use quorate_protocol::read::ReadReply;
+use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
+use quorate_transport::profile::EndpointRole;
+use quorate_transport::tls::ClientTls;
 #[cfg(feature = "websocket")]
-use crate::transport::websocket::WebSocketDialer;
-use crate::transport::{
+use quorate_transport::websocket::WebSocketDialer;
+use quorate_transport::{
     CloseCode, Closed, ConnectError, Connection, Endpoint, FrameReceiver, FrameSender,
 };
 
@@ -30,25 +30,25 @@ const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// A connection over which a node serves the session.
 #[derive(Debug)]
-pub(in crate::client) struct Link {
-    pub(in crate::client) address: String,
-    pub(in crate::client) connection: Connection,
-    pub(in crate::client) sender: FrameSender,
-    pub(in crate::client) receiver: FrameReceiver,
-    pub(in crate::client) conversation: Conversation,
-    pub(in crate::client) welcome: Welcome,
+pub(crate) struct Link {
+    pub(crate) address: String,
+    pub(crate) connection: Connection,
+    pub(crate) sender: FrameSender,
+    pub(crate) receiver: FrameReceiver,
+    pub(crate) conversation: Conversation,
+    pub(crate) welcome: Welcome,
 }
 
 /// A connection on which nothing has been sent yet.
 #[derive(Debug)]
-pub(in crate::client) struct Reached {
+pub(crate) struct Reached {
     address: String,
     connection: Connection,
 }
 
 /// Dials with one client's settings.
 #[derive(Debug, Clone)]
-pub(in crate::client) struct Dialer {
+pub(crate) struct Dialer {
     endpoint: Endpoint,
     tls: ClientTls,
     #[cfg(feature = "websocket")]
@@ -102,7 +102,7 @@ impl ClientEndpoint {
 const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
 
 impl Dialer {
-    pub(in crate::client) fn new(
+    pub(crate) fn new(
         endpoint: ClientEndpoint,
         config: &ClientConfig,
     ) -> Result<Self, ConnectFailed> {
@@ -117,7 +117,7 @@ impl Dialer {
     }
 
     /// Connects to the node at `address`; sends nothing.
-    pub(in crate::client) async fn reach(
+    pub(crate) async fn reach(
         &self,
         address: &str,
         config: &ClientConfig,
@@ -138,7 +138,7 @@ impl Dialer {
 
     /// As [`reach`](Self::reach), after the name in `address` has been resolved to these: `localhost`
     /// has two addresses, and a node may listen at the second only.
-    pub(in crate::client) async fn reach_any(
+    pub(crate) async fn reach_any(
         &self,
         address: &str,
         found: Vec<SocketAddr>,
@@ -238,7 +238,7 @@ fn reason(error: &ConnectError) -> String {
 
 impl Reached {
     /// Sends hello and waits for the welcome.
-    pub(in crate::client) async fn greet(
+    pub(crate) async fn greet(
         self,
         config: &ClientConfig,
         resume: Option<Resume>,
@@ -258,7 +258,7 @@ impl Reached {
     }
 
     /// Sends one frame that is answered by a read's reply, and closes the connection.
-    pub(in crate::client) async fn read_once(
+    pub(crate) async fn read_once(
         self,
         frame: Bytes,
         patience: Duration,
@@ -315,7 +315,7 @@ fn hello(config: &ClientConfig, resume: Option<Resume>) -> Hello {
         client: config.name.clone(),
         credentials: config.credentials.clone(),
         resume,
-        reconnect_timeout_ms: Some(crate::clock::milliseconds(config.patience.reconnect)),
+        reconnect_timeout_ms: Some(quorate_runtime::clock::milliseconds(config.patience.reconnect)),
         properties: config.properties.clone(),
         beat_ms: u32::try_from(config.patience.heartbeat.as_millis()).unwrap_or(u32::MAX),
         from: config.from,

@@ -8,17 +8,17 @@ use super::dial::{Dialer, Link};
 use super::end::End;
 use super::live;
 use super::reconnect::reconnect;
-use crate::client::completion::Completions;
-use crate::client::connection::state::ConnectionState;
-use crate::client::error::SessionEnded;
-use crate::client::shared::Shared;
-use crate::protocol::handshake::Verdict;
+use crate::completion::Completions;
+use crate::connection::state::ConnectionState;
+use crate::error::SessionEnded;
+use crate::shared::Shared;
+use quorate_protocol::handshake::Verdict;
 
 /// Consecutive connections that break the protocol before the session is given up.
 const BROKEN_MAX: u32 = 3;
 
 /// Serves the session until it is over.
-pub(in crate::client) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
+pub(crate) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
     // However this task ends, callers and streams must not wait for ever.
     let guard = Guard { shared: Arc::clone(&shared) };
     let mut link = first;

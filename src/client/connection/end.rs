@@ -1,12 +1,12 @@
 //! How a connection ends, for the driver that decides what follows.
 
 use super::attempts::Accepted;
-use crate::client::error::SessionEnded;
-use crate::protocol::ErrorCode;
+use crate::error::SessionEnded;
+use quorate_protocol::ErrorCode;
 
 /// Why a connection ended.
 #[derive(Debug)]
-pub(in crate::client) enum End {
+pub(crate) enum End {
     /// It broke, or its node is silent, stopping, or no longer serves the session.
     Lost,
     /// The node broke the protocol.

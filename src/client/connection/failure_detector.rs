@@ -22,19 +22,19 @@ const QUIET_PAUSES: u32 = 8;
 
 /// Time limits for one node.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::client) struct Thresholds {
-    pub(in crate::client) unanswered: Duration,
-    pub(in crate::client) heartbeat: Duration,
-    pub(in crate::client) dead: Duration,
+pub(crate) struct Thresholds {
+    pub(crate) unanswered: Duration,
+    pub(crate) heartbeat: Duration,
+    pub(crate) dead: Duration,
     /// How long a node may take to answer a ping that was sent only because it was unusually quiet.
     /// Longer than `unanswered`, and different for each session, so that a short pause of a node does
     /// not drive all its sessions away.
-    pub(in crate::client) quiet_answer: Duration,
+    pub(crate) quiet_answer: Duration,
 }
 
 /// When the last frame arrived; written by the readers, read by the failure detector.
 #[derive(Debug)]
-pub(in crate::client) struct LastSeen {
+pub(crate) struct LastSeen {
     base: Instant,
     micros: AtomicU64,
     /// The usual pause between frames, in microseconds: the longest recent one. It decays by an eighth
@@ -45,13 +45,13 @@ pub(in crate::client) struct LastSeen {
 }
 
 impl LastSeen {
-    pub(in crate::client) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         // Until frames come often, only heartbeats are expected.
         let pause = AtomicU64::new(u64::from(u32::MAX));
         Self { base: now, micros: AtomicU64::new(0), pause, shortened: Notify::new() }
     }
 
-    pub(in crate::client) fn now(&self, now: Instant) {
+    pub(crate) fn now(&self, now: Instant) {
         let micros = now.saturating_duration_since(self.base).as_micros() as u64;
         let before = self.micros.fetch_max(micros, Ordering::Relaxed);
         // Two readers may overwrite each other's estimate, which matters little.
@@ -65,24 +65,24 @@ impl LastSeen {
     }
 
     /// Completes when [`quiet`](Self::quiet) has become much shorter: a check that was planned by it comes too late.
-    pub(in crate::client) async fn shortened(&self) {
+    pub(crate) async fn shortened(&self) {
         self.shortened.notified().await;
     }
 
     /// How long the node may be quiet before that is unusual.
-    pub(in crate::client) fn quiet(&self) -> Duration {
+    pub(crate) fn quiet(&self) -> Duration {
         let pause = Duration::from_micros(self.pause.load(Ordering::Relaxed));
         QUIET_MIN.max(pause * QUIET_PAUSES)
     }
 
-    pub(in crate::client) fn last(&self) -> Instant {
+    pub(crate) fn last(&self) -> Instant {
         self.base + Duration::from_micros(self.micros.load(Ordering::Relaxed))
     }
 }
 
 /// The action that the node's silence calls for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::client) enum Verdict {
+pub(crate) enum Verdict {
     /// Nothing.
     Well,
     /// Ping the node.
@@ -95,7 +95,7 @@ pub(in crate::client) enum Verdict {
 
 /// Watches one connection.
 #[derive(Debug)]
-pub(in crate::client) struct FailureDetector {
+pub(crate) struct FailureDetector {
     thresholds: Thresholds,
     pinged: Option<Instant>,
     /// The ping was sent only because the node was unusually quiet.
@@ -103,7 +103,7 @@ pub(in crate::client) struct FailureDetector {
 }
 
 impl FailureDetector {
-    pub(in crate::client) fn new(thresholds: Thresholds) -> Self {
+    pub(crate) fn new(thresholds: Thresholds) -> Self {
         Self { thresholds, pinged: None, is_quiet: false }
     }
 
@@ -119,7 +119,7 @@ impl FailureDetector {
     ///
     /// `waiting_since`: when the oldest unanswered request was sent; `listening`: heartbeats are due; `quiet`: how long
     /// the node is usually quiet at most.
-    pub(in crate::client) fn check(
+    pub(crate) fn check(
         &mut self,
         now: Instant,
         last_seen: Instant,
@@ -182,7 +182,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unanswered_request_is_pinged_suspected_and_given_up() {
-        let start = crate::clock::Clock::system().now();
+        let start = quorate_runtime::clock::Clock::system().now();
         let at = |ms| start + MS(ms);
         let mut watcher = watcher();
         let mut check = |ms, last_seen, waiting: Option<u64>| {
@@ -202,7 +202,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_missed_beat_is_asked_for_and_suspected_before_three_seconds() {
-        let start = crate::clock::Clock::system().now();
+        let start = quorate_runtime::clock::Clock::system().now();
         let at = |ms| start + MS(ms);
         let mut watcher = watcher();
         let mut check = |ms, last_seen, listening| {
@@ -217,7 +217,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silence_after_many_frames_is_noticed_sooner() {
-        let start = crate::clock::Clock::system().now();
+        let start = quorate_runtime::clock::Clock::system().now();
         let seen = LastSeen::new(start);
         for number in 0..200 {
             seen.now(start + MS(20 * number));
@@ -237,7 +237,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_next_check_is_planned_anew_while_frames_become_frequent() {
         use futures::FutureExt as _;
-        let start = crate::clock::Clock::system().now();
+        let start = quorate_runtime::clock::Clock::system().now();
         let (seen, mut planned_by) = (LastSeen::new(start), Vec::new());
         for number in 0..1_000 {
             seen.now(start + MS(20 * number));

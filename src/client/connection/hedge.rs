@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::attempts::{Backoff, Purpose, RoundFailed, addresses, round};
 use super::dial::Dialer;
 use super::end::End;
-use crate::client::shared::Shared;
+use crate::shared::Shared;
 
 /// Why a client looks for another node while the connection is open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,15 +22,15 @@ use super::dial::{Dialer, Link};
 use super::end::End;
 use super::failure_detector::{FailureDetector, LastSeen, Thresholds, Verdict};
 use super::hedge::{FailoverReason, hedge};
-use crate::client::completion::Completions;
-use crate::client::connection::state::ConnectionState;
-use crate::client::error::SessionEnded;
-use crate::client::outbox::Outbox;
-use crate::client::shared::Shared;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::conversation::Conversation;
-use crate::protocol::{ClientMessage, ErrorCode, ServerMessage};
-use crate::transport::{CloseCode, Closed, Connection, Frame, FrameReceiver, FrameSender};
+use crate::completion::Completions;
+use crate::connection::state::ConnectionState;
+use crate::error::SessionEnded;
+use crate::outbox::Outbox;
+use crate::shared::Shared;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::conversation::Conversation;
+use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage};
+use quorate_transport::{CloseCode, Closed, Connection, Frame, FrameReceiver, FrameSender};
 
 /// Time limit of a goodbye; then the connection is closed.
 const GOODBYE_PATIENCE: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ const QUIET_ANSWER: Duration = Duration::from_millis(500);
 const ROUND_TRIPS_MIN: u32 = 4;
 
 /// Serves the session over this connection until it ends.
-pub(in crate::client) async fn run(shared: &Arc<Shared>, dialer: &Dialer, link: Link) -> End {
+pub(crate) async fn run(shared: &Arc<Shared>, dialer: &Dialer, link: Link) -> End {
     let Link { address, connection, mut sender, mut receiver, mut conversation, welcome } = link;
     let last_seen = LastSeen::new(shared.clock.now());
     let (failover, failover_reason) = watch::channel(FailoverReason::None);

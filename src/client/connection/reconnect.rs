@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::attempts::{Accepted, Backoff, Purpose, RoundFailed, addresses, round, unanimous};
 use super::dial::Dialer;
-use crate::client::config::Patience;
-use crate::client::connection::state::ConnectionState;
-use crate::client::error::SessionEnded;
-use crate::client::shared::Shared;
+use crate::config::Patience;
+use crate::connection::state::ConnectionState;
+use crate::error::SessionEnded;
+use crate::shared::Shared;
 
 /// Longer time limits are cut to a year, so that the deadline cannot overflow.
 const PATIENCE_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use tokio::sync::watch;
 
-use crate::client::error::{AttemptFailed, Failures};
+use crate::error::{AttemptFailed, Failures};
 
 /// A search for a node: which addresses were tried, and the result. Empty while a node serves the
 /// session.
@@ -31,7 +31,7 @@ impl fmt::Display for Search {
 
 /// Publishes a client's searches, if the program asked for them.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::client) struct Board<'a>(pub(in crate::client) Option<&'a watch::Sender<Search>>);
+pub(crate) struct Board<'a>(pub(crate) Option<&'a watch::Sender<Search>>);
 
 impl Board<'_> {
     fn change(&self, change: impl FnOnce(&mut Search)) {
@@ -41,7 +41,7 @@ impl Board<'_> {
     }
 
     /// This address is being tried.
-    pub(in crate::client) fn asks(&self, address: &str) {
+    pub(crate) fn asks(&self, address: &str) {
         self.change(|search| {
             if !search.asked.iter().any(|asked| asked == address) {
                 search.asked.push(address.to_owned());
@@ -50,7 +50,7 @@ impl Board<'_> {
     }
 
     /// An address has failed.
-    pub(in crate::client) fn failed(&self, failure: &AttemptFailed) {
+    pub(crate) fn failed(&self, failure: &AttemptFailed) {
         self.change(|search| {
             search.asked.retain(|asked| asked != failure.address());
             search.failures.note(failure.clone());
@@ -58,7 +58,7 @@ impl Board<'_> {
     }
 
     /// A node was found, or the search was given up.
-    pub(in crate::client) fn is_over(&self) {
+    pub(crate) fn is_over(&self) {
         self.change(|search| *search = Search::default());
     }
 }

@@ -5,21 +5,21 @@ use bytes::{Bytes, BytesMut};
 use super::attempts::Backoff;
 use super::dial::{ClientEndpoint, Dialer};
 use super::stagger::first_of;
-use crate::client::config::ClientConfig;
-use crate::client::error::{AttemptFailed, ConnectFailed, RequestError};
-use crate::client::outbox::read_refusal;
-use crate::client::reading::metrics::nodes;
-use crate::client::reading::{Fetched, fetched};
-use crate::clock::Clock;
-use crate::domain::selector::Selector;
-use crate::protocol::handshake::SessionlessRead;
-use crate::protocol::read::metrics::{MetricsQuestion, NodeDetail, NodeMetrics};
-use crate::protocol::read::{Answer, Fetch, Level, Query, Read, ReadReply};
-use crate::protocol::{ClientMessage, VERSION};
+use crate::config::ClientConfig;
+use crate::error::{AttemptFailed, ConnectFailed, RequestError};
+use crate::outbox::read_refusal;
+use crate::reading::metrics::nodes;
+use crate::reading::{Fetched, fetched};
+use quorate_model::selector::Selector;
+use quorate_protocol::handshake::SessionlessRead;
+use quorate_protocol::read::metrics::{MetricsQuestion, NodeDetail, NodeMetrics};
+use quorate_protocol::read::{Answer, Fetch, Level, Query, Read, ReadReply};
+use quorate_protocol::{ClientMessage, VERSION};
+use quorate_runtime::clock::Clock;
 
 /// Reads from a cluster without opening a session. Each read uses a new connection to the first node
 /// that answers. The answer is as current as that node, which may have lost its quorum: see
-/// [`Freshness`](crate::client::Freshness).
+/// [`Freshness`](crate::Freshness).
 #[derive(Debug, Clone)]
 pub struct SessionlessReader {
     dialer: Dialer,
@@ -61,7 +61,7 @@ impl SessionlessReader {
         }
     }
 
-    /// The metrics of all members, as [`Client::metrics`](crate::client::Client::metrics) returns them.
+    /// The metrics of all members, as [`Client::metrics`](crate::Client::metrics) returns them.
     ///
     /// # Errors
     /// [`SessionlessReadError`].
@@ -72,7 +72,7 @@ impl SessionlessReader {
         Ok(nodes(self.read(Query::Metrics(question)).await?)?)
     }
 
-    /// Settings or log lines of all members, as [`Client::node_details`](crate::client::Client::node_details) returns them.
+    /// Settings or log lines of all members, as [`Client::node_details`](crate::Client::node_details) returns them.
     ///
     /// # Errors
     /// [`SessionlessReadError`].
@@ -85,7 +85,8 @@ impl SessionlessReader {
 
     /// The last hour of some metrics of all members, as CSV.
     #[cfg(feature = "server")]
-    pub(crate) async fn metric_history(&self) -> Result<Vec<NodeMetrics>, SessionlessReadError> {
+    #[doc(hidden)]
+    pub async fn metric_history(&self) -> Result<Vec<NodeMetrics>, SessionlessReadError> {
         Ok(nodes(self.read(Query::MetricHistory).await?)?)
     }
 

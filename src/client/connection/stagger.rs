@@ -46,7 +46,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn silent_candidates_delay_no_others_and_every_failure_is_kept() {
-        let clock = crate::clock::Clock::system();
+        let clock = quorate_runtime::clock::Clock::system();
         let start = clock.now();
         let attempt = |after_ms: Option<u64>| async move {
             match after_ms {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::client::error::SessionEnded;
-use crate::protocol::ErrorCode;
+use crate::error::SessionEnded;
+use quorate_protocol::ErrorCode;
 
 /// State of a client's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,14 +54,14 @@ pub struct Statistics {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::client) struct Counters {
-    pub(in crate::client) reconnects: AtomicU64,
-    pub(in crate::client) throttles: AtomicU64,
-    pub(in crate::client) hedges: AtomicU64,
+pub(crate) struct Counters {
+    pub(crate) reconnects: AtomicU64,
+    pub(crate) throttles: AtomicU64,
+    pub(crate) hedges: AtomicU64,
 }
 
 impl Counters {
-    pub(in crate::client) fn read(&self) -> Statistics {
+    pub(crate) fn read(&self) -> Statistics {
         Statistics {
             reconnects: self.reconnects.load(Ordering::Relaxed),
             throttles: self.throttles.load(Ordering::Relaxed),

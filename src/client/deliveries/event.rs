@@ -10,15 +10,15 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::sync::{mpsc, watch};
 
-use crate::client::connection::state::ConnectionState;
-use crate::client::error::SessionEnded;
-use crate::client::value::Value;
-use crate::domain::id::{Lineage, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::delivery::UnsubscribeReason;
-use crate::protocol::handshake::ResetReason;
+use crate::connection::state::ConnectionState;
+use crate::error::SessionEnded;
+use crate::value::Value;
+use quorate_model::id::{Lineage, Position, TopicId};
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::delivery::UnsubscribeReason;
+use quorate_protocol::handshake::ResetReason;
 
 /// The description of a topic, shared by all of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,9 +36,22 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// For the server, which copies the topics of a fetch as it copies those of events.
+    #[cfg(feature = "server")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(
+        id: TopicId,
+        path: TopicPath,
+        topic_type: Option<TopicType>,
+        properties: BTreeMap<String, String>,
+    ) -> Self {
+        Self { id, path, topic_type, properties: Arc::new(properties) }
+    }
+
     /// Whether the topic has `DONT_RETAIN_VALUE`. The client keeps no value for later subscribers
     /// either.
-    pub(in crate::client) fn passes_values_on(&self) -> bool {
+    pub(crate) fn passes_values_on(&self) -> bool {
         self.properties.get("DONT_RETAIN_VALUE").is_some_and(|set| set == "true")
     }
 }
@@ -115,7 +128,7 @@ pub enum Event {
     /// Events before this position were lost. Discard the state that you built from earlier events:
     /// every subscribed topic is introduced again.
     ///
-    /// If [`Index::is_local`](crate::domain::id::Index::is_local) holds for the position, the reset
+    /// If [`Index::is_local`](quorate_model::id::Index::is_local) holds for the position, the reset
     /// concerns only topics that are not replicated, which have a [local](TopicId::is_local)
     /// identifier. The session has moved to another node, and each node has its own such topics.
     Reset {
@@ -135,7 +148,7 @@ pub enum Event {
     },
     /// No event up to this position is missing. A program that stores its position can advance it to
     /// this one, even while its topics do not change. Sent every few seconds, and only with
-    /// [`ClientConfig::progress`](crate::client::ClientConfig::progress).
+    /// [`ClientConfig::progress`](crate::ClientConfig::progress).
     Progress {
         /// The session's position.
         position: Position,
@@ -170,7 +183,7 @@ impl Event {
     }
 
     /// The size of the event's value and headers, in bytes.
-    pub(in crate::client) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Value { value, headers, .. } => {
                 value.as_ref().map_or(0, Bytes::len) + headers.as_bytes().len()
@@ -214,16 +227,16 @@ impl Event {
 /// Dropping the stream ends the subscription.
 #[derive(Debug)]
 pub struct EventStream {
-    pub(in crate::client) batches: mpsc::Receiver<Vec<Event>>,
-    pub(in crate::client) batch: std::vec::IntoIter<Event>,
-    pub(in crate::client) states: watch::Receiver<ConnectionState>,
-    pub(in crate::client) guard: Guard,
+    pub(crate) batches: mpsc::Receiver<Vec<Event>>,
+    pub(crate) batch: std::vec::IntoIter<Event>,
+    pub(crate) states: watch::Receiver<ConnectionState>,
+    pub(crate) guard: Guard,
 }
 
 /// Ends a subscription when its stream is dropped.
-pub(in crate::client) struct Guard {
-    pub(in crate::client) subscription: u64,
-    pub(in crate::client) unsubscribe: Box<dyn Fn() + Send + Sync>,
+pub(crate) struct Guard {
+    pub(crate) subscription: u64,
+    pub(crate) unsubscribe: Box<dyn Fn() + Send + Sync>,
 }
 
 impl Drop for Guard {
@@ -261,7 +274,8 @@ impl EventStream {
 
     /// Whether the next event is the initial value of the topic that the previous event introduced.
     #[cfg(feature = "server")]
-    pub(crate) fn continues_with_initial_value(&self) -> bool {
+    #[doc(hidden)]
+    pub fn continues_with_initial_value(&self) -> bool {
         // No batch ends between the two.
         matches!(self.batch.as_slice().first(), Some(Event::Value { initial: true, .. }))
     }

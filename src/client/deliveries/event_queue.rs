@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::client::deliveries::event::Event;
+use crate::deliveries::event::Event;
 
 /// Events in one batch; a longer one is split, though not between a topic and its initial value.
 pub(super) const BATCH_EVENTS_MAX: usize = 256;

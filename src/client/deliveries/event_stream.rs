@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Announced, Replay, SubscriptionState, Taken, Violation};
-use crate::client::deliveries::event::Event;
-use crate::domain::id::{Index, Lineage, Position};
-use crate::domain::topic::headers::Headers;
-use crate::protocol::delivery::{self, EventMessage, NewValue, NotifiedChange, UnsubscribeReason};
-use crate::protocol::handshake::ResetReason;
+use crate::deliveries::event::Event;
+use quorate_model::id::{Index, Lineage, Position};
+use quorate_model::topic::headers::Headers;
+use quorate_protocol::delivery::{self, EventMessage, NewValue, NotifiedChange, UnsubscribeReason};
+use quorate_protocol::handshake::ResetReason;
 
 /// Limit of topics that end while a bulk stream is being read.
 const ENDED_MAX: usize = 65_536;

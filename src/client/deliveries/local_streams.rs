@@ -7,15 +7,15 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::event_queue::Waiting;
-use crate::client::deliveries::event::Event;
-use crate::domain::id::{Position, TopicId};
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::delivery::NotifiedChange;
+use crate::deliveries::event::Event;
+use quorate_model::id::{Position, TopicId};
+use quorate_model::selector::Selector;
+use quorate_model::topic::path::TopicPath;
+use quorate_protocol::delivery::NotifiedChange;
 
 /// Which events a local stream receives.
 #[derive(Debug, Clone)]
-pub(in crate::client) enum StreamKind {
+pub(crate) enum StreamKind {
     /// Events of the subscribed topics that the selector matches.
     Topics(Arc<Selector>),
     /// Notifications of the listener with the stream's own number.
@@ -24,11 +24,11 @@ pub(in crate::client) enum StreamKind {
 
 /// State after a round of delivery.
 #[derive(Debug, Default)]
-pub(in crate::client) struct Flushed {
+pub(crate) struct Flushed {
     /// The channels of local streams that are full and have more events queued.
-    pub(in crate::client) stalled: Vec<mpsc::Sender<Vec<Event>>>,
+    pub(crate) stalled: Vec<mpsc::Sender<Vec<Event>>>,
     /// One of them has so much queued that the client must stop reading from the node.
-    pub(in crate::client) blocked: bool,
+    pub(crate) blocked: bool,
 }
 
 /// One local stream of events.

@@ -24,11 +24,11 @@ use local_streams::LocalStreams;
 pub(super) use local_streams::{Flushed, StreamKind};
 use topic_table::{Known, KnownTopics};
 
-use crate::domain::id::{Index, LOCAL, Lineage, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::entropy::HashMap;
-use crate::protocol::delivery::{BulkMessage, EventMessage};
-use crate::protocol::handshake::{LocalPosition, ResetReason};
+use quorate_model::id::{Index, LOCAL, Lineage, Position, TopicId};
+use quorate_model::topic::headers::Headers;
+use quorate_protocol::delivery::{BulkMessage, EventMessage};
+use quorate_protocol::handshake::{LocalPosition, ResetReason};
+use quorate_runtime::entropy::HashMap;
 
 /// The node broke the protocol; the connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::event_queue::{BATCH_EVENTS_MAX, WAITING_EVENTS_MAX};
 use super::*;
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::delivery::{
+use quorate_model::selector::Selector;
+use quorate_model::topic::path::TopicPath;
+use quorate_protocol::delivery::{
     BulkBegin, BulkPurpose, Event as Wire, NewValue, UnsubscribeReason,
 };
-use crate::protocol::topic::WireSpecification;
+use quorate_protocol::topic::WireSpecification;
 
 const LINEAGE: Lineage = Lineage(9);
 

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::event_queue::Waiting;
-use crate::client::deliveries::event::{Event, Topic};
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::entropy::HashMap;
-use crate::protocol::topic::WireSpecification;
-use crate::protocol::value_delta;
+use crate::deliveries::event::{Event, Topic};
+use quorate_model::id::{Index, Position, TopicId};
+use quorate_model::limits::VALUE_BYTES_MAX;
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::topic::WireSpecification;
+use quorate_protocol::value_delta;
+use quorate_runtime::entropy::HashMap;
 
 /// Limit of distinct property sets that are shared between topics; further ones are not shared.
 const SHARED_PROPERTIES_MAX: usize = 1_024;

@@ -26,9 +26,9 @@ pub(super) use window::Window;
 use super::completion::{Answered, Completions, Detail, Waiter};
 use super::deliveries::SelectionMark;
 use super::error::{RequestError, SessionEnded};
-use crate::domain::id::{Index, LOCAL};
-use crate::protocol::ClientMessage;
-use crate::protocol::server_message::{Acknowledged, Acknowledgement, Reply};
+use quorate_model::id::{Index, LOCAL};
+use quorate_protocol::ClientMessage;
+use quorate_protocol::server_message::{Acknowledged, Acknowledgement, Reply};
 
 /// Bytes of a command for each place that it takes in the window.
 const PLACE_BYTES: usize = 64 * 1024;

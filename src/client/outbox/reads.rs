@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Outbox;
-use crate::client::error::RequestError;
-use crate::protocol::delivery::BulkMessage;
-use crate::protocol::read::{Answer, Level, Query, Read, ReadReply, Row};
-use crate::protocol::{ClientMessage, ErrorCode};
+use crate::error::RequestError;
+use quorate_protocol::delivery::BulkMessage;
+use quorate_protocol::read::{Answer, Level, Query, Read, ReadReply, Row};
+use quorate_protocol::{ClientMessage, ErrorCode};
 
 /// Correlation id of the library's own pings; callers' reads count from 1.
 const PING_CORRELATION: u64 = 0;
@@ -43,7 +43,7 @@ pub(super) struct OpenRead {
 
 impl Outbox {
     /// Stores a read and writes its frame.
-    pub(in crate::client) fn read(
+    pub(crate) fn read(
         &mut self,
         read: Read,
         waiter: oneshot::Sender<Result<ReadReply, RequestError>>,
@@ -61,7 +61,7 @@ impl Outbox {
     }
 
     /// Writes a message that is not sent again.
-    pub(in crate::client) fn send_once(&mut self, message: &ClientMessage) {
+    pub(crate) fn send_once(&mut self, message: &ClientMessage) {
         message.put(&mut self.reads.fresh);
     }
 
@@ -78,12 +78,12 @@ impl Outbox {
     }
 
     /// The caller no longer waits for this read.
-    pub(in crate::client) fn forget_read(&mut self, correlation: u64) {
+    pub(crate) fn forget_read(&mut self, correlation: u64) {
         self.reads.open.remove(&correlation);
     }
 
     /// Writes a ping, whose answer only proves that the node is alive; it is not stored.
-    pub(in crate::client) fn ping(&mut self) {
+    pub(crate) fn ping(&mut self) {
         let ping =
             Read { level: Level::Stale, at_least: None, deadline_ms: None, query: Query::Ping };
         let message = ClientMessage::Read { correlation: PING_CORRELATION, read: Ok(ping) };
@@ -91,7 +91,7 @@ impl Outbox {
     }
 
     /// Processes the answer to a read.
-    pub(in crate::client) fn read_replied(&mut self, correlation: u64, reply: ReadReply) {
+    pub(crate) fn read_replied(&mut self, correlation: u64, reply: ReadReply) {
         self.saw(reply.index);
         if let Some(open) = self.reads.open.get_mut(&correlation) {
             open.reply = Some(reply);
@@ -100,7 +100,7 @@ impl Outbox {
     }
 
     /// Processes a frame of the bulk stream with a read's rows.
-    pub(in crate::client) fn read_bulk(&mut self, correlation: u64, message: BulkMessage) {
+    pub(crate) fn read_bulk(&mut self, correlation: u64, message: BulkMessage) {
         let Some(open) = self.reads.open.get_mut(&correlation) else { return };
         match message {
             BulkMessage::Row(row) if open.rows.len() < ROWS_MAX => open.rows.push(row),
@@ -132,7 +132,7 @@ impl Outbox {
 }
 
 /// The error of a refused read, and the pause before a retry if that may help.
-pub(in crate::client) fn read_refusal(answer: &Answer) -> Option<(RequestError, Option<Duration>)> {
+pub(crate) fn read_refusal(answer: &Answer) -> Option<(RequestError, Option<Duration>)> {
     let Answer::Refused { code, text, retry_ms } = answer else { return None };
     let code = ErrorCode::from(*code);
     let retry = retry_ms.filter(|_| code.is_transient());

@@ -6,19 +6,14 @@ use tokio::time::Instant;
 
 use super::unanswered_commands::Commands;
 use super::{Goodbye, Outbox};
-use crate::client::completion::Completions;
-use crate::client::error::RequestError;
-use crate::domain::id::LOCAL;
-use crate::protocol::{ClientMessage, ErrorCode};
+use crate::completion::Completions;
+use crate::error::RequestError;
+use quorate_model::id::LOCAL;
+use quorate_protocol::{ClientMessage, ErrorCode};
 
 impl Outbox {
     /// A new connection of the session: everything unanswered is sent again.
-    pub(in crate::client) fn reconnected(
-        &mut self,
-        last_request: u64,
-        initial_owed: bool,
-        now: Instant,
-    ) {
+    pub(crate) fn reconnected(&mut self, last_request: u64, initial_owed: bool, now: Instant) {
         if self.goodbye == Goodbye::Said {
             self.goodbye = Goodbye::Wanted;
         }
@@ -41,7 +36,7 @@ impl Outbox {
     /// that this log has applied, or `None` if the node has no local log. Unless it is the log that the
     /// client used before (`is_same`), unanswered commands are given up: only the former node knows
     /// whether they were applied. Returns the places of the window that they free.
-    pub(in crate::client) fn use_local_log(
+    pub(crate) fn use_local_log(
         &mut self,
         last: Option<u64>,
         is_same: bool,
@@ -64,19 +59,13 @@ impl Outbox {
     }
 
     /// The node rejected this request and all higher ones for now.
-    pub(in crate::client) fn throttled(
-        &mut self,
-        first: u64,
-        code: ErrorCode,
-        retry: Duration,
-        now: Instant,
-    ) {
+    pub(crate) fn throttled(&mut self, first: u64, code: ErrorCode, retry: Duration, now: Instant) {
         let commands = if first & LOCAL == 0 { &mut self.commands } else { &mut self.local };
         commands.throttled(first, code, retry, now);
     }
 
     /// Why the node rejects commands for now, if it does: those for the log of `request`, or for either.
-    pub(in crate::client) fn throttled_by(&self, request: Option<u64>) -> Option<ErrorCode> {
+    pub(crate) fn throttled_by(&self, request: Option<u64>) -> Option<ErrorCode> {
         match request {
             Some(request) if request & LOCAL == 0 => self.commands.throttled_by,
             Some(_) => self.local.throttled_by,
@@ -85,13 +74,13 @@ impl Outbox {
     }
 
     /// The node accepts commands again, before the end of a pause that it asked for.
-    pub(in crate::client) fn resumed(&mut self) {
+    pub(crate) fn resumed(&mut self) {
         self.commands.resumed();
         self.local.resumed();
     }
 
     /// End of a pause that the node asked for.
-    pub(in crate::client) fn paused_until(&self) -> Option<Instant> {
+    pub(crate) fn paused_until(&self) -> Option<Instant> {
         let pauses = [&self.commands, &self.local].map(Commands::paused_until);
         pauses.into_iter().flatten().min()
     }

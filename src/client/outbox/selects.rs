@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::deliveries::SelectionMark;
-use crate::domain::id::{Index, Position};
-use crate::protocol::delivery::BY_OTHERS;
+use crate::deliveries::SelectionMark;
+use quorate_model::id::{Index, Position};
+use quorate_protocol::delivery::BY_OTHERS;
 
 /// Changes of selections and listeners whose initial values or notifications have not all arrived.
 #[derive(Debug, Default)]
-pub(in crate::client) struct Selects {
+pub(crate) struct Selects {
     open: BTreeMap<u64, OpenSelect>,
     /// The node sends everything that is new, after a resume or a reset.
     all_owed: bool,
@@ -47,12 +47,7 @@ enum StartingOver {
 impl Selects {
     /// The command `request` changes the session's selections for a local stream of events or for none
     /// (0). `begun`: position of the newest event.
-    pub(in crate::client) fn sent(
-        &mut self,
-        request: u64,
-        subscription: u64,
-        begun: SelectionMark,
-    ) {
+    pub(crate) fn sent(&mut self, request: u64, subscription: u64, begun: SelectionMark) {
         let (answered, delivered, covered) = (None, false, false);
         let select = OpenSelect { subscription, begun, answered, delivered, covered };
         self.open.insert(request, select);
@@ -83,34 +78,34 @@ impl Selects {
     }
 
     /// Initial values or notifications are still missing: a resume has to say so.
-    pub(in crate::client) fn is_any_unfinished(&self) -> bool {
+    pub(crate) fn is_any_unfinished(&self) -> bool {
         self.all_owed || self.starting_over == StartingOver::Begun || !self.open.is_empty()
     }
 
     /// The number of changes that other sessions made to this session's selections and that have
     /// arrived completely.
-    pub(in crate::client) fn by_others(&self) -> Option<u32> {
+    pub(crate) fn by_others(&self) -> Option<u32> {
         Some(self.by_others).filter(|count| *count > 0)
     }
 
     /// Position before the oldest unfinished change.
-    pub(in crate::client) fn begun_before(&self) -> Option<SelectionMark> {
+    pub(crate) fn begun_before(&self) -> Option<SelectionMark> {
         self.open.values().map(|select| select.begun).min()
     }
 
     /// The session is being reset and has not received everything yet: its position cannot be resumed.
-    pub(in crate::client) fn is_starting_over(&self) -> bool {
+    pub(crate) fn is_starting_over(&self) -> bool {
         self.starting_over != StartingOver::No
     }
 
     /// A reset will follow, announced by the welcome or requested by the client. Until it has arrived,
     /// the session's position cannot be resumed.
-    pub(in crate::client) fn expect_reset(&mut self) {
+    pub(crate) fn expect_reset(&mut self) {
         self.starting_over = StartingOver::Expected;
     }
 
     /// The node has reset the session and will send initial values of everything as of this position.
-    pub(in crate::client) fn reset(&mut self, position: Position) {
+    pub(crate) fn reset(&mut self, position: Position) {
         self.all_owed = true;
         self.starting_over = StartingOver::Begun;
         for select in self.open.values_mut() {
@@ -122,7 +117,7 @@ impl Selects {
 
     /// The initial values of this change, or (0) of everything, have all been delivered. Returns the
     /// local streams of events that are current now.
-    pub(in crate::client) fn delivered(&mut self, request: u64) -> Vec<u64> {
+    pub(crate) fn delivered(&mut self, request: u64) -> Vec<u64> {
         if let Some(count) = request.checked_sub(BY_OTHERS) {
             self.by_others = u32::try_from(count).unwrap_or(u32::MAX);
         }

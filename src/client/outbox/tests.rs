@@ -7,13 +7,13 @@ use bytes::BufMut;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::client::deliveries::SelectionMark;
-use crate::domain::id::Position;
-use crate::protocol::ErrorCode;
-use crate::protocol::delivery::BulkMessage;
-use crate::protocol::frame::{put_frame, take_payload};
-use crate::protocol::kind;
-use crate::protocol::read::{Answer, Level, Query, Read, ReadReply, Row};
+use crate::deliveries::SelectionMark;
+use quorate_model::id::Position;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::delivery::BulkMessage;
+use quorate_protocol::frame::{put_frame, take_payload};
+use quorate_protocol::kind;
+use quorate_protocol::read::{Answer, Level, Query, Read, ReadReply, Row};
 
 fn numbers(frames: Option<Bytes>) -> Vec<u64> {
     let mut buffer = BytesMut::from(&frames.unwrap_or_default()[..]);
@@ -49,7 +49,7 @@ fn acknowledge(outbox: &mut Outbox, entries: &[Acknowledgement]) -> u32 {
 }
 
 async fn now() -> Instant {
-    crate::clock::Clock::system().now()
+    quorate_runtime::clock::Clock::system().now()
 }
 
 #[tokio::test(start_paused = true)]
@@ -174,8 +174,8 @@ async fn the_end_answers_all_waiters_and_accepts_nothing_more() {
 async fn rows_may_come_before_or_after_the_reply() {
     let row = |path: &str| Row {
         path: path.into(),
-        topic: crate::domain::id::TopicId(1),
-        specification: crate::protocol::topic::WireSpecification {
+        topic: quorate_model::id::TopicId(1),
+        specification: quorate_protocol::topic::WireSpecification {
             topic_type: 2,
             properties: BTreeMap::new(),
         },

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::client::completion::Waiter;
-use crate::domain::id::LOCAL;
-use crate::protocol::frame::LENGTH_BYTES;
-use crate::protocol::{ClientMessage, ErrorCode};
+use crate::completion::Waiter;
+use quorate_model::id::LOCAL;
+use quorate_protocol::frame::LENGTH_BYTES;
+use quorate_protocol::{ClientMessage, ErrorCode};
 
 /// Number of answers after which the node is informed that it may discard them. It keeps 128 KiB of their details,
 /// and the answer to a removal may have a path of 1 KiB.

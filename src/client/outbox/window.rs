@@ -5,16 +5,16 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 use super::weight;
-use crate::domain::limits::COMMAND_BYTES_MAX;
+use quorate_model::limits::COMMAND_BYTES_MAX;
 
 /// The window. Its size follows the node's limit: commands over it would only be throttled.
 #[derive(Debug)]
-pub(in crate::client) struct Window {
+pub(crate) struct Window {
     places: Semaphore,
     /// The client's own limit.
     wanted: u32,
     /// The most places that one command takes.
-    pub(in crate::client) weight_max: u32,
+    pub(crate) weight_max: u32,
     size: Mutex<Size>,
 }
 
@@ -27,7 +27,7 @@ struct Size {
 
 impl Window {
     /// A window of `wanted` places, or the first node's limit if that is lower.
-    pub(in crate::client) fn new(wanted: u32, in_flight_max: u32) -> Self {
+    pub(crate) fn new(wanted: u32, in_flight_max: u32) -> Self {
         let places = wanted.clamp(1, in_flight_max.max(1));
         Self {
             places: Semaphore::new(places as usize),
@@ -38,7 +38,7 @@ impl Window {
     }
 
     /// Adopts the limit of a new node. The largest command always fits, or it would wait for ever.
-    pub(in crate::client) fn resize(&self, in_flight_max: u32) {
+    pub(crate) fn resize(&self, in_flight_max: u32) {
         let places = self.wanted.min(in_flight_max).max(self.weight_max) as usize;
         let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
         let fewer = size.places.saturating_sub(places);
@@ -49,7 +49,7 @@ impl Window {
     }
 
     /// Returns places to the window.
-    pub(in crate::client) fn give_back(&self, places: usize) {
+    pub(crate) fn give_back(&self, places: usize) {
         self.add(&mut self.size.lock().unwrap_or_else(PoisonError::into_inner), places);
     }
 
@@ -61,7 +61,7 @@ impl Window {
 
     /// The semaphore of places. A caller that takes places must `forget` the permit; `give_back` returns
     /// them.
-    pub(in crate::client) fn places(&self) -> &Semaphore {
+    pub(crate) fn places(&self) -> &Semaphore {
         &self.places
     }
 }

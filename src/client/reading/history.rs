@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::client::Client;
-use crate::client::error::RequestError;
-use crate::client::reading::{ReadOptions, pick};
-use crate::domain::id::{Index, TopicId};
-use crate::protocol::read::{Answer, History, PastUpdate, Query, UpdatePage};
+use crate::Client;
+use crate::error::RequestError;
+use crate::reading::{ReadOptions, pick};
+use quorate_model::id::{Index, TopicId};
+use quorate_protocol::read::{Answer, History, PastUpdate, Query, UpdatePage};
 
 /// Part of a topic's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,14 +40,14 @@ impl Client {
     /// continue, ask again from [`HistoryPage::next`] until that is `None`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::HistoryPurged`](crate::protocol::ErrorCode) if
+    /// [`RequestError`]; refused with [`ErrorCode::HistoryPurged`](quorate_protocol::ErrorCode) if
     /// values after the start have been purged from the node.
     pub async fn history(
         &self,
         history: History,
         options: impl Into<ReadOptions>,
     ) -> Result<HistoryPage, RequestError> {
-        let UpdatePage { topic, topic_type, values, next, purged_before } =
+        let UpdatePage { topic, topic_type, values, next, purged_before, .. } =
             self.history_with_headers(history, options).await?;
         let bare = |PastUpdate { index, wall_time_ms, value, .. }| HistoricValue {
             index,

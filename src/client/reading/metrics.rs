@@ -1,20 +1,21 @@
 //! Metric collectors, and the metrics, settings and log lines of all nodes.
 
 use super::pick;
-use crate::client::Client;
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::metrics::{
+use crate::Client;
+use crate::completion::Detail;
+use crate::error::RequestError;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::metrics::{
     ListedCollector, MetricCollector, MetricsQuestion, NodeDetail, NodeMetrics,
 };
-use crate::protocol::read::{Answer, Level, Query, ReadReply};
+use quorate_protocol::read::{Answer, Level, Query, ReadReply};
 
 impl Client {
     /// Adds a metric collector, or replaces the one of the same name. Returns `false` if it exists with
     /// this definition already. Its figures appear in the [`metrics`](Self::metrics).
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, MetricCollector, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let by_principal = MetricCollector::sessions("all", &["$Principal"]);
@@ -24,7 +25,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode`](crate::protocol::ErrorCode) `InvalidCollector`,
+    /// [`RequestError`]; refused with [`ErrorCode`](quorate_protocol::ErrorCode) `InvalidCollector`,
     /// `InvalidFilter` or `InvalidSelector`, and a text that describes the mistake.
     pub async fn put_collector(
         &self,
@@ -76,7 +77,7 @@ impl Client {
 }
 
 /// The metrics of a reply.
-pub(in crate::client) fn nodes(reply: ReadReply) -> Result<Vec<NodeMetrics>, RequestError> {
+pub(crate) fn nodes(reply: ReadReply) -> Result<Vec<NodeMetrics>, RequestError> {
     match reply.answer {
         Answer::Metrics { nodes } => Ok(nodes),
         _ => Err(RequestError::Mismatched),

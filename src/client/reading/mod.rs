@@ -16,17 +16,17 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 
-use crate::client::Client;
-use crate::client::error::RequestError;
-use crate::client::outbox::read_refusal;
-use crate::client::shared::Shared;
-use crate::client::value::{Value, arguments};
-use crate::domain::id::{Index, TopicId};
-use crate::domain::selector::Selector;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::read::{
+use crate::Client;
+use crate::error::RequestError;
+use crate::outbox::read_refusal;
+use crate::shared::Shared;
+use crate::value::{Value, arguments};
+use quorate_model::id::{Index, TopicId};
+use quorate_model::selector::Selector;
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::read::{
     Answer, Fetch, Level, NewPassword, Query, Read, ReadReply, SessionInfo,
 };
 
@@ -109,6 +109,23 @@ pub struct FetchedTopic {
 }
 
 impl FetchedTopic {
+    /// For the tests of the server: a topic that was fetched without its properties and its value.
+    #[cfg(feature = "server")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_value(topic: &crate::Topic) -> Self {
+        Self {
+            path: topic.path.clone(),
+            topic: topic.id,
+            topic_type: topic.topic_type,
+            properties: BTreeMap::new(),
+            value: None,
+            version: None,
+            size: None,
+            headers: Headers::none(),
+        }
+    }
+
     /// The value; `None` if the topic has none, it was not fetched, or this version does not know its
     /// type.
     #[must_use]
@@ -123,6 +140,7 @@ impl Client {
     /// [`fetch`](Self::fetch) at the level `Linearizable`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, Value};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let topic = client.get("rooms/attic/temperature").await?;
@@ -147,6 +165,7 @@ impl Client {
     /// Reads topics.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # use quorate::protocol::read::{Fetch, Level};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
@@ -254,7 +273,7 @@ impl Client {
 
     /// Reads, and returns the value that `pick` takes out of the answer. An answer of another kind is
     /// [`RequestError::Mismatched`].
-    pub(in crate::client) fn ask<T>(
+    pub(crate) fn ask<T>(
         &self,
         query: Query,
         options: impl Into<ReadOptions>,
@@ -283,7 +302,7 @@ impl Client {
     }
 
     /// Sends a read until it is answered with anything but a transient refusal.
-    pub(in crate::client) async fn read(
+    pub(crate) async fn read(
         &self,
         query: Query,
         options: ReadOptions,
@@ -314,17 +333,14 @@ impl Client {
     }
 
     /// Sends a read without retrying a refusal. After a lost connection it is sent again.
-    pub(in crate::client) async fn read_once(&self, read: Read) -> Result<ReadReply, RequestError> {
+    pub(crate) async fn read_once(&self, read: Read) -> Result<ReadReply, RequestError> {
         let shared = self.shared();
         let _place = shared.reads.acquire().await.map_err(|_| shared.over())?;
         self.read_in_place(read).await
     }
 
     /// As [`read_once`](Self::read_once), for a caller that holds a place.
-    pub(in crate::client) async fn read_in_place(
-        &self,
-        read: Read,
-    ) -> Result<ReadReply, RequestError> {
+    pub(crate) async fn read_in_place(&self, read: Read) -> Result<ReadReply, RequestError> {
         let shared = self.shared();
         let (sender, answer) = oneshot::channel();
         let correlation = shared.outbox().read(read, sender, shared.clock.now())?;

@@ -1,12 +1,12 @@
 //! Remote servers: other clusters whose topics are copied into this one.
 
-use crate::client::Client;
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::client::reading::pick;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::remotes::{ListedRemote, WireRemote};
-use crate::protocol::read::{Answer, Query};
+use crate::Client;
+use crate::completion::Detail;
+use crate::error::RequestError;
+use crate::reading::pick;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::remotes::{ListedRemote, WireRemote};
+use quorate_protocol::read::{Answer, Query};
 
 impl Client {
     /// Adds a remote server and starts to copy its topics, or replaces the one of the same name, whose
@@ -14,6 +14,7 @@ impl Client {
     /// that may become the leader needs the files with the credentials: see `docs/remotes.md`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RemoteServer, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let paris = RemoteServer {
@@ -30,8 +31,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidRemote`](crate::protocol::ErrorCode) if the
-    /// definition is not legal, and with [`ErrorCode::RemoteBranchTaken`](crate::protocol::ErrorCode)
+    /// [`RequestError`]; refused with [`ErrorCode::InvalidRemote`](quorate_protocol::ErrorCode) if the
+    /// definition is not legal, and with [`ErrorCode::RemoteBranchTaken`](quorate_protocol::ErrorCode)
     /// if there are topics in the branch.
     pub async fn put_remote(&self, remote: WireRemote) -> Result<bool, RequestError> {
         let put = ClientCommand::PutRemote(remote);

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::pick;
-use crate::client::Client;
-use crate::client::error::RequestError;
-use crate::clock::milliseconds;
-use crate::protocol::read::security::{
+use crate::Client;
+use crate::error::RequestError;
+use quorate_protocol::read::security::{
     AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage, SecurityChange,
     SecurityRevision, SecurityRules, TokenRequest,
 };
-use crate::protocol::read::{Answer, Level, Query};
+use quorate_protocol::read::{Answer, Level, Query};
+use quorate_runtime::clock::milliseconds;
 
 /// How a script changes the security store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,7 +44,7 @@ impl Client {
     /// all. Returns the new version of the security store. The language is in `docs/security.md`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidScript`](crate::protocol::ErrorCode) and the line and column of
+    /// [`RequestError`]; refused with [`ErrorCode::InvalidScript`](quorate_protocol::ErrorCode) and the line and column of
     /// the first error, or with `ConfigurationConflict` if the store has another version than expected.
     pub async fn change_security(
         &self,
@@ -54,7 +54,7 @@ impl Client {
         let ScriptOptions { replaces, expected, check } = options;
         let mut id = [0; 8];
         // Without random bytes the change has no identifier, and may be refused when it is sent again.
-        let _ = crate::entropy::fill(&mut id);
+        let _ = quorate_runtime::entropy::fill(&mut id);
         let (id, script) = (u64::from_le_bytes(id), script.to_owned());
         let change = SecurityChange { id, script, replaces, expected, check };
         let query = Query::ChangeSecurity(change);

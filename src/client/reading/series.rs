@@ -1,16 +1,16 @@
 //! Time series: append, edit and read events.
 
-use crate::client::Client;
-use crate::client::completion::{Answered, Detail};
-use crate::client::error::RequestError;
-use crate::client::reading::{ReadOptions, pick};
-use crate::client::value::{Value, arguments};
-use crate::domain::id::Index;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::series::range::SeriesQuery;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::series::{TimeSeriesPage, TimeSeriesRead};
-use crate::protocol::read::{Answer, Level, Query};
+use crate::Client;
+use crate::completion::{Answered, Detail};
+use crate::error::RequestError;
+use crate::reading::{ReadOptions, pick};
+use crate::value::{Value, arguments};
+use quorate_model::id::Index;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::series::range::SeriesQuery;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::series::{TimeSeriesPage, TimeSeriesRead};
+use quorate_protocol::read::{Answer, Level, Query};
 
 /// An event that was appended to a time series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,7 @@ impl Client {
     /// and must not be before the time of the newest event; `None` means now.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, SeriesQuery, Specification, TopicType};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let series = Specification::new(TopicType::Double, [("TIME_SERIES", "true")])?;

@@ -1,12 +1,12 @@
 //! Branch mappings: which topics sessions see at a branch.
 
-use crate::client::Client;
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::client::reading::pick;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::session_trees::{ListedMapping, MappingRow};
-use crate::protocol::read::{Answer, Query};
+use crate::Client;
+use crate::completion::Detail;
+use crate::error::RequestError;
+use crate::reading::pick;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
+use quorate_protocol::read::{Answer, Query};
 
 impl Client {
     /// Sets or replaces the mapping of `branch`: at and below it, sessions see the topics of another
@@ -16,6 +16,7 @@ impl Client {
     /// has the rules.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let rows = [("Team is 'blue'", "teams/blue"), ("all", "teams/guests")];
@@ -25,7 +26,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidBranchMapping`](crate::protocol::ErrorCode)
+    /// [`RequestError`]; refused with [`ErrorCode::InvalidBranchMapping`](quorate_protocol::ErrorCode)
     /// and a text that describes the mistake.
     pub async fn put_branch_mapping(
         &self,

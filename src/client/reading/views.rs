@@ -1,12 +1,12 @@
 //! Topic views: rules that derive reference topics from source topics and keep them up to date.
 
 use super::pick;
-use crate::client::Client;
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::views::{ListedView, TopicExplanation, ViewPreview, ViewTrial};
-use crate::protocol::read::{Answer, Level, Query};
+use crate::Client;
+use crate::completion::Detail;
+use crate::error::RequestError;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::views::{ListedView, TopicExplanation, ViewPreview, ViewTrial};
+use quorate_protocol::read::{Answer, Level, Query};
 
 impl Client {
     /// Adds a topic view, or replaces the one of the same name, which keeps its precedence. Returns
@@ -15,6 +15,7 @@ impl Client {
     /// `docs/views.md`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// client.put_view("delays", "map ?flights// to delays/<path(1)> as <value(/delay)>").await?;
@@ -23,7 +24,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidView`](crate::protocol::ErrorCode) and the place of the first
+    /// [`RequestError`]; refused with [`ErrorCode::InvalidView`](quorate_protocol::ErrorCode) and the place of the first
     /// error.
     pub async fn put_view(&self, name: &str, specification: &str) -> Result<bool, RequestError> {
         let (name, specification) = (name.to_owned(), specification.to_owned());

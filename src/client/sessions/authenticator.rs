@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::client::error::RequestError;
-use crate::client::reading::pick;
-use crate::client::sessions::locks::SessionLock;
-use crate::client::{Client, ReadLevel as Level};
-use crate::protocol::command::LockScope;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::authentication::{
+use crate::error::RequestError;
+use crate::reading::pick;
+use crate::sessions::locks::SessionLock;
+use crate::{Client, ReadLevel as Level};
+use quorate_protocol::command::LockScope;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::authentication::{
     Allowance, CredentialsDecision, CredentialsVerdict, CredentialsWait, ShownCredentials,
 };
-use crate::protocol::read::{Answer, Query};
+use quorate_protocol::read::{Answer, Query};
 
 /// How long a node waits for credentials before it answers that there are none.
 const WAIT: Duration = Duration::from_secs(4);
@@ -52,6 +52,7 @@ impl Client {
     /// `REGISTER_HANDLER`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Allowance, Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let mut authenticator = client.authenticator("staff").await?;

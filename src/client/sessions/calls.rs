@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use tokio::sync::mpsc;
 
-use crate::client::outbox::Outbox;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::ClientMessage;
-use crate::protocol::read::requests::{CallAnswer, HandlerPurpose, RequestCall, SessionCall};
+use crate::outbox::Outbox;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::ClientMessage;
+use quorate_protocol::read::requests::{CallAnswer, HandlerPurpose, RequestCall, SessionCall};
 
 /// Limit of calls that wait for one receiver. A node never has more unanswered calls to one client.
 const WAITING_MAX: usize = 256;
@@ -17,7 +17,7 @@ pub(super) type Place = (Option<HandlerPurpose>, String);
 
 /// The receivers of calls, by place.
 #[derive(Debug, Default)]
-pub(in crate::client) struct CallReceivers(BTreeMap<Place, CallReceiver>);
+pub(crate) struct CallReceivers(BTreeMap<Place, CallReceiver>);
 
 #[derive(Debug)]
 struct CallReceiver {
@@ -42,7 +42,7 @@ impl CallReceivers {
     }
 
     /// Whether the client has no receiver, and so expects no calls.
-    pub(in crate::client) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -52,13 +52,13 @@ impl CallReceivers {
     }
 
     /// The session is over: every receiver learns of it.
-    pub(in crate::client) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.0.clear();
     }
 
     /// Passes a call to its receiver. Returns the answer to send at once, or `None` if the receiver
     /// will answer.
-    pub(in crate::client) fn take(&self, call: u64, asked: SessionCall) -> Option<CallAnswer> {
+    pub(crate) fn take(&self, call: u64, asked: SessionCall) -> Option<CallAnswer> {
         let (receiver, received) = match &asked {
             SessionCall::Request(request) => {
                 let Some(receiver) = self.of_request(request) else {
@@ -98,7 +98,7 @@ impl CallReceivers {
 
 impl Outbox {
     /// Writes the answer to a call. It is not stored: a call is over when its connection is.
-    pub(in crate::client) fn answer_call(&mut self, call: u64, answer: CallAnswer) {
+    pub(crate) fn answer_call(&mut self, call: u64, answer: CallAnswer) {
         self.send_once(&ClientMessage::CallAnswer { call, answer });
     }
 }
@@ -106,8 +106,8 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::SessionId;
-    use crate::protocol::topic::WireValue;
+    use quorate_model::id::SessionId;
+    use quorate_protocol::topic::WireValue;
 
     fn request(path: &str, handler: Option<&str>, value_type: TopicType) -> SessionCall {
         SessionCall::Request(RequestCall {

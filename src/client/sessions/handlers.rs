@@ -6,21 +6,21 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use super::calls::Place;
-use crate::client::error::RequestError;
-use crate::client::reading::pick;
-use crate::client::shared::Shared;
-use crate::client::value::{Value, arguments};
-use crate::client::{Client, ReadLevel as Level};
-use crate::domain::id::SessionId;
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::requests::{
+use crate::error::RequestError;
+use crate::reading::pick;
+use crate::shared::Shared;
+use crate::value::{Value, arguments};
+use crate::{Client, ReadLevel as Level};
+use quorate_model::id::SessionId;
+use quorate_model::limits::VALUE_BYTES_MAX;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::requests::{
     CallAnswer, HandlerKey, HandlerPurpose, ListedHandler, MissingTopics, RequestCall, SessionCall,
 };
-use crate::protocol::read::{Answer, Query};
+use quorate_protocol::read::{Answer, Query};
 
 /// Characters of a reason that are sent.
 const REASON_LETTERS_MAX: usize = 1_024;
@@ -85,6 +85,7 @@ impl Client {
     /// most specific path gets it. Needs the permission `REGISTER_HANDLER`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, HandlerOptions, RequestError, Value};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let mut requests = client.handle_requests("echo", HandlerOptions::default()).await?;

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::client::reading::pick;
-use crate::client::value::arguments;
-use crate::client::{Client, ReadLevel as Level};
-use crate::domain::id::Index;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::command::{ClientCommand, LockScope};
-use crate::protocol::read::{Answer, ListedLock, LockWait, Query};
-use crate::protocol::topic::ConstraintNode;
+use crate::completion::Detail;
+use crate::error::RequestError;
+use crate::reading::pick;
+use crate::value::arguments;
+use crate::{Client, ReadLevel as Level};
+use quorate_model::id::Index;
+use quorate_model::topic::path::TopicPath;
+use quorate_protocol::command::{ClientCommand, LockScope};
+use quorate_protocol::read::{Answer, ListedLock, LockWait, Query};
+use quorate_protocol::topic::ConstraintNode;
 
 /// How long a node waits for a lock before it answers that another session holds it.
 const WAIT: Duration = Duration::from_secs(5);
@@ -111,6 +111,7 @@ impl Client {
     /// in which they have asked for it, and so do the callers of one client. Dropping the future ends the wait.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, LockScope, RequestError, SetTopic, TopicPath, Value};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let lock = client.lock("jobs/report", LockScope::Session).await?;

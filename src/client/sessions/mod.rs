@@ -1,24 +1,24 @@
 //! Other sessions of the cluster: listing, watching, changing and ending them. The submodules have
 //! locks, wills, requests and handlers.
 
-pub(in crate::client) mod authenticator;
-pub(in crate::client) mod calls;
-pub(in crate::client) mod handlers;
-pub(in crate::client) mod locks;
-pub(in crate::client) mod requests;
+pub(crate) mod authenticator;
+pub(crate) mod calls;
+pub(crate) mod handlers;
+pub(crate) mod locks;
+pub(crate) mod requests;
 mod wills;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::client::completion::Detail;
-use crate::client::error::RequestError;
-use crate::client::reading::{ReadOptions, pick};
-use crate::client::{Client, ReadLevel as Level};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::protocol::command::{ClientCommand, SessionControl};
-use crate::protocol::read::{
+use crate::completion::Detail;
+use crate::error::RequestError;
+use crate::reading::{ReadOptions, pick};
+use crate::{Client, ReadLevel as Level};
+use quorate_model::id::{Index, Position, SessionId};
+use quorate_model::limits::PAGE_ITEMS_MAX;
+use quorate_protocol::command::{ClientCommand, SessionControl};
+use quorate_protocol::read::{
     Answer, ListedSession, Query, SessionEvent, SessionEventPage, SessionPage,
 };
 
@@ -246,7 +246,7 @@ impl SessionWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::read::{SessionChanged, SessionInfo};
+    use quorate_protocol::read::{SessionChanged, SessionInfo};
 
     #[test]
     fn an_event_that_the_listing_shows_is_left_out() {

@@ -8,18 +8,18 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::time::Instant;
 
-use crate::client::error::RequestError;
-use crate::client::outbox::read_refusal;
-use crate::client::reading::pick;
-use crate::client::value::{Value, arguments};
-use crate::client::{Client, ReadLevel as Level};
-use crate::clock::milliseconds;
-use crate::domain::id::SessionId;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::requests::{RecipientsQuery, SendRequest};
-use crate::protocol::read::{Answer, Query, Read};
+use crate::error::RequestError;
+use crate::outbox::read_refusal;
+use crate::reading::pick;
+use crate::value::{Value, arguments};
+use crate::{Client, ReadLevel as Level};
+use quorate_model::id::SessionId;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::requests::{RecipientsQuery, SendRequest};
+use quorate_protocol::read::{Answer, Query, Read};
+use quorate_runtime::clock::milliseconds;
 
 /// The default time limit of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub struct RequestOptions {
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    pub(in crate::client) path: TopicPath,
+    pub(crate) path: TopicPath,
     value_type: Option<TopicType>,
     bytes: Option<Bytes>,
 }
@@ -89,6 +89,7 @@ impl Client {
     /// answer.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let answer = client.request("echo", "hello").await?;

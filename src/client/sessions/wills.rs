@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::client::error::RequestError;
-use crate::client::value::{Value, arguments};
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::command::{ClientCommand, WireWill};
+use crate::Client;
+use crate::error::RequestError;
+use crate::value::{Value, arguments};
+use quorate_model::topic::path::TopicPath;
+use quorate_protocol::command::{ClientCommand, WireWill};
 
 impl Client {
     /// Sets or replaces the session's will. The cluster publishes this value when the client has been

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::domain::topic::headers::Headers;
-use crate::protocol::handshake::NodeAddress;
-use crate::supervisor::Supervisor;
-use crate::transport::Connection;
+use quorate_model::topic::headers::Headers;
+use quorate_protocol::handshake::NodeAddress;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_transport::Connection;
 
 /// One conversation in progress.
 struct Conversation {
@@ -354,7 +354,8 @@ fn check_hello(hello: &Hello, words: &mut Words<'_>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn this_client_does_what_a_right_one_does() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/protocol/conversations");
+    let folder =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/protocol/conversations");
     let mut files: Vec<_> =
         std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();

@@ -1,7 +1,7 @@
 //! Event streams: initial values, resets, selections, and programs that read them late.
 
 use super::*;
-use crate::protocol::read::{Fetch, Row};
+use quorate_protocol::read::{Fetch, Row};
 
 /// A client of one node that keeps few events for its program.
 async fn client_with_a_short_queue() -> (Node, Client, ServedClient) {

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::domain::id::{Position, TopicId};
-use crate::protocol::command::ClientCommand;
-use crate::protocol::delivery::{BulkMessage, BulkPurpose, Event as Wire, UnsubscribeReason};
-use crate::protocol::handshake::{Hello, ResetReason, StartFrom, Verdict};
-use crate::protocol::read::{Answer, Level};
-use crate::protocol::record::Target;
-use crate::protocol::{ClientMessage, ErrorCode, ServerMessage};
+use quorate_model::id::{Position, TopicId};
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::delivery::{BulkMessage, BulkPurpose, Event as Wire, UnsubscribeReason};
+use quorate_protocol::handshake::{Hello, ResetReason, StartFrom, Verdict};
+use quorate_protocol::read::{Answer, Level};
+use quorate_protocol::record::Target;
+use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage};
 use scripted_node::*;
 
 const TARGET: Target = Target::Topic(TopicId(7));

@@ -1,7 +1,7 @@
 //! A client leaves its node for another one, and continues there or learns that its session has ended.
 
 use super::*;
-use crate::transport::CloseCode;
+use quorate_transport::CloseCode;
 
 #[tokio::test]
 async fn unanswered_commands_are_sent_again_to_the_next_node_once() {
@@ -32,7 +32,7 @@ async fn unanswered_commands_are_sent_again_to_the_next_node_once() {
     let late = update(&client).await;
     assert_eq!(served.numbers(1).await, [6]);
     served.done(3, 2).await;
-    let topic = crate::protocol::server_message::Reply::Topic { topic: TopicId(8), created: true };
+    let topic = quorate_protocol::server_message::Reply::Topic { topic: TopicId(8), created: true };
     served.send(ServerMessage::Reply { request: 5, index: Index::new(5, 0), reply: topic }).await;
     served.done(6, 1).await;
     let mut indices = Vec::new();

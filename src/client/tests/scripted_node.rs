@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::client::{ClientConfig, Patience};
-use crate::domain::id::{ClusterId, Index, Lineage, Position, SessionId, TopicId};
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::delivery::{
+use crate::{ClientConfig, Patience};
+use quorate_model::id::{ClusterId, Index, Lineage, Position, SessionId, TopicId};
+use quorate_model::node::name::NodeName;
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::delivery::{
     BulkBegin, BulkMessage, BulkPurpose, Event, EventMessage, NewValue,
 };
-use crate::protocol::handshake::{
+use quorate_protocol::handshake::{
     Hello, NodeAddress, Refused, ResetReason, SessionLimits, Verdict, Welcome,
 };
-use crate::protocol::read::{Answer, Query, Read, ReadReply};
-use crate::protocol::server_message::{Acknowledged, Acknowledgement};
-use crate::protocol::topic::WireSpecification;
-use crate::protocol::{ClientMessage, ErrorCode, ServerMessage};
-use crate::transport::certificate::{make_ca, make_node};
-use crate::transport::tls::{Authority, Identity, ServerTls};
-use crate::transport::{
+use quorate_protocol::read::{Answer, Query, Read, ReadReply};
+use quorate_protocol::server_message::{Acknowledged, Acknowledgement};
+use quorate_protocol::topic::WireSpecification;
+use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage};
+use quorate_transport::certificate::{make_ca, make_node};
+use quorate_transport::tls::{Authority, Identity, ServerTls};
+use quorate_transport::{
     CloseCode, Connection, Endpoint, EndpointLimits, FrameReceiver, FrameSender, ResetKey,
 };
 

@@ -2,12 +2,12 @@
 
 use std::convert::Infallible;
 
-use crate::client::error::RequestError;
-use crate::client::value::Value;
-use crate::domain::topic::path::TopicPath;
+use crate::error::RequestError;
+use crate::value::Value;
+use quorate_model::topic::path::TopicPath;
 
 /// The path that a call was given.
-pub(in crate::client) fn path(
+pub(crate) fn path(
     path: impl TryInto<TopicPath, Error: Into<RequestError>>,
 ) -> Result<TopicPath, RequestError> {
     path.try_into().map_err(Into::into)

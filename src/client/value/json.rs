@@ -10,13 +10,13 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 
-use crate::client::completion::Answered;
-use crate::client::deliveries::event::{Event, EventStream, Topic};
-use crate::client::error::RequestError;
-use crate::client::reading::FetchedTopic;
-use crate::client::value::{Value, arguments};
-use crate::client::{Client, Response, TopicPath};
-use crate::domain::id::Position;
+use crate::completion::Answered;
+use crate::deliveries::event::{Event, EventStream, Topic};
+use crate::error::RequestError;
+use crate::reading::FetchedTopic;
+use crate::value::{Value, arguments};
+use crate::{Client, Response, TopicPath};
+use quorate_model::id::Position;
 
 /// A value does not fit the application's type, or a type has no JSON form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +54,7 @@ impl Client {
     /// `client.add_topic(path, TopicType::Json)`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// #[derive(serde::Serialize, serde::Deserialize)]
     /// struct Price {
@@ -123,6 +124,7 @@ impl EventStream {
     /// The values of this stream as `T`.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut events = client.subscribe("?sensors//").await?;
@@ -176,7 +178,7 @@ fn error_at(path: &TopicPath, error: &serde_json::Error) -> JsonError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::TopicType;
+    use crate::TopicType;
 
     #[test]
     fn every_value_but_a_binary_one_has_a_json_form() {

@@ -4,14 +4,14 @@ use json_patch::Patch;
 use serde_json::Value as Json;
 
 use super::json::JsonError;
-use crate::client::completion::Answered;
-use crate::client::error::RequestError;
-use crate::client::value::{Value, arguments};
-use crate::client::{Client, ConstraintNode, SetTopic, TopicPath};
-use crate::domain::id::Index;
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::{Fetch, Level};
+use crate::completion::Answered;
+use crate::error::RequestError;
+use crate::value::{Value, arguments};
+use crate::{Client, ConstraintNode, SetTopic, TopicPath};
+use quorate_model::id::Index;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{Fetch, Level};
 
 /// Attempts to change a value that other clients change too.
 const ATTEMPTS_MAX: u32 = 100;
@@ -23,6 +23,7 @@ impl Client {
     /// lose digits that way.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let patch = serde_json::json!([{ "op": "replace", "path": "/bid", "value": 1943.5 }]);

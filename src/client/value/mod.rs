@@ -1,15 +1,15 @@
 //! Typed values, and their conversion to and from the bytes on the wire.
 
-pub(in crate::client) mod arguments;
+pub(crate) mod arguments;
 #[cfg(feature = "json")]
-pub(in crate::client) mod json;
+pub(crate) mod json;
 #[cfg(feature = "json")]
 mod json_patch;
 
 use bytes::Bytes;
 
-use crate::domain::topic::specification::TopicType;
-use crate::protocol::topic::WireValue;
+use quorate_model::topic::specification::TopicType;
+use quorate_protocol::topic::WireValue;
 
 /// A value of a topic or a request. The node checks an update against the topic's type.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -61,7 +61,7 @@ impl Value<'_> {
     }
 
     /// Passes the encoded bytes to `with`; `None` is the null value.
-    pub(in crate::client) fn with_bytes<R>(&self, with: impl FnOnce(Option<&[u8]>) -> R) -> R {
+    pub(crate) fn with_bytes<R>(&self, with: impl FnOnce(Option<&[u8]>) -> R) -> R {
         match self {
             Self::String(text) => with(Some(text.as_bytes())),
             Self::Json(bytes) | Self::Binary(bytes) => with(Some(bytes)),
@@ -72,7 +72,7 @@ impl Value<'_> {
     }
 
     /// Its length in bytes.
-    pub(in crate::client) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::String(text) => text.len(),
             Self::Json(bytes) | Self::Binary(bytes) => bytes.len(),
@@ -81,7 +81,7 @@ impl Value<'_> {
         }
     }
 
-    pub(in crate::client) fn to_wire(self) -> WireValue {
+    pub(crate) fn to_wire(self) -> WireValue {
         let bytes = self.with_bytes(|bytes| bytes.map(Bytes::copy_from_slice));
         WireValue { value_type: self.value_type() as u8, bytes }
     }

@@ -1,29 +1,29 @@
 //! Commands of a client: topics, values, removals.
 
-pub(in crate::client) mod publisher;
-pub(in crate::client) mod update_stream;
+pub(crate) mod publisher;
+pub(crate) mod update_stream;
 
 use bytes::{BufMut, BytesMut};
 use tokio::sync::oneshot;
 
 use self::update_stream::UpdateStream;
-use crate::client::Client;
-use crate::client::completion::{Answered, Detail, Pending, Waiter};
-use crate::client::error::RequestError;
-use crate::client::outbox::{Outbox, weight};
-use crate::client::shared::Shared;
-use crate::client::value::{Value, arguments};
-use crate::domain::id::{Index, TopicId};
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::protocol::ClientMessage;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::frame::{OVERHEAD_BYTES, put_frame};
-use crate::protocol::kind;
-use crate::protocol::record::{self, Target};
-use crate::protocol::topic::{ConstraintNode, WireSpecification};
+use crate::Client;
+use crate::completion::{Answered, Detail, Pending, Waiter};
+use crate::error::RequestError;
+use crate::outbox::{Outbox, weight};
+use crate::shared::Shared;
+use crate::value::{Value, arguments};
+use quorate_model::id::{Index, TopicId};
+use quorate_model::selector::Selector;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::specification::Specification;
+use quorate_model::topic::update_options::UpdateOptions;
+use quorate_protocol::ClientMessage;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::frame::{OVERHEAD_BYTES, put_frame};
+use quorate_protocol::kind;
+use quorate_protocol::record::{self, Target};
+use quorate_protocol::topic::{ConstraintNode, WireSpecification};
 
 /// A topic that was added or looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Client {
     /// Adds a topic, or returns the existing one with the same specification. A [`TopicType`] is a
     /// specification with default properties.
     ///
-    /// [`TopicType`]: crate::client::TopicType
+    /// [`TopicType`]: crate::TopicType
     ///
     /// # Errors
     /// [`RequestError`]; refused with 302 if the topic exists with another specification.
@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// Sets an existing topic and waits for the outcome, at most
-    /// [`Patience::request`](crate::client::Patience::request).
+    /// [`Patience::request`](crate::Patience::request).
     ///
     /// # Errors
     /// [`RequestError`]; refused with 301 if there is no such topic, with 305 if the value is not
@@ -277,16 +277,13 @@ impl Client {
     }
 
     /// Sends a command and waits for its outcome.
-    pub(in crate::client) async fn answer(
-        &self,
-        command: &ClientCommand,
-    ) -> Result<Answered, RequestError> {
+    pub(crate) async fn answer(&self, command: &ClientCommand) -> Result<Answered, RequestError> {
         let pending = self.command(command, None).await?;
         self.answer_of(pending).await
     }
 
     /// Sends a command; one that changes selections names the local stream that it is for, or 0.
-    pub(in crate::client) async fn command(
+    pub(crate) async fn command(
         &self,
         command: &ClientCommand,
         select_for: Option<u64>,
@@ -335,9 +332,9 @@ impl Client {
     }
 
     /// Checks a value's size; returns the places of the window that its update takes.
-    pub(in crate::client) fn admit_value(&self, value: &Value<'_>) -> Result<u32, RequestError> {
+    pub(crate) fn admit_value(&self, value: &Value<'_>) -> Result<u32, RequestError> {
         let bytes = value.len();
-        let bytes_max = crate::domain::limits::VALUE_BYTES_MAX;
+        let bytes_max = quorate_model::limits::VALUE_BYTES_MAX;
         if bytes > bytes_max {
             return Err(RequestError::ValueTooLarge { bytes, bytes_max });
         }
@@ -345,7 +342,7 @@ impl Client {
     }
 
     /// Writes an update for which the caller holds `weight` places of the window.
-    pub(in crate::client) fn write_update(
+    pub(crate) fn write_update(
         &self,
         target: &Target,
         value: &Value<'_>,
@@ -390,7 +387,7 @@ impl Shared {
     }
 
     /// Waits for `weight` places of the window; the command's answer returns them.
-    pub(in crate::client) async fn place(&self, weight: u32) -> Result<(), RequestError> {
+    pub(crate) async fn place(&self, weight: u32) -> Result<(), RequestError> {
         match self.window.places().acquire_many(weight).await {
             Ok(places) => {
                 places.forget();
@@ -401,7 +398,7 @@ impl Shared {
     }
 
     /// As [`place`](Self::place), without waiting.
-    pub(in crate::client) fn try_place(&self, weight: u32) -> Result<(), RequestError> {
+    pub(crate) fn try_place(&self, weight: u32) -> Result<(), RequestError> {
         match self.window.places().try_acquire_many(weight) {
             Ok(places) => {
                 places.forget();
@@ -427,10 +424,10 @@ impl Shared {
     }
 
     /// The error of a call after the session's end.
-    pub(in crate::client) fn over(&self) -> RequestError {
+    pub(crate) fn over(&self) -> RequestError {
         let reason = self.ended();
         RequestError::SessionEnded(
-            reason.unwrap_or_else(|| crate::client::error::SessionEnded::Closed.into()),
+            reason.unwrap_or_else(|| crate::error::SessionEnded::Closed.into()),
         )
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use crate::client::Client;
-use crate::client::completion::{Acknowledgement, Collector, Waiter};
-use crate::client::error::RequestError;
-use crate::client::value::Value;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::protocol::record::Target;
+use crate::Client;
+use crate::completion::{Acknowledgement, Collector, Waiter};
+use crate::error::RequestError;
+use crate::value::Value;
+use quorate_model::topic::update_options::UpdateOptions;
+use quorate_protocol::record::Target;
 
 /// Sends updates; their answers arrive at the [`Acknowledgements`] created with it.
 #[derive(Debug)]
@@ -34,6 +34,7 @@ impl Client {
     /// window applies as well.
     ///
     /// ```no_run
+    /// # mod quorate { pub use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, Value};
     /// # use quorate::protocol::record::Target;
     /// # async fn example(client: Client, target: Target) -> Result<(), RequestError> {

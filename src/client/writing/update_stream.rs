@@ -1,11 +1,11 @@
 //! Update streams: updates of one topic that are valid until it is written in another way.
 
-use crate::client::Client;
-use crate::client::completion::Pending;
-use crate::client::error::RequestError;
-use crate::client::value::Value;
-use crate::domain::id::{StreamId, TopicId};
-use crate::protocol::record::Target;
+use crate::Client;
+use crate::completion::Pending;
+use crate::error::RequestError;
+use crate::value::Value;
+use quorate_model::id::{StreamId, TopicId};
+use quorate_protocol::record::Target;
 
 /// A stream of updates to one topic. It ends when another stream is opened for the topic, or when the
 /// topic is set in another way or removed; every later update through it is refused with 307.
@@ -17,12 +17,7 @@ pub struct UpdateStream {
 }
 
 impl UpdateStream {
-    pub(in crate::client) fn new(
-        client: Client,
-        topic: TopicId,
-        stream: StreamId,
-        created: bool,
-    ) -> Self {
+    pub(crate) fn new(client: Client, topic: TopicId, stream: StreamId, created: bool) -> Self {
         Self { client, target: Target::Stream(topic, stream), created }
     }
 

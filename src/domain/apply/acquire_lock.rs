@@ -3,21 +3,21 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied, authorize_lock};
-use crate::domain::session::locks::{Holder, LockScope, WRITER};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied, authorize_lock};
+use crate::session::locks::{Holder, LockScope, WRITER};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Acquire a lock for the caller's session. If another session holds it, this one may wait: it gets the lock
 /// after those that wait already, and a [`Effect::LockPassed`] says so.
@@ -83,11 +83,7 @@ impl CommandRules for AcquireLock {
 }
 
 impl AcquireLock {
-    pub(in crate::domain) fn apply(
-        &self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(&self, sessions: &mut SessionTable, context: &Context) -> Decision {
         let session = context.origin.session;
         if let Some(branch) = self.name.as_str().strip_prefix(WRITER)
             && TopicPath::parse(branch).map_or(true, |path| path.as_str() != branch)
@@ -135,17 +131,13 @@ pub(super) fn give_up_lock(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{
-        Fixture, ONE, TWO, claim, open, path, plain, string, update,
-    };
-    use crate::domain::command::{
-        CloseSession, Command, DetachSession, ReleaseLock, SetByPath, SetTopic,
-    };
-    use crate::domain::constraint::Constraint;
-    use crate::domain::effect::CloseReason;
-    use crate::domain::id::Index;
-    use crate::domain::limits;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, TWO, claim, open, path, plain, string, update};
+    use crate::command::{CloseSession, Command, DetachSession, ReleaseLock, SetByPath, SetTopic};
+    use crate::constraint::Constraint;
+    use crate::effect::CloseReason;
+    use crate::id::Index;
+    use crate::limits;
+    use crate::topic::specification::TopicType;
 
     const THREE: SessionId = SessionId(3);
 

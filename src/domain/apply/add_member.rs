@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::limits::{MEMBERS_MAX, NODE_NAME_BYTES_MAX};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{NodeId, SessionId};
+use crate::limits::{MEMBERS_MAX, NODE_NAME_BYTES_MAX};
+use crate::node::feature_level::FeatureLevel;
+use crate::node::members::{Member, MemberRole};
+use crate::outcome::{Outcome, Rejection};
+use crate::topic::tree::TopicTree;
 
 /// Identifiers that the log assigns have this bit; those of founders do not.
 const ASSIGNED: u64 = 1 << 63;
@@ -71,7 +71,7 @@ impl InternalRules for AddMember {
 }
 
 impl AddMember {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         configuration: &mut Configuration,
         context: &Context,
@@ -97,8 +97,8 @@ impl AddMember {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::Command;
+    use crate::apply::fixture::Fixture;
+    use crate::command::Command;
 
     fn add(name: &str, nonce: u64, replica: bool) -> Command {
         Command::AddMember(AddMember { name: name.to_owned(), nonce, replica })

@@ -4,20 +4,20 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::add_topic::AddTopic;
-use crate::domain::command::archive::{Packed, SpecificationV1, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, SpecificationV1, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::tree::TopicTree;
 
 /// Add the topic of a message, unless there is one at its path.
 #[derive(Debug, Clone, PartialEq)]
@@ -86,7 +86,7 @@ impl AddMessageTopic {
         }
     }
 
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,

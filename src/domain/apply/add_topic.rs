@@ -3,23 +3,24 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, SpecificationV1, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{SessionId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::removal::RemovalPolicy;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, SpecificationV1, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{SessionId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::removal::RemovalPolicy;
+use crate::removal::pass;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
 
 /// Add a topic: created, or there already with an equal specification.
 #[derive(Debug, Clone, PartialEq)]
@@ -74,7 +75,7 @@ impl CommandRules for AddTopic {
 }
 
 impl AddTopic {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -118,7 +119,8 @@ pub(super) fn add(
         // Older members remove all that a policy names.
         let is_recorded = policy.target().is_some() && context.feature_level >= FeatureLevel::VIEWS;
         let author = sessions.get(session).filter(|_| is_recorded);
-        let record = policy.first_record(session, author, context.index, context.log_time_ms);
+        let record =
+            pass::first_record(&policy, session, author, context.index, context.log_time_ms);
         topics.removals_mut().insert(id, record);
     }
     effects.push(Effect::TopicAdded(info));
@@ -149,11 +151,11 @@ fn policy_of(specification: &Specification) -> Option<RemovalPolicy> {
 mod tests {
     use std::sync::Arc;
 
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, plain, with};
-    use crate::domain::command::{AddTopic, Command, RemoveTopics};
-    use crate::domain::effect::Effect;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::{Specification, TopicType};
+    use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, with};
+    use crate::command::{AddTopic, Command, RemoveTopics};
+    use crate::effect::Effect;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::{Specification, TopicType};
 
     fn add(at: &str, specification: Specification) -> Command {
         Command::AddTopic(AddTopic { path: path(at), specification })

@@ -6,22 +6,22 @@ use rkyv::{Archive, Serialize};
 use super::publish::{
     Appending, append, check_is_written, check_value, check_writer, least_time_ms,
 };
-use crate::domain::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::TypedValue;
+use crate::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Rejection;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::TypedValue;
 
 /// Append an event to a time series. Answered with its sequence and time.
 #[derive(Debug, Clone, PartialEq)]
@@ -83,7 +83,7 @@ impl CommandRules for AppendEvent {
 }
 
 impl AppendEvent {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -124,16 +124,16 @@ pub(super) fn time_series<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{
+    use crate::apply::fixture::{
         Fixture, ONE, TWO, json, null, path, plain, set, string, update, with,
     };
-    use crate::domain::command::{AddTopic, AnyUpdate, Command, SetByPath, UpdateWith};
-    use crate::domain::effect::Effect;
-    use crate::domain::id::TopicId;
-    use crate::domain::limits::{HEADERS_BYTES_MAX, SERIES_HEADERS_BYTES_MAX, VALUE_BYTES_MAX};
-    use crate::domain::outcome::Outcome;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::update_options::UpdateOptions;
+    use crate::command::{AddTopic, AnyUpdate, Command, SetByPath, UpdateWith};
+    use crate::effect::Effect;
+    use crate::id::TopicId;
+    use crate::limits::{HEADERS_BYTES_MAX, SERIES_HEADERS_BYTES_MAX, VALUE_BYTES_MAX};
+    use crate::outcome::Outcome;
+    use crate::topic::specification::TopicType;
+    use crate::topic::update_options::UpdateOptions;
 
     fn series(fixture: &mut Fixture, properties: &[(&str, &str)]) -> TopicId {
         let properties = [&[("TIME_SERIES", "true")], properties].concat();

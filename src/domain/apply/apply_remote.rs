@@ -5,28 +5,26 @@ use rkyv::{Archive, Serialize};
 
 use super::add_topic;
 use super::publish::{Publication, check_value, publish_with};
-use crate::domain::command::archive::{
-    Packed, SpecificationV1, StoredCommand, ValueV1, access, pack,
-};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{Index, Lineage, Position, SessionId, TopicId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::tree::remotes::{SourcePosition, TOPICS_MAX};
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::command::archive::{Packed, SpecificationV1, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{Index, Lineage, Position, SessionId, TopicId};
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
+use crate::topic::tree::remotes::{SourcePosition, TOPICS_MAX};
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// One step of the link to a remote server. It is applied only if it is the next one of the newest run of the link: a
 /// leader that continues the link of another one, or sends a step again, changes nothing twice.
@@ -35,7 +33,7 @@ pub struct ApplyRemote {
     pub name: String,
     /// The command that has put its definition.
     pub put: Index,
-    /// Its number, as [`Remote::steps`](crate::domain::topic::tree::remotes::Remote::steps) counts them, or
+    /// Its number, as [`Remote::steps`](crate::topic::tree::remotes::Remote::steps) counts them, or
     /// [`BEGIN`](Self::BEGIN).
     pub step: u64,
     /// How far its topics are copied after this step; none: its present topics have not all been copied.
@@ -249,7 +247,7 @@ impl ApplyRemote {
     /// the beginning of their run had been applied, and the indices of later entries are higher than all their numbers.
     pub const BEGIN: u64 = u64::MAX;
 
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -330,14 +328,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::domain::apply::fixture::{
+    use crate::apply::fixture::{
         Fixture, ONE, TWO, opening, path, plain, set, string, update, with,
     };
-    use crate::domain::command::{
+    use crate::command::{
         AddTopic, Command, OpenSession, PutRemote, PutView, RemoveRemote, RemoveTopics,
     };
-    use crate::domain::machine::{Machine, invariants};
-    use crate::domain::topic::specification::TopicType;
+    use crate::machine::{Machine, invariants};
+    use crate::topic::specification::TopicType;
 
     /// A cluster that copies `paris` to `r/p`.
     fn fixture() -> (Fixture, Index) {

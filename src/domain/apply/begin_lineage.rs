@@ -3,17 +3,17 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::configuration::{ClusterIdentity, Configuration};
-use crate::domain::context::{Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{Lineage, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::configuration::{ClusterIdentity, Configuration};
+use crate::context::{Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{Lineage, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::topic::tree::TopicTree;
 
 /// Begin a new lineage: committed entries were lost, so positions may name others than before.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,7 +55,7 @@ impl InternalRules for BeginLineage {
 }
 
 impl BeginLineage {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         configuration: &mut Configuration,
         effects: &mut Effects<'_>,
@@ -76,9 +76,9 @@ impl BeginLineage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::{BootstrapCluster, Command};
-    use crate::domain::id::ClusterId;
+    use crate::apply::fixture::Fixture;
+    use crate::command::{BootstrapCluster, Command};
+    use crate::id::ClusterId;
 
     #[test]
     fn positions_belong_to_the_newest() {

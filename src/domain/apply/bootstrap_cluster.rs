@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::{ADMINISTRATOR, ClusterIdentity, Configuration};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{ClusterId, Lineage, NodeId, SessionId};
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::script::AnonymousPolicy;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::{ADMINISTRATOR, ClusterIdentity, Configuration};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{ClusterId, Lineage, NodeId, SessionId};
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::node::members::{Member, MemberRole};
+use crate::outcome::{Outcome, Rejection};
+use crate::security::script::AnonymousPolicy;
+use crate::topic::tree::TopicTree;
 
 /// Bootstrap the cluster: the first command of its log.
 #[derive(Debug, Clone, PartialEq)]
@@ -155,7 +155,7 @@ impl InternalRules for BootstrapCluster {
 }
 
 impl BootstrapCluster {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         configuration: &mut Configuration,
         context: &Context,
@@ -193,9 +193,9 @@ impl BootstrapCluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::Command;
-    use crate::domain::id::{ClusterId, Lineage};
+    use crate::apply::fixture::Fixture;
+    use crate::command::Command;
+    use crate::id::{ClusterId, Lineage};
 
     fn voter(name: &str) -> Member {
         Member { name: name.to_owned(), nonce: 5, role: MemberRole::Voter }

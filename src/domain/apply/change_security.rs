@@ -7,26 +7,26 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::withdraw::{all_concerned, withdraw};
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, ControlSessions, Sender, SessionControl};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::security::revisions::Revision;
-use crate::domain::security::store::SecurityStore;
-use crate::domain::session::profile::ProfileChange;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, ControlSessions, Sender, SessionControl};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::security::revisions::Revision;
+use crate::security::store::SecurityStore;
+use crate::session::profile::ProfileChange;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Change who may connect and who may do what, by a script that its host has checked against the expected version.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,9 +40,9 @@ pub struct ChangeSecurity {
     pub principal: String,
     /// From which address; empty if it is not known.
     pub address: String,
-    /// In [the language of scripts](crate::domain::security::script), passwords as hashes.
+    /// In [the language of scripts](crate::security::script), passwords as hashes.
     pub script: String,
-    /// See [`Command::asked_by`](crate::domain::command::Command::asked_by).
+    /// See [`Command::asked_by`](crate::command::Command::asked_by).
     pub asked_by: Option<SessionId>,
 }
 
@@ -152,7 +152,7 @@ impl CommandRules for ChangeSecurity {
 }
 
 impl ChangeSecurity {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &TopicTree,
         sessions: &mut SessionTable,
@@ -261,9 +261,9 @@ struct Followers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE};
-    use crate::domain::command::{Command, SetWill};
-    use crate::domain::security::permission::PathPermission;
+    use crate::apply::fixture::{Fixture, ONE};
+    use crate::command::{Command, SetWill};
+    use crate::security::permission::PathPermission;
 
     fn change(expected: u64, script: &str) -> Command {
         let script = script.to_owned();

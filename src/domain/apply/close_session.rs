@@ -4,21 +4,21 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::acquire_lock::give_up_locks;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::{CloseReason, Effect, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::locks::LockScope;
-use crate::domain::session::state::{SessionInput, Transition};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::{CloseReason, Effect, SessionChange};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::locks::LockScope;
+use crate::session::state::{SessionInput, Transition};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// End a session, at its own request or the cluster's.
 #[derive(Debug, Clone, PartialEq)]
@@ -76,7 +76,7 @@ impl CommandRules for CloseSession {
 }
 
 impl CloseSession {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -122,8 +122,8 @@ pub(super) fn end(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, TWO, session_changes};
-    use crate::domain::command::{Command, DetachSession};
+    use crate::apply::fixture::{Fixture, NODE, ONE, TWO, session_changes};
+    use crate::command::{Command, DetachSession};
 
     fn close(session: SessionId) -> Command {
         Command::CloseSession(CloseSession { session, reason: CloseReason::ByClient })

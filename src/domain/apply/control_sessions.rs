@@ -9,28 +9,28 @@ use rkyv::{Archive, Serialize};
 use super::close_session::end;
 use super::select::rejection;
 use super::withdraw::withdraw;
-use crate::domain::command::archive::{Packed, PairV1, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Decision, Effects};
-use crate::domain::effect::{CloseReason, Effect, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::selector::{Selection, Selector};
-use crate::domain::session::profile::ProfileChange;
-use crate::domain::session::record::Session;
-use crate::domain::session::state::SessionInput;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Decision, Effects};
+use crate::effect::{CloseReason, Effect, SessionChange};
+use crate::id::SessionId;
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::selector::{Selection, Selector};
+use crate::session::profile::ProfileChange;
+use crate::session::record::Session;
+use crate::session::state::SessionInput;
+use crate::session::table::SessionTable;
+use crate::topic::path_range::PathRange;
+use crate::topic::tree::TopicTree;
 
 /// End or change sessions, whichever nodes serve them. Its outcome counts those that it ended or changed:
 /// sessions that have ended before, or are as the change wants them, do not count.
@@ -224,7 +224,7 @@ impl CommandRules for ControlSessions {
 }
 
 impl ControlSessions {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &TopicTree,
         sessions: &mut SessionTable,
@@ -346,10 +346,10 @@ impl ControlSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, session_changes};
-    use crate::domain::command::{Command, ReleaseLock, Select};
-    use crate::domain::id::Origin;
-    use crate::domain::limits;
+    use crate::apply::fixture::{Fixture, ONE, TWO, path, session_changes};
+    use crate::command::{Command, ReleaseLock, Select};
+    use crate::id::Origin;
+    use crate::limits;
 
     fn control(sessions: &[SessionId], control: SessionControl) -> Command {
         let sessions = sessions.iter().copied().collect();

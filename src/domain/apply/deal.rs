@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::domain::configuration::Configuration;
-use crate::domain::effect::{Effect, Event};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::messaging::shares::{Member, Readiness};
-use crate::domain::session::table::SessionTable;
+use crate::configuration::Configuration;
+use crate::effect::{Effect, Event};
+use crate::security::permission::PathPermission;
+use crate::security::rights::KnownRights;
+use crate::session::messaging::shares::{Member, Readiness};
+use crate::session::table::SessionTable;
 
-pub(in crate::domain) fn deal(
+pub(crate) fn deal(
     events: &mut [Event],
     sessions: &SessionTable,
     configuration: &Configuration,

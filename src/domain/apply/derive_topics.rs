@@ -3,22 +3,22 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::views::ViewTable;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::topic::tree::TopicTree;
+use crate::views::ViewTable;
 
 /// Continue what earlier commands have left to do for topic views: to apply new ones to topics that are there, to remove
 /// the topics of removed ones, and to follow changes that were too much for one command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeriveTopics {
-    /// How much, in the units of [`VIEW_WORK_MAX`](crate::domain::limits::VIEW_WORK_MAX), which is the most.
+    /// How much, in the units of [`VIEW_WORK_MAX`](crate::limits::VIEW_WORK_MAX), which is the most.
     pub work: u32,
 }
 
@@ -56,7 +56,7 @@ impl InternalRules for DeriveTopics {
 
 impl DeriveTopics {
     /// Says whether there is something to do. The work itself follows every command.
-    pub(in crate::domain) fn apply(&self, views: &ViewTable, context: &Context) -> Decision {
+    pub(crate) fn apply(&self, views: &ViewTable, context: &Context) -> Decision {
         match views.has_work_at(context.log_time_ms) {
             true => Ok(Outcome::Done),
             false => Ok(Outcome::Unchanged),

@@ -4,19 +4,19 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::acquire_lock::give_up_locks;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::{Effect, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::locks::LockScope;
-use crate::domain::session::state::{SessionInput, Transition};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::{Effect, SessionChange};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::locks::LockScope;
+use crate::session::state::{SessionInput, Transition};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Detach a session whose client is gone.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,7 +61,7 @@ impl InternalRules for DetachSession {
 }
 
 impl DetachSession {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -95,8 +95,8 @@ pub(super) fn detach(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, session_changes};
-    use crate::domain::command::Command;
+    use crate::apply::fixture::{Fixture, NODE, ONE, session_changes};
+    use crate::command::Command;
 
     #[test]
     fn it_detaches_in_log_time_once() {

@@ -5,23 +5,23 @@ use rkyv::{Archive, Serialize};
 
 use super::append_event::time_series;
 use super::publish::{Appending, append, check_value, check_writer};
-use crate::domain::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::TypedValue;
+use crate::command::archive::{Packed, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Rejection;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::rights::KnownRights;
+use crate::session::table::SessionTable;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::TypedValue;
 
 /// Edit an event of a time series. Answered with the sequence and time of the edit.
 #[derive(Debug, Clone, PartialEq)]
@@ -83,7 +83,7 @@ impl CommandRules for EditEvent {
 
 impl EditEvent {
     /// Without `rights` the sender may edit nothing.
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -121,12 +121,12 @@ impl EditEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, opening, path, string, update, with};
-    use crate::domain::command::{ChangeSecurity, Command, OpenSession};
-    use crate::domain::effect::Effect;
-    use crate::domain::id::Origin;
-    use crate::domain::outcome::Outcome;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, opening, path, string, update, with};
+    use crate::command::{ChangeSecurity, Command, OpenSession};
+    use crate::effect::Effect;
+    use crate::id::Origin;
+    use crate::outcome::Outcome;
+    use crate::topic::specification::TopicType;
 
     const EDITOR: SessionId = SessionId(7);
 

@@ -6,20 +6,20 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::close_session::end;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::SessionId;
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::record::Session;
-use crate::domain::session::state::SessionInput;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::CloseReason;
+use crate::id::SessionId;
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::record::Session;
+use crate::session::state::SessionInput;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// End detached sessions whose reconnect timeout has run out in log time.
 #[derive(Debug, Clone, PartialEq)]
@@ -64,7 +64,7 @@ impl InternalRules for ExpireSessions {
 }
 
 impl ExpireSessions {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -90,9 +90,9 @@ impl ExpireSessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, claim, open, session_changes};
-    use crate::domain::command::{Command, DetachSession};
-    use crate::domain::effect::SessionChange;
+    use crate::apply::fixture::{Fixture, ONE, TWO, claim, open, session_changes};
+    use crate::command::{Command, DetachSession};
+    use crate::effect::SessionChange;
 
     fn expire(sessions: &[SessionId]) -> Command {
         Command::ExpireSessions(ExpireSessions { sessions: sessions.to_vec() })

@@ -5,36 +5,36 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{
+use crate::command::entry::{Payload, Proposal};
+use crate::command::{
     AddMember, AddTopic, Command, MoveSession, NodeStarted, OpenSession, SetTopic, Update,
 };
-use crate::domain::constraint::Constraint;
-use crate::domain::effect::{Effect, SessionChange};
-use crate::domain::id::{NodeId, Origin, SessionId, TopicId};
-use crate::domain::machine::{Answered, Machine, invariants};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::session::interests::Selected;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::value::TypedValue;
+use crate::constraint::Constraint;
+use crate::effect::{Effect, SessionChange};
+use crate::id::{NodeId, Origin, SessionId, TopicId};
+use crate::machine::{Answered, Machine, invariants};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::session::interests::Selected;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::value::TypedValue;
 
-pub(in crate::domain) const ONE: SessionId = SessionId(1);
-pub(in crate::domain) const TWO: SessionId = SessionId(2);
-pub(in crate::domain) const NODE: NodeId = NodeId(11);
+pub(crate) const ONE: SessionId = SessionId(1);
+pub(crate) const TWO: SessionId = SessionId(2);
+pub(crate) const NODE: NodeId = NodeId(11);
 
 /// A machine and the place of the next entry.
 #[derive(Debug, Clone)]
-pub(in crate::domain) struct Fixture {
-    pub(in crate::domain) machine: Machine,
-    pub(in crate::domain) entry: u64,
-    pub(in crate::domain) log_time_ms: u64,
+pub(crate) struct Fixture {
+    pub(crate) machine: Machine,
+    pub(crate) entry: u64,
+    pub(crate) log_time_ms: u64,
 }
 
 impl Fixture {
     /// Sessions [`ONE`] and [`TWO`] are open on [`NODE`].
-    pub(in crate::domain) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut fixture = Self::empty();
         for session in [ONE, TWO] {
             assert_eq!(fixture.cluster(open(session)).0, Outcome::Session { epoch: 1 });
@@ -42,17 +42,17 @@ impl Fixture {
         fixture
     }
 
-    pub(in crate::domain) fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self { machine: Machine::new(), entry: 0, log_time_ms: 1_000 }
     }
 
     /// Sessions as in [`Self::new`], in a cluster whose members read everything.
-    pub(in crate::domain) fn newest() -> Self {
+    pub(crate) fn newest() -> Self {
         Self::of_level(FeatureLevel::NEWEST)
     }
 
     /// Sessions as in [`Self::new`], in a cluster of this feature level.
-    pub(in crate::domain) fn of_level(feature_level: FeatureLevel) -> Self {
+    pub(crate) fn of_level(feature_level: FeatureLevel) -> Self {
         let mut fixture = Self::new();
         let add = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
         fixture.cluster(Command::AddMember(add));
@@ -65,24 +65,20 @@ impl Fixture {
     }
 
     /// The next command of a session, sent as its host would.
-    pub(in crate::domain) fn send(
-        &mut self,
-        session: SessionId,
-        command: Command,
-    ) -> (Outcome, Vec<Effect>) {
+    pub(crate) fn send(&mut self, session: SessionId, command: Command) -> (Outcome, Vec<Effect>) {
         let origin = self.origin(session);
         let (answered, effects) = self.propose(origin, command.encode());
         (answered.outcome, effects)
     }
 
     /// A command of the cluster.
-    pub(in crate::domain) fn cluster(&mut self, command: Command) -> (Outcome, Vec<Effect>) {
+    pub(crate) fn cluster(&mut self, command: Command) -> (Outcome, Vec<Effect>) {
         let (answered, effects) = self.propose(Origin::default(), command.encode());
         (answered.outcome, effects)
     }
 
     /// The origin of a session's next command.
-    pub(in crate::domain) fn origin(&self, session: SessionId) -> Origin {
+    pub(crate) fn origin(&self, session: SessionId) -> Origin {
         let known = self.machine.session(session);
         Origin {
             session,
@@ -94,11 +90,7 @@ impl Fixture {
     }
 
     /// One entry with one command; checks what any entry must keep true.
-    pub(in crate::domain) fn propose(
-        &mut self,
-        origin: Origin,
-        command: Bytes,
-    ) -> (Answered, Vec<Effect>) {
+    pub(crate) fn propose(&mut self, origin: Origin, command: Bytes) -> (Answered, Vec<Effect>) {
         self.entry += 1;
         let (before, hash) = (self.machine.clone(), self.machine.hash());
         let payload = Payload {
@@ -127,7 +119,7 @@ impl Fixture {
 
     /// One entry with many commands of the cluster or of a session, without the checks that cost a
     /// walk over everything; every one must succeed.
-    pub(in crate::domain) fn send_all(
+    pub(crate) fn send_all(
         &mut self,
         session: SessionId,
         commands: impl IntoIterator<Item = Command>,
@@ -150,7 +142,7 @@ impl Fixture {
     }
 
     /// The selections and listeners of a session before these effects, computed as a resume does.
-    pub(in crate::domain) fn undone(&self, session: SessionId, effects: &[Effect]) -> Selected {
+    pub(crate) fn undone(&self, session: SessionId, effects: &[Effect]) -> Selected {
         let mut selected = self.machine.session(session).unwrap().selected();
         for effect in effects.iter().rev() {
             let Effect::SelectionsChanged { change, .. } = effect else { panic!("{effect:?}") };
@@ -160,7 +152,7 @@ impl Fixture {
     }
 
     /// Adds a topic as session [`ONE`].
-    pub(in crate::domain) fn add(&mut self, at: &str, specification: Specification) -> TopicId {
+    pub(crate) fn add(&mut self, at: &str, specification: Specification) -> TopicId {
         let (outcome, _) =
             self.send(ONE, Command::AddTopic(AddTopic { path: path(at), specification }));
         let Outcome::Topic { id, created: true } = outcome else { panic!("{outcome:?}") };
@@ -168,19 +160,19 @@ impl Fixture {
     }
 
     /// The text of a topic's value.
-    pub(in crate::domain) fn text(&self, topic: TopicId) -> Option<String> {
+    pub(crate) fn text(&self, topic: TopicId) -> Option<String> {
         let value = self.machine.topic(topic).unwrap().value()?;
         Some(String::from_utf8(value.to_vec()).unwrap())
     }
 
     /// The paths of all topics.
-    pub(in crate::domain) fn paths(&self) -> Vec<String> {
+    pub(crate) fn paths(&self) -> Vec<String> {
         self.machine.topics().iter().map(|topic| topic.info().path.to_string()).collect()
     }
 }
 
 /// The changes of sessions among these effects, which are nothing else.
-pub(in crate::domain) fn session_changes(effects: &[Effect]) -> Vec<(SessionId, SessionChange)> {
+pub(crate) fn session_changes(effects: &[Effect]) -> Vec<(SessionId, SessionChange)> {
     let change = |effect: &Effect| match effect {
         Effect::Session(changed) => (changed.session, changed.change.clone()),
         other => panic!("{other:?}"),
@@ -188,11 +180,11 @@ pub(in crate::domain) fn session_changes(effects: &[Effect]) -> Vec<(SessionId, 
     effects.iter().map(change).collect()
 }
 
-pub(in crate::domain) fn open(session: SessionId) -> Command {
+pub(crate) fn open(session: SessionId) -> Command {
     Command::OpenSession(opening(session))
 }
 
-pub(in crate::domain) fn opening(session: SessionId) -> OpenSession {
+pub(crate) fn opening(session: SessionId) -> OpenSession {
     OpenSession {
         session,
         secret_hash: [session.0 as u8; 32],
@@ -207,7 +199,7 @@ pub(in crate::domain) fn opening(session: SessionId) -> OpenSession {
 }
 
 /// [`NODE`] claims session [`ONE`] by its first secret; the next one is `next`.
-pub(in crate::domain) fn claim(next: u8) -> Command {
+pub(crate) fn claim(next: u8) -> Command {
     Command::MoveSession(MoveSession {
         session: ONE,
         secret_hash: [1; 32],
@@ -218,32 +210,32 @@ pub(in crate::domain) fn claim(next: u8) -> Command {
     })
 }
 
-pub(in crate::domain) fn path(text: &str) -> TopicPath {
+pub(crate) fn path(text: &str) -> TopicPath {
     TopicPath::parse(text).unwrap()
 }
 
-pub(in crate::domain) fn string(text: &str) -> TypedValue {
+pub(crate) fn string(text: &str) -> TypedValue {
     let bytes = Some(Bytes::copy_from_slice(text.as_bytes()));
     TypedValue { value_type: TopicType::String, bytes }
 }
 
-pub(in crate::domain) fn json(text: &str) -> TypedValue {
+pub(crate) fn json(text: &str) -> TypedValue {
     TypedValue { value_type: TopicType::Json, ..string(text) }
 }
 
-pub(in crate::domain) fn null(value_type: TopicType) -> TypedValue {
+pub(crate) fn null(value_type: TopicType) -> TypedValue {
     TypedValue { value_type, bytes: None }
 }
 
-pub(in crate::domain) fn plain(topic_type: TopicType) -> Specification {
+pub(crate) fn plain(topic_type: TopicType) -> Specification {
     Specification::plain(topic_type)
 }
 
-pub(in crate::domain) fn with(topic_type: TopicType, properties: &[(&str, &str)]) -> Specification {
+pub(crate) fn with(topic_type: TopicType, properties: &[(&str, &str)]) -> Specification {
     Specification::new(topic_type, properties.iter().copied()).unwrap()
 }
 
-pub(in crate::domain) fn set(at: &str, value: TypedValue) -> Command {
+pub(crate) fn set(at: &str, value: TypedValue) -> Command {
     Command::SetTopic(SetTopic {
         path: path(at),
         specification: None,
@@ -252,6 +244,6 @@ pub(in crate::domain) fn set(at: &str, value: TypedValue) -> Command {
     })
 }
 
-pub(in crate::domain) fn update(topic: TopicId, text: &str) -> Command {
+pub(crate) fn update(topic: TopicId, text: &str) -> Command {
     Command::Update(Update { topic, stream: None, value: string(text) })
 }

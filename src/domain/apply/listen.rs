@@ -4,20 +4,20 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::select::rejection;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::selector::Selector;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::selector::Selector;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Add a select or deselect entry to one of the caller's topic notification listeners; the first
 /// one registers the listener.
@@ -86,7 +86,7 @@ impl CommandRules for Listen {
 }
 
 impl Listen {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -104,10 +104,10 @@ impl Listen {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE};
-    use crate::domain::command::{Command, Listen};
-    use crate::domain::limits;
-    use crate::domain::outcome::{Outcome, Rejection};
+    use crate::apply::fixture::{Fixture, ONE};
+    use crate::command::{Command, Listen};
+    use crate::limits;
+    use crate::outcome::{Outcome, Rejection};
 
     fn listen(listener: u32, selector: &str, select: bool) -> Command {
         Command::Listen(Listen { listener, selector: selector.to_owned(), select })

@@ -4,22 +4,22 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::acquire_lock::give_up_locks;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Decision, Effects};
-use crate::domain::effect::{Effect, SessionChange};
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::locks::LockScope;
-use crate::domain::session::record::{Host, Session};
-use crate::domain::session::secrets::Claim;
-use crate::domain::session::state::{SessionInput, SessionState};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::Configuration;
+use crate::context::{Decision, Effects};
+use crate::effect::{Effect, SessionChange};
+use crate::id::{NodeId, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::locks::LockScope;
+use crate::session::record::{Host, Session};
+use crate::session::secrets::Claim;
+use crate::session::state::{SessionInput, SessionState};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Claim a session for another host, or for a new connection to the same one.
 #[derive(Debug, Clone, PartialEq)]
@@ -150,7 +150,7 @@ impl MoveSession {
         }
     }
 
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         configuration: &Configuration,
@@ -196,14 +196,14 @@ impl MoveSession {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, session_changes};
-    use crate::domain::command::{Command, DetachSession, MoveSession, NodeStarted};
-    use crate::domain::effect::SessionChange;
-    use crate::domain::id::NodeId;
-    use crate::domain::limits;
-    use crate::domain::node::feature_level::FeatureLevel;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::session::state::SessionState;
+    use crate::apply::fixture::{Fixture, NODE, ONE, session_changes};
+    use crate::command::{Command, DetachSession, MoveSession, NodeStarted};
+    use crate::effect::SessionChange;
+    use crate::id::NodeId;
+    use crate::limits;
+    use crate::node::feature_level::FeatureLevel;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::session::state::SessionState;
 
     const OTHER: NodeId = NodeId(12);
 

@@ -7,18 +7,18 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::detach_session::detach;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::session::record::{Host, Session};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::context::{Context, Decision, Effects};
+use crate::id::{NodeId, SessionId};
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::session::record::{Host, Session};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// The leader has had no contact with a node for `node_lost_timeout`: its sessions are detached.
 #[derive(Debug, Clone, PartialEq)]
@@ -63,7 +63,7 @@ impl InternalRules for NodeLost {
 }
 
 impl NodeLost {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -83,9 +83,9 @@ impl NodeLost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, TWO, claim, opening, session_changes};
-    use crate::domain::command::{Command, OpenSession};
-    use crate::domain::effect::SessionChange;
+    use crate::apply::fixture::{Fixture, NODE, ONE, TWO, claim, opening, session_changes};
+    use crate::command::{Command, OpenSession};
+    use crate::effect::SessionChange;
 
     #[test]
     fn sessions_of_that_run_alone_are_detached() {

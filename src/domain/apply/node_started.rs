@@ -8,19 +8,19 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::detach_session::detach;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::{Configuration, NodeRun};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::record::Session;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::{Configuration, NodeRun};
+use crate::context::{Context, Decision, Effects};
+use crate::id::{NodeId, SessionId};
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::record::Session;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// A node has started: the sessions of its earlier incarnations are detached.
 #[derive(Debug, Clone, PartialEq)]
@@ -97,7 +97,7 @@ impl InternalRules for NodeStarted {
 }
 
 impl NodeStarted {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         configuration: &mut Configuration,
@@ -126,11 +126,11 @@ impl NodeStarted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, TWO, opening, session_changes};
-    use crate::domain::command::{AddMember, Command, OpenSession, SetMemberRole};
-    use crate::domain::effect::SessionChange;
-    use crate::domain::id::NodeId;
-    use crate::domain::node::members::MemberRole;
+    use crate::apply::fixture::{Fixture, NODE, ONE, TWO, opening, session_changes};
+    use crate::command::{AddMember, Command, OpenSession, SetMemberRole};
+    use crate::effect::SessionChange;
+    use crate::id::NodeId;
+    use crate::node::members::MemberRole;
 
     fn started(incarnation: u64) -> Command {
         started_at(NODE, incarnation, FeatureLevel::OLDEST)

@@ -3,17 +3,17 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::{Index, SessionId, TopicId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::tree::removals::RemovalNote;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::context::{Context, Decision};
+use crate::id::{Index, SessionId, TopicId};
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::topic::tree::TopicTree;
+use crate::topic::tree::removals::RemovalNote;
 
 /// Record changes of the conditions of removal policies, as the leader has seen them.
 #[derive(Debug, Clone, PartialEq)]
@@ -78,7 +78,7 @@ impl InternalRules for NoteRemovals {
 }
 
 impl NoteRemovals {
-    pub(in crate::domain) fn apply(&self, topics: &mut TopicTree, context: &Context) -> Decision {
+    pub(crate) fn apply(&self, topics: &mut TopicTree, context: &Context) -> Decision {
         if self.notes.len() > PAGE_ITEMS_MAX {
             return Err(Rejection::TooMany);
         }

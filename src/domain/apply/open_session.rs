@@ -6,22 +6,22 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::close_session::end;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, PairV1, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::{CloseReason, Effect, SessionChange};
-use crate::domain::id::{Index, NodeId, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, Profile};
-use crate::domain::session::record::{Host, Session};
-use crate::domain::session::state::SessionInput;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::{CloseReason, Effect, SessionChange};
+use crate::id::{Index, NodeId, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::session::profile::{CLIENT_ADDRESS, CLIENT_ID, Profile};
+use crate::session::record::{Host, Session};
+use crate::session::state::SessionInput;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// A session keeps its client identifier for so long, in milliseconds.
 const TAKEOVER_MS_MIN: u64 = 1_000;
@@ -194,7 +194,7 @@ impl OpenSession {
         Session::opened(self.session, profile, self.secret_hash, host)
     }
 
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         mut self,
         topics: &mut TopicTree,
         sessions: &mut SessionTable,
@@ -288,17 +288,17 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::domain::apply::detach_session::detach;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, open, opening, session_changes};
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{CloseSession, Command, DetachSession, MoveSession, NodeStarted};
-    use crate::domain::id::{Index, Origin};
-    use crate::domain::limits;
-    use crate::domain::machine::Machine;
-    use crate::domain::selector::{SelectionsError, Selector};
-    use crate::domain::session::record::Usage;
-    use crate::domain::session::state::{SessionInput, SessionState, Transition};
-    use crate::domain::session::table::Bounds;
+    use crate::apply::detach_session::detach;
+    use crate::apply::fixture::{Fixture, NODE, ONE, open, opening, session_changes};
+    use crate::command::entry::{Payload, Proposal};
+    use crate::command::{CloseSession, Command, DetachSession, MoveSession, NodeStarted};
+    use crate::id::{Index, Origin};
+    use crate::limits;
+    use crate::machine::Machine;
+    use crate::selector::{SelectionsError, Selector};
+    use crate::session::record::Usage;
+    use crate::session::state::{SessionInput, SessionState, Transition};
+    use crate::session::table::Bounds;
 
     #[test]
     fn it_opens_with_what_it_was_given() {

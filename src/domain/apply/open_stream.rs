@@ -5,26 +5,24 @@ use rkyv::{Archive, Serialize};
 
 use super::publish::{check_writer, publish};
 use super::set_topic::Destination;
-use crate::domain::command::archive::{
-    Packed, SpecificationV1, StoredCommand, ValueV1, access, pack,
-};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::constraint::Constraint;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{SessionId, StreamId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::StreamHold;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::TypedValue;
+use crate::command::archive::{Packed, SpecificationV1, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::constraint::Constraint;
+use crate::context::{Context, Decision, Effects};
+use crate::id::{SessionId, StreamId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::record::StreamHold;
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::TypedValue;
 
 /// Open an update stream, optionally adding the topic, under a constraint, with a first value. The
 /// stream is valid until another writer updates the topic.
@@ -114,7 +112,7 @@ impl CommandRules for OpenStream {
 }
 
 impl OpenStream {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -140,13 +138,13 @@ impl OpenStream {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, json, path, plain, string};
-    use crate::domain::command::{Command, OpenStream};
-    use crate::domain::constraint::Constraint;
-    use crate::domain::effect::Effect;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::domain::topic::value::TypedValue;
+    use crate::apply::fixture::{Fixture, ONE, json, path, plain, string};
+    use crate::command::{Command, OpenStream};
+    use crate::constraint::Constraint;
+    use crate::effect::Effect;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::{Specification, TopicType};
+    use crate::topic::value::TypedValue;
 
     fn open(specification: Option<Specification>, value: Option<TypedValue>) -> Command {
         let constraint = Constraint::unconstrained();

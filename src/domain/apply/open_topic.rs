@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::Decision;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::context::Decision;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Learn the identifier of an existing topic.
 #[derive(Debug, Clone, PartialEq)]
@@ -68,7 +68,7 @@ impl CommandRules for OpenTopic {
 }
 
 impl OpenTopic {
-    pub(in crate::domain) fn apply(&self, topics: &TopicTree) -> Decision {
+    pub(crate) fn apply(&self, topics: &TopicTree) -> Decision {
         let topic = topics.at(&self.path).ok_or(Rejection::NoSuchTopic)?;
         Ok(Outcome::Topic { id: topic.info().id, created: false })
     }
@@ -76,10 +76,10 @@ impl OpenTopic {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, path, plain};
-    use crate::domain::command::{Command, OpenTopic};
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, path, plain};
+    use crate::command::{Command, OpenTopic};
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn it_answers_with_the_identifier() {

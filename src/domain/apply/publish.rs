@@ -4,23 +4,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::domain::constraint::{Constraint, TopicView};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{SessionId, TopicId};
-use crate::domain::limits;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::locks::LockTable;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::{DigestedValue, Topic};
-use crate::domain::topic::series::events::{NewEvent, SeriesEvent};
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::{TypedValue, own};
+use crate::constraint::{Constraint, TopicView};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{SessionId, TopicId};
+use crate::limits;
+use crate::outcome::{Outcome, Rejection};
+use crate::session::locks::LockTable;
+use crate::session::table::SessionTable;
+use crate::topic::headers::Headers;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::record::{DigestedValue, Topic};
+use crate::topic::series::events::{NewEvent, SeriesEvent};
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::{TypedValue, own};
 
 /// Whether a topic of this specification may be set to this value. The host has checked the bytes
 /// against the claimed type; here the claimed type is compared with the topic's.

@@ -6,25 +6,25 @@ use rkyv::{Archive, Serialize};
 use super::add_message_topic::AddMessageTopic;
 use super::publish::{announce_last, check_value, check_writer, pass};
 use super::set_by_path::SetByPath;
-use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::{self, TypedValue};
-use crate::domain::views::ViewTable;
+use crate::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::{self, TypedValue};
+use crate::views::ViewTable;
 
 /// Publish a message.
 #[derive(Debug, Clone, PartialEq)]
@@ -152,7 +152,7 @@ impl CommandRules for PublishMessage {
 }
 
 impl PublishMessage {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &mut SessionTable,
@@ -249,8 +249,8 @@ pub(super) fn publish_last(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path, plain, string};
-    use crate::domain::command::{Command, ReleaseMessage};
+    use crate::apply::fixture::{Fixture, ONE, TWO, path, plain, string};
+    use crate::command::{Command, ReleaseMessage};
 
     fn message(transient: bool, number: Option<u16>) -> Command {
         let update = SetByPath { path: path("t"), value: string("x") };

@@ -9,23 +9,23 @@ use super::publish::{Publication, check_headers, check_value, check_writer, pass
 use super::publish_message::{is_removable, publish_last, retyped};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
-use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::table::SessionTable;
-use crate::domain::session::wills::Will;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::views::ViewTable;
+use crate::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::id::{Origin, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::rights::KnownRights;
+use crate::session::table::SessionTable;
+use crate::session::wills::Will;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::views::ViewTable;
 
 /// Publish a will that is due in log time. It contains the value, so that it is found in a topic's history as every
 /// other command that sets one.
@@ -110,7 +110,7 @@ impl CommandRules for PublishWill {
 
 impl PublishWill {
     #[expect(clippy::too_many_arguments, reason = "the parts of the machine that it uses")]
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &mut SessionTable,
@@ -169,18 +169,16 @@ impl PublishWill {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{
-        Fixture, ONE, TWO, claim, opening, path, plain, string, with,
-    };
-    use crate::domain::command::{
+    use crate::apply::fixture::{Fixture, ONE, TWO, claim, opening, path, plain, string, with};
+    use crate::command::{
         AddTopic, CloseSession, Command, ControlSessions, DetachSession, ExpireSessions,
         OpenSession, RemoveTopics, SessionControl, SetWill,
     };
-    use crate::domain::effect::CloseReason;
-    use crate::domain::limits;
-    use crate::domain::outcome::Rejection;
-    use crate::domain::session::profile::ProfileChange;
-    use crate::domain::topic::specification::TopicType;
+    use crate::effect::CloseReason;
+    use crate::limits;
+    use crate::outcome::Rejection;
+    use crate::session::profile::ProfileChange;
+    use crate::topic::specification::TopicType;
 
     fn will(at: &str, value: &str, delay_ms: u64) -> Command {
         let will = Will {

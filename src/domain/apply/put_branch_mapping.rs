@@ -6,25 +6,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, PairV1, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::table::SessionTable;
-use crate::domain::session::trees::{BranchMapping, MappingRow};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::security::rights::KnownRights;
+use crate::session::table::SessionTable;
+use crate::session::trees::{BranchMapping, MappingRow};
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Put a branch mapping in place of that of the same branch. Without rows it only removes that.
 #[derive(Debug, Clone, PartialEq)]
@@ -100,7 +100,7 @@ impl CommandRules for PutBranchMapping {
 
 impl PutBranchMapping {
     /// Without `rights` the sender may put nothing.
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &SessionTable,
         rights: &mut KnownRights,
@@ -134,14 +134,12 @@ impl PutBranchMapping {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, opening, path};
-    use crate::domain::command::{
-        ChangeSecurity, Command, ControlSessions, OpenSession, SessionControl,
-    };
-    use crate::domain::limits;
-    use crate::domain::machine::{Machine, invariants};
-    use crate::domain::session::profile::ProfileChange;
-    use crate::domain::session::trees::TreeChange;
+    use crate::apply::fixture::{Fixture, ONE, opening, path};
+    use crate::command::{ChangeSecurity, Command, ControlSessions, OpenSession, SessionControl};
+    use crate::limits;
+    use crate::machine::{Machine, invariants};
+    use crate::session::profile::ProfileChange;
+    use crate::session::trees::TreeChange;
 
     const ADMIN: SessionId = SessionId(7);
 

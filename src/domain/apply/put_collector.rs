@@ -3,23 +3,23 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::collectors::{Collector, CollectorDefinition, Counted, TopicGrouping};
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::collectors::{Collector, CollectorDefinition, Counted, TopicGrouping};
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Put a metric collector.
 #[derive(Debug, Clone, PartialEq)]
@@ -104,7 +104,7 @@ impl CommandRules for PutCollector {
 }
 
 impl PutCollector {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         configuration: &mut Configuration,
         context: &Context,

@@ -3,25 +3,25 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::limits::PAGE_VISITS_MAX;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::tree::remotes::RemoteDefinition;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::limits::PAGE_VISITS_MAX;
+use crate::node::address::NodeAddress;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::{GlobalPermission, PathPermission};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::path_range::PathRange;
+use crate::topic::tree::TopicTree;
+use crate::topic::tree::remotes::RemoteDefinition;
 
 /// Put a remote server, or another definition for the one of its name.
 #[derive(Debug, Clone, PartialEq)]
@@ -116,7 +116,7 @@ impl CommandRules for PutRemote {
 }
 
 impl PutRemote {
-    pub(in crate::domain) fn apply(self, topics: &mut TopicTree, context: &Context) -> Decision {
+    pub(crate) fn apply(self, topics: &mut TopicTree, context: &Context) -> Decision {
         let definition = self.definition;
         definition.check().map_err(|_| Rejection::InvalidRemote)?;
         // Reference topics give way to the copies.

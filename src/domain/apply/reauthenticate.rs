@@ -6,19 +6,19 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::withdraw::withdraw;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, PairV1, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Decision, Effects};
-use crate::domain::effect::{Effect, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::Configuration;
+use crate::context::{Decision, Effects};
+use crate::effect::{Effect, SessionChange};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Give an open session the principal, the roles and the properties of new credentials, which its host has checked.
 #[derive(Debug, Clone, PartialEq)]
@@ -108,7 +108,7 @@ impl InternalRules for Reauthenticate {
 }
 
 impl Reauthenticate {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &TopicTree,
         sessions: &mut SessionTable,
@@ -146,10 +146,10 @@ impl Reauthenticate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, session_changes};
-    use crate::domain::command::Command;
-    use crate::domain::limits;
-    use crate::domain::session::profile::{EXPIRY_TIME, GRANTED, granted};
+    use crate::apply::fixture::{Fixture, ONE, session_changes};
+    use crate::command::Command;
+    use crate::limits;
+    use crate::session::profile::{EXPIRY_TIME, GRANTED, granted};
 
     fn shown(principal: &str, properties: &[(&str, &str)]) -> Reauthenticate {
         let properties =

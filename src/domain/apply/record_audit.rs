@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::topic::tree::TopicTree;
 
 /// Record what concerns security and changes nothing else, as nodes report it.
 #[derive(Debug, Clone, PartialEq)]
@@ -95,11 +95,7 @@ impl InternalRules for RecordAudit {
 }
 
 impl RecordAudit {
-    pub(in crate::domain) fn apply(
-        self,
-        configuration: &mut Configuration,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(self, configuration: &mut Configuration, context: &Context) -> Decision {
         let is_long = |note: &AuditNote| {
             [&note.principal, &note.address, &note.text]
                 .iter()
@@ -118,8 +114,8 @@ impl RecordAudit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE};
-    use crate::domain::command::{Command, ControlSessions, SessionControl};
+    use crate::apply::fixture::{Fixture, ONE};
+    use crate::command::{Command, ControlSessions, SessionControl};
 
     #[test]
     fn what_nodes_report_and_what_sessions_do_is_recorded() {

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::{Index, Position, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::messaging::receipts::{Exchange, Receipts, Stage};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Replace the receipts of the caller's session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,11 +76,7 @@ impl CommandRules for RecordReceipts {
 }
 
 impl RecordReceipts {
-    pub(in crate::domain) fn apply(
-        self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(self, sessions: &mut SessionTable, context: &Context) -> Decision {
         let session = context.origin.session;
         let after = sessions.messaging_after(session, |it| it.record(self.0))?;
         sessions.set_messaging(session, after, None);

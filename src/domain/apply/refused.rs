@@ -1,14 +1,14 @@
 //! A request that the host refused permanently: it uses its number, and the reason is kept as its
 //! answer.
 
-use crate::domain::command::Sender;
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::target::Target;
-use crate::domain::context::Decision;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::topic::tree::TopicTree;
+use crate::command::Sender;
+use crate::command::rules::CommandRules;
+use crate::command::target::Target;
+use crate::context::Decision;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Rejection;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::topic::tree::TopicTree;
 
 /// The host refused this request number permanently; the command only uses the number.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,16 +36,16 @@ impl CommandRules for Refused {
 }
 
 impl Refused {
-    pub(in crate::domain) fn apply(&self) -> Decision {
+    pub(crate) fn apply(&self) -> Decision {
         Err(Rejection::from_code(self.code).unwrap_or(Rejection::RefusedByHost))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE};
-    use crate::domain::command::{Command, Refused};
-    use crate::domain::outcome::{Outcome, Rejection};
+    use crate::apply::fixture::{Fixture, ONE};
+    use crate::command::{Command, Refused};
+    use crate::outcome::{Outcome, Rejection};
 
     #[test]
     fn it_uses_the_number_and_keeps_the_reason() {

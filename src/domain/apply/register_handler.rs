@@ -3,21 +3,21 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::session::handlers::{Handler, HandlerKind};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::session::handlers::{Handler, HandlerKind};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Register a handler of the caller's session, until that ends.
 #[derive(Debug, Clone, PartialEq)]
@@ -91,11 +91,7 @@ impl CommandRules for RegisterHandler {
 }
 
 impl RegisterHandler {
-    pub(in crate::domain) fn apply(
-        self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(self, sessions: &mut SessionTable, context: &Context) -> Decision {
         let handler = Handler { since: context.index, properties: self.properties };
         sessions.register_handler(
             context.origin.session,
@@ -110,11 +106,11 @@ impl RegisterHandler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, claim, open, path};
-    use crate::domain::command::{CloseSession, Command, DetachSession, UnregisterHandler};
-    use crate::domain::effect::CloseReason;
-    use crate::domain::limits;
-    use crate::domain::outcome::Rejection;
+    use crate::apply::fixture::{Fixture, ONE, TWO, claim, open, path};
+    use crate::command::{CloseSession, Command, DetachSession, UnregisterHandler};
+    use crate::effect::CloseReason;
+    use crate::limits;
+    use crate::outcome::Rejection;
 
     fn register(kind: HandlerKind, at: &str) -> Command {
         let properties = Vec::new();

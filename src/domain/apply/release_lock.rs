@@ -4,19 +4,19 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::acquire_lock::give_up_lock;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Give up a lock, or the place among those that wait for it. Unchanged if the session has neither.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,7 +73,7 @@ impl CommandRules for ReleaseLock {
 }
 
 impl ReleaseLock {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -91,9 +91,9 @@ impl ReleaseLock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, path};
-    use crate::domain::command::{AcquireLock, Command};
-    use crate::domain::session::locks::LockScope;
+    use crate::apply::fixture::{Fixture, ONE, path};
+    use crate::command::{AcquireLock, Command};
+    use crate::session::locks::LockScope;
 
     #[test]
     fn a_request_that_was_renewed_gives_up_nothing() {

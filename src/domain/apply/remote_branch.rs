@@ -1,16 +1,13 @@
 //! The branches of remote servers: only the links write there.
 
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{Command, Sender};
-use crate::domain::effect::{Effect, Event};
-use crate::domain::outcome::Rejection;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::target::{Access, Target};
+use crate::command::{Command, Sender};
+use crate::effect::{Effect, Event};
+use crate::outcome::Rejection;
+use crate::topic::tree::TopicTree;
 
 /// Refuses a command by which a client would write into the branch of a remote server.
-pub(in crate::domain) fn check_branch(
-    command: &Command,
-    topics: &TopicTree,
-) -> Result<(), Rejection> {
+pub(crate) fn check_branch(command: &Command, topics: &TopicTree) -> Result<(), Rejection> {
     if topics.remotes().is_empty() {
         return Ok(());
     }
@@ -37,10 +34,10 @@ pub(in crate::domain) fn check_branch(
 }
 
 /// Whether a command of sessions passes [`check_branch`] unseen, and so must not write topics.
-pub(in crate::domain) fn is_unchecked(command: &Command) -> bool {
+pub(crate) fn is_unchecked(command: &Command) -> bool {
     command.sender() == Sender::Session && matches!(command.target(), Target::Nothing)
 }
 
-pub(in crate::domain) fn writes_topic(event: &Event) -> bool {
+pub(crate) fn writes_topic(event: &Event) -> bool {
     matches!(event.effect, Effect::TopicAdded(_) | Effect::TopicRemoved(_) | Effect::Value { .. })
 }

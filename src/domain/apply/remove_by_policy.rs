@@ -4,22 +4,23 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::remove_topics::{page, remove};
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{SessionId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::removal::RemovalPolicy;
-use crate::domain::removal::pass::{Facts, Visits};
-use crate::domain::security::authorizer::may_remove;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::{self, Choices};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::id::{SessionId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::removal::RemovalPolicy;
+use crate::removal::pass;
+use crate::removal::pass::{Facts, Visits};
+use crate::security::authorizer::may_remove;
+use crate::security::rights::KnownRights;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Remove one page of the topics that a removal policy names. The conditions are checked again: they may have
 /// changed since the leader has seen that they are met.
@@ -68,7 +69,7 @@ impl InternalRules for RemoveByPolicy {
 }
 
 impl RemoveByPolicy {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -84,8 +85,8 @@ impl RemoveByPolicy {
         let &Context { log_time_ms, wall_time_ms, .. } = context;
         let members = configuration.members();
         let facts = Facts { sessions, members, wall_time_ms };
-        let hold = policy.hold(topic, record, facts, &mut Visits::default());
-        if !policy.is_due(record, &hold, log_time_ms) {
+        let hold = pass::hold(&policy, topic, record, facts, &mut Visits::default());
+        if !pass::is_due(&policy, record, &hold, log_time_ms) {
             return Ok(Outcome::Unchanged);
         }
         let (removed, next) = match policy.target() {
@@ -115,17 +116,17 @@ impl RemoveByPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, claim, opening, plain, update, with};
-    use crate::domain::command::{
+    use crate::apply::fixture::{Fixture, ONE, TWO, claim, opening, plain, update, with};
+    use crate::command::{
         AddTopic, ChangeSecurity, CloseSession, Command, DetachSession, NoteRemovals, OpenSession,
         Select,
     };
-    use crate::domain::effect::{CloseReason, Effect};
-    use crate::domain::id::Index;
-    use crate::domain::limits::{self, PAGE_ITEMS_MAX};
-    use crate::domain::machine::Machine;
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::domain::topic::tree::removals::RemovalTable;
+    use crate::effect::{CloseReason, Effect};
+    use crate::id::Index;
+    use crate::limits::{self, PAGE_ITEMS_MAX};
+    use crate::machine::Machine;
+    use crate::topic::specification::{Specification, TopicType};
+    use crate::topic::tree::removals::RemovalTable;
 
     fn removed(policy: &str) -> Specification {
         with(TopicType::String, &[("REMOVAL", policy)])
@@ -256,7 +257,7 @@ mod tests {
         let index = Index::default();
         for topic in 0..limits::REMOVAL_POLICIES_MAX as u64 {
             assert_eq!(table.check_room(), Ok(()));
-            table.insert(TopicId(topic), policy.first_record(ONE, None, index, 0));
+            table.insert(TopicId(topic), pass::first_record(&policy, ONE, None, index, 0));
         }
         assert_eq!(table.check_room(), Err(Rejection::TooMany));
         let joins = |number: &u64| table.join(TopicId(1), SessionId(*number + 2), |_| true).is_ok();

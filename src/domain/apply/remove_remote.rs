@@ -6,23 +6,23 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::remove_topics::remove;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::{GlobalPermission, PathPermission};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::path_range::PathRange;
+use crate::topic::tree::TopicTree;
 
 /// Remove a remote server, and with it one page of its topics. A session begins it, and the leader sends the command
 /// again until all topics are gone.
@@ -85,7 +85,7 @@ impl CommandRules for RemoveRemote {
 }
 
 impl RemoveRemote {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         context: &Context,

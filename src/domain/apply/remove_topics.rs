@@ -5,28 +5,28 @@ use std::ops::Bound;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{SessionId, TopicId};
-use crate::domain::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied, may_remove};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::selector::Selector;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{SessionId, TopicId};
+use crate::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied, may_remove};
+use crate::security::permission::PathPermission;
+use crate::security::rights::KnownRights;
+use crate::selector::Selector;
+use crate::session::table::SessionTable;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::path_range::PathRange;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
 
 /// Remove one page of the topics that a selector matches, in path order.
 #[derive(Debug, Clone, PartialEq)]
@@ -90,7 +90,7 @@ impl RemoveTopics {
     }
 
     /// Without `rights` the sender may remove everything.
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -187,12 +187,12 @@ pub(super) fn remove(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, opening, path, plain};
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{AddTopic, ChangeSecurity, Command, OpenSession};
-    use crate::domain::id::Origin;
-    use crate::domain::limits::{ANSWER_DETAILS_BYTES_MAX, PATH_BYTES_MAX};
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, TWO, opening, path, plain};
+    use crate::command::entry::{Payload, Proposal};
+    use crate::command::{AddTopic, ChangeSecurity, Command, OpenSession};
+    use crate::id::Origin;
+    use crate::limits::{ANSWER_DETAILS_BYTES_MAX, PATH_BYTES_MAX};
+    use crate::topic::specification::TopicType;
 
     fn fixture(paths: &[&str]) -> Fixture {
         let mut fixture = Fixture::new();

@@ -3,22 +3,22 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::views::ViewTable;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
+use crate::views::ViewTable;
 
 /// Remove a topic view, and with it its reference topics.
 #[derive(Debug, Clone, PartialEq)]
@@ -72,11 +72,7 @@ impl CommandRules for RemoveView {
 }
 
 impl RemoveView {
-    pub(in crate::domain) fn apply(
-        &self,
-        views: &mut ViewTable,
-        effects: &mut Effects<'_>,
-    ) -> Decision {
+    pub(crate) fn apply(&self, views: &mut ViewTable, effects: &mut Effects<'_>) -> Decision {
         if !views.remove(&self.name) {
             return Ok(Outcome::Unchanged);
         }

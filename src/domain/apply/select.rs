@@ -3,20 +3,20 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::selector::{SelectionsError, Selector};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::selector::{SelectionsError, Selector};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Add a select or deselect entry to a scope of the caller's session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl CommandRules for Select {
 }
 
 impl Select {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -115,10 +115,10 @@ pub(super) fn rejection(error: SelectionsError) -> Rejection {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, path};
-    use crate::domain::command::{Command, Select};
-    use crate::domain::limits;
-    use crate::domain::outcome::{Outcome, Rejection};
+    use crate::apply::fixture::{Fixture, ONE, path};
+    use crate::command::{Command, Select};
+    use crate::limits;
+    use crate::outcome::{Outcome, Rejection};
 
     fn select(scope: &str, selector: &str, select: bool) -> Command {
         Command::Select(Select { scope: scope.to_owned(), selector: selector.to_owned(), select })

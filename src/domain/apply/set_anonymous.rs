@@ -4,18 +4,18 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::change_security::ChangeSecurity;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::script::{AnonymousPolicy, Statement};
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::script::{AnonymousPolicy, Statement};
+use crate::topic::tree::TopicTree;
 
 /// Allow or forbid clients without credentials.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,7 +57,7 @@ impl InternalRules for SetAnonymous {
 }
 
 impl SetAnonymous {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         configuration: &mut Configuration,
         context: &Context,
@@ -90,8 +90,8 @@ impl SetAnonymous {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::Command;
+    use crate::apply::fixture::Fixture;
+    use crate::command::Command;
 
     #[test]
     fn on_and_off() {

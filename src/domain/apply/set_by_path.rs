@@ -3,18 +3,18 @@
 use super::publish::{
     Publication, check_headers, check_is_written, check_value, check_writer, publish_with,
 };
-use crate::domain::command::Sender;
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::target::{Access, Target};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::command::Sender;
+use crate::command::rules::CommandRules;
+use crate::command::target::{Access, Target};
+use crate::context::{Context, Decision, Effects};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// Set an existing topic by its path.
 #[derive(Debug, Clone, PartialEq)]
@@ -42,7 +42,7 @@ impl CommandRules for SetByPath {
 }
 
 impl SetByPath {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -64,11 +64,11 @@ impl SetByPath {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, json, path, plain, string};
-    use crate::domain::command::{Command, SetByPath};
-    use crate::domain::effect::Effect;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, json, path, plain, string};
+    use crate::command::{Command, SetByPath};
+    use crate::effect::Effect;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn it_sets_and_teaches_the_identifier() {

@@ -3,21 +3,21 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{NodeId, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::node::members::{Member, MemberRole};
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::GlobalPermission;
+use crate::topic::tree::TopicTree;
 
 /// Change what a member does. The last voter keeps its role: without it nothing can be decided.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,7 +25,7 @@ pub struct SetMemberRole {
     pub node: NodeId,
     /// Its role from now on; `None` removes it. Only a leaving member can be removed.
     pub role: Option<MemberRole>,
-    /// See [`Command::asked_by`](crate::domain::command::Command::asked_by).
+    /// See [`Command::asked_by`](crate::command::Command::asked_by).
     pub asked_by: Option<SessionId>,
 }
 
@@ -105,7 +105,7 @@ impl CommandRules for SetMemberRole {
 }
 
 impl SetMemberRole {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         configuration: &mut Configuration,
         context: &Context,
@@ -149,8 +149,8 @@ impl SetMemberRole {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::{AddMember, Command, NodeStarted};
+    use crate::apply::fixture::Fixture;
+    use crate::command::{AddMember, Command, NodeStarted};
 
     fn set(node: NodeId, role: Option<MemberRole>) -> Command {
         Command::SetMemberRole(SetMemberRole { node, role, asked_by: None })

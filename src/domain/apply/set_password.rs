@@ -4,20 +4,20 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::change_security::ChangeSecurity;
-use crate::domain::command::CommandError;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::InternalRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::script::{Password, Statement};
-use crate::domain::security::store::ROLE_TOPIC_CONTROL;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::CommandError;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::InternalRules;
+use crate::command::samples::Choices;
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::script::{Password, Statement};
+use crate::security::store::ROLE_TOPIC_CONTROL;
+use crate::topic::tree::TopicTree;
 
 /// Set the password of a principal, or remove the principal.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,7 +66,7 @@ impl InternalRules for SetPassword {
 }
 
 impl SetPassword {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         configuration: &mut Configuration,
         context: &Context,
@@ -123,8 +123,8 @@ impl SetPassword {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::Fixture;
-    use crate::domain::command::Command;
+    use crate::apply::fixture::Fixture;
+    use crate::command::Command;
 
     fn set(principal: &str, password: Option<&str>) -> Command {
         let password = password.map(str::to_owned);

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Change the reconnect timeout of the caller's session. The host has applied its limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,11 +65,7 @@ impl CommandRules for SetReconnectTimeout {
 }
 
 impl SetReconnectTimeout {
-    pub(in crate::domain) fn apply(
-        &self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(&self, sessions: &mut SessionTable, context: &Context) -> Decision {
         let id = context.origin.session;
         let session = sessions.get(id).ok_or(Rejection::NoSuchSession)?;
         if session.reconnect_timeout_ms() == 0 && self.timeout_ms > 0 {

@@ -5,26 +5,24 @@ use rkyv::{Archive, Serialize};
 
 use super::add_topic;
 use super::publish::{check_constraint, check_value, check_writer, publish};
-use crate::domain::command::archive::{
-    Packed, SpecificationV1, StoredCommand, ValueV1, access, pack,
-};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::constraint::Constraint;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{SessionId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::locks::LockTable;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::TypedValue;
+use crate::command::archive::{Packed, SpecificationV1, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::constraint::Constraint;
+use crate::context::{Context, Decision, Effects};
+use crate::id::{SessionId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::session::locks::LockTable;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::TypedValue;
 
 /// Set under a constraint, adding the topic first where a specification is given.
 #[derive(Debug, Clone, PartialEq)]
@@ -111,7 +109,7 @@ impl CommandRules for SetTopic {
 }
 
 impl SetTopic {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -188,13 +186,13 @@ impl Destination {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, json, null, path, plain, set, string};
-    use crate::domain::command::{Command, SetTopic};
-    use crate::domain::constraint::Constraint;
-    use crate::domain::effect::Effect;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::domain::topic::value::TypedValue;
+    use crate::apply::fixture::{Fixture, ONE, TWO, json, null, path, plain, set, string};
+    use crate::command::{Command, SetTopic};
+    use crate::constraint::Constraint;
+    use crate::effect::Effect;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::{Specification, TopicType};
+    use crate::topic::value::TypedValue;
 
     fn command(
         at: &str,

@@ -3,24 +3,24 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::table::SessionTable;
-use crate::domain::session::wills::Will;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::{TypedValue, own};
+use crate::command::archive::{OptionsV1, Packed, StoredCommand, ValueV1, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::{Access, Target};
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::session::table::SessionTable;
+use crate::session::wills::Will;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::{TypedValue, own};
 
 /// Set or delete the will of the caller's session.
 #[derive(Debug, Clone, PartialEq)]
@@ -161,11 +161,7 @@ impl CommandRules for SetWill {
 }
 
 impl SetWill {
-    pub(in crate::domain) fn apply(
-        self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(self, sessions: &mut SessionTable, context: &Context) -> Decision {
         // The value is a slice of its entry, which would be kept as long as the will.
         let will = self.will.map(|will| {
             let TypedValue { value_type, bytes } = will.value;

@@ -4,22 +4,22 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::select::rejection;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::{Position, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::selector::Selector;
-use crate::domain::session::messaging::receipts::Receipts;
-use crate::domain::session::messaging::{Subscription, SubscriptionOptions, ended_name, scope_of};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::{Position, SessionId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::selector::Selector;
+use crate::session::messaging::receipts::Receipts;
+use crate::session::messaging::{Subscription, SubscriptionOptions, ended_name, scope_of};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Begin, change or end a named subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl CommandRules for Subscribe {
 }
 
 impl Subscribe {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -201,14 +201,12 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, opening, plain, update};
-    use crate::domain::command::{
-        CloseSession, Command, DetachSession, OpenSession, SettleRemainder,
-    };
-    use crate::domain::effect::CloseReason;
-    use crate::domain::id::TopicId;
-    use crate::domain::limits::PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, TWO, opening, plain, update};
+    use crate::command::{CloseSession, Command, DetachSession, OpenSession, SettleRemainder};
+    use crate::effect::CloseReason;
+    use crate::id::TopicId;
+    use crate::limits::PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX;
+    use crate::topic::specification::TopicType;
 
     fn shared(name: &str) -> Command {
         let wanted = Some((">a/b".to_owned(), SubscriptionOptions::of(3, 0)));

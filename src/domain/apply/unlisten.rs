@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::Choices;
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Remove a topic notification listener. Removing one that does not exist succeeds.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,7 +66,7 @@ impl CommandRules for Unlisten {
 }
 
 impl Unlisten {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         sessions: &mut SessionTable,
         context: &Context,
@@ -84,9 +84,9 @@ impl Unlisten {
 mod tests {
     use std::sync::Arc;
 
-    use crate::domain::apply::fixture::{Fixture, ONE};
-    use crate::domain::command::{Command, Listen, Unlisten};
-    use crate::domain::outcome::Outcome;
+    use crate::apply::fixture::{Fixture, ONE};
+    use crate::command::{Command, Listen, Unlisten};
+    use crate::outcome::Outcome;
 
     #[test]
     fn it_removes_once() {

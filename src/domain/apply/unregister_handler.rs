@@ -4,20 +4,20 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::register_handler::kind;
-use crate::domain::command::archive::{Packed, StoredCommand, access, pack};
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::target::Target;
-use crate::domain::command::{CommandError, Sender};
-use crate::domain::context::{Context, Decision};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::handlers::HandlerKind;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::{self, Choices};
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Outcome;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::handlers::HandlerKind;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Remove a handler of the caller's session. Unchanged if it has none there.
 #[derive(Debug, Clone, PartialEq)]
@@ -73,11 +73,7 @@ impl CommandRules for UnregisterHandler {
 }
 
 impl UnregisterHandler {
-    pub(in crate::domain) fn apply(
-        &self,
-        sessions: &mut SessionTable,
-        context: &Context,
-    ) -> Decision {
+    pub(crate) fn apply(&self, sessions: &mut SessionTable, context: &Context) -> Decision {
         let session = context.origin.session;
         let was_there = sessions.unregister_handler(session, self.kind, self.path.as_str());
         Ok(if was_there { Outcome::Done } else { Outcome::Unchanged })

@@ -3,18 +3,18 @@
 use super::publish::{
     Publication, check_headers, check_is_written, check_value, check_writer, publish_with,
 };
-use crate::domain::command::Sender;
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::target::Target;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::{StreamId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::command::Sender;
+use crate::command::rules::CommandRules;
+use crate::command::target::Target;
+use crate::context::{Context, Decision, Effects};
+use crate::id::{StreamId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// Set a topic by its identifier: the update record.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +43,7 @@ impl CommandRules for Update {
 }
 
 impl Update {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -88,29 +88,24 @@ impl Update {
 mod tests {
     use bytes::Bytes;
 
-    use crate::domain::apply::fixture::{
-        Fixture, ONE, TWO, json, null, path, plain, string, update, with,
-    };
-    use crate::domain::command::{
+    use crate::apply::fixture::{Fixture, ONE, TWO, json, null, path, plain, string, update, with};
+    use crate::command::{
         CloseSession, Command, DetachSession, MoveSession, OpenStream, RemoveTopics, Update,
     };
-    use crate::domain::constraint::Constraint;
-    use crate::domain::effect::{CloseReason, Effect};
-    use crate::domain::id::{NodeId, StreamId, TopicId};
-    use crate::domain::limits;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::value::TypedValue;
+    use crate::constraint::Constraint;
+    use crate::effect::{CloseReason, Effect};
+    use crate::id::{NodeId, StreamId, TopicId};
+    use crate::limits;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::headers::Headers;
+    use crate::topic::specification::TopicType;
+    use crate::topic::value::TypedValue;
 
     fn through(topic: TopicId, stream: StreamId, value: TypedValue) -> Command {
         Command::Update(Update { topic, stream: Some(stream), value })
     }
 
-    fn open_stream(
-        fixture: &mut Fixture,
-        session: crate::domain::id::SessionId,
-    ) -> (TopicId, StreamId) {
+    fn open_stream(fixture: &mut Fixture, session: crate::id::SessionId) -> (TopicId, StreamId) {
         let (outcome, _) = fixture.send(
             session,
             Command::OpenStream(OpenStream {
@@ -316,8 +311,8 @@ mod tests {
         assert_eq!(outcome, Outcome::Rejected(Rejection::InvalidStream));
         let reason = CloseReason::ByClient;
         fixture.send(ONE, Command::CloseSession(CloseSession { session: ONE, reason }));
-        fixture.cluster(crate::domain::apply::fixture::open(crate::domain::id::SessionId(3)));
-        let three = crate::domain::id::SessionId(3);
+        fixture.cluster(crate::apply::fixture::open(crate::id::SessionId(3)));
+        let three = crate::id::SessionId(3);
         let (outcome, _) = fixture.send(three, through(topic, stream, string("guessed")));
         assert_eq!(outcome, Outcome::Rejected(Rejection::InvalidStream));
     }

@@ -1,15 +1,15 @@
 //! Set a topic with options.
 
-use crate::domain::command::rules::CommandRules;
-use crate::domain::command::target::Target;
-use crate::domain::command::{Sender, SetByPath, Update};
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::command::rules::CommandRules;
+use crate::command::target::Target;
+use crate::command::{Sender, SetByPath, Update};
+use crate::context::{Context, Decision, Effects};
+use crate::node::feature_level::FeatureLevel;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// Set a topic with options.
 #[derive(Debug, Clone, PartialEq)]
@@ -64,7 +64,7 @@ impl CommandRules for UpdateWith {
 }
 
 impl UpdateWith {
-    pub(in crate::domain) fn apply(
+    pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
@@ -85,13 +85,13 @@ impl UpdateWith {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, path, plain, string, update};
-    use crate::domain::command::Command;
-    use crate::domain::effect::Effect;
-    use crate::domain::machine::{Machine, invariants};
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, path, plain, string, update};
+    use crate::command::Command;
+    use crate::effect::Effect;
+    use crate::machine::{Machine, invariants};
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::headers::Headers;
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn a_transient_value_is_published_and_not_kept() {

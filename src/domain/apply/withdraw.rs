@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::acquire_lock::give_up_lock;
-use crate::domain::command::authorize::authorize;
-use crate::domain::command::{Command, SetWill};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::Effects;
-use crate::domain::effect::{Effect, Event, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::authorizer::authorize_lock;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::locks::{AUTHENTICATOR, WRITER};
-use crate::domain::session::profile::Profile;
-use crate::domain::session::table::SessionTable;
-use crate::domain::session::wills::Will;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::authorize::authorize;
+use crate::command::{Command, SetWill};
+use crate::configuration::Configuration;
+use crate::context::Effects;
+use crate::effect::{Effect, Event, SessionChange};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::security::authorizer::authorize_lock;
+use crate::security::rights::KnownRights;
+use crate::session::locks::{AUTHENTICATOR, WRITER};
+use crate::session::profile::Profile;
+use crate::session::table::SessionTable;
+use crate::session::wills::Will;
+use crate::topic::tree::TopicTree;
 
 /// The sessions that have anything that can be taken.
 pub(super) fn all_concerned(sessions: &SessionTable) -> BTreeSet<SessionId> {
@@ -73,7 +73,7 @@ pub(super) fn withdraw(
 /// Takes the wills of sessions that these events have ended, if the sessions could not set them any more: nobody knows
 /// their rights when the wills are published. One that could only set the removed topic has no will for the next one at the
 /// path, so a removal takes wills of ended sessions too.
-pub(in crate::domain) fn withdraw_wills_of_ended(
+pub(crate) fn withdraw_wills_of_ended(
     events: &[Event],
     topics: &TopicTree,
     sessions: &mut SessionTable,
@@ -121,14 +121,12 @@ pub(super) fn may_set_will(
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, path};
-    use crate::domain::command::archive::StoredCommand as _;
-    use crate::domain::command::{
-        AcquireLock, ChangeSecurity, Command, ControlSessions, SessionControl,
-    };
-    use crate::domain::effect::Effect;
-    use crate::domain::session::locks::LockScope;
-    use crate::domain::session::profile::ProfileChange;
+    use crate::apply::fixture::{Fixture, ONE, TWO, path};
+    use crate::command::archive::StoredCommand as _;
+    use crate::command::{AcquireLock, ChangeSecurity, Command, ControlSessions, SessionControl};
+    use crate::effect::Effect;
+    use crate::session::locks::LockScope;
+    use crate::session::profile::ProfileChange;
 
     fn rules(expected: u64, script: &str) -> Command {
         let script = script.to_owned();

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use super::definition::{Collector, Condition, Counted, TopicGrouping};
 use super::table::CollectorTable;
-use crate::domain::id::{Index, NodeId};
-use crate::domain::limits;
-use crate::domain::node::members::Members;
-use crate::domain::session::filter::{Filtered as _, FilteredSession, SessionFilter};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::first_segments;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::views::ViewTable;
+use crate::id::{Index, NodeId};
+use crate::limits;
+use crate::node::members::Members;
+use crate::session::filter::{Filtered as _, FilteredSession, SessionFilter};
+use crate::session::table::SessionTable;
+use crate::topic::path::first_segments;
+use crate::topic::tree::TopicTree;
+use crate::views::ViewTable;
 
 /// Text of the groups that all collectors together have on the page of a node, in bytes.
 const GROUPS_BYTES_MAX: usize = 512 * 1024;
@@ -25,11 +25,11 @@ const STEP: usize = 64;
 
 /// The parts of the state that collectors read.
 #[derive(Clone, Copy)]
-pub(in crate::domain) struct Countable<'a> {
-    pub(in crate::domain) topics: &'a TopicTree,
-    pub(in crate::domain) views: &'a ViewTable,
-    pub(in crate::domain) sessions: &'a SessionTable,
-    pub(in crate::domain) members: &'a Members,
+pub(crate) struct Countable<'a> {
+    pub(crate) topics: &'a TopicTree,
+    pub(crate) views: &'a ViewTable,
+    pub(crate) sessions: &'a SessionTable,
+    pub(crate) members: &'a Members,
 }
 
 /// What a collector has counted at a node.
@@ -86,7 +86,7 @@ fn written_bytes(text: &str) -> usize {
 }
 
 /// Counts for all collectors at the node `node`; `Machine::count_collectors` describes the arguments.
-pub(in crate::domain) fn count_all<C: Fn() -> bool>(
+pub(crate) fn count_all<C: Fn() -> bool>(
     collectors: &CollectorTable,
     state: Countable<'_>,
     node: NodeId,
@@ -242,16 +242,16 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, NODE, ONE, TWO, opening, path, plain};
-    use crate::domain::collectors::CollectorDefinition;
-    use crate::domain::command::{
+    use crate::apply::fixture::{Fixture, NODE, ONE, TWO, opening, path, plain};
+    use crate::collectors::CollectorDefinition;
+    use crate::command::{
         AddTopic, CloseSession, Command, OpenSession, PutCollector, PutView, RemoveCollector,
     };
-    use crate::domain::effect::CloseReason;
-    use crate::domain::id::SessionId;
-    use crate::domain::machine::Machine;
-    use crate::domain::outcome::{Outcome, Rejection};
-    use crate::domain::topic::specification::TopicType;
+    use crate::effect::CloseReason;
+    use crate::id::SessionId;
+    use crate::machine::Machine;
+    use crate::outcome::{Outcome, Rejection};
+    use crate::topic::specification::TopicType;
 
     const ADMIN: SessionId = SessionId(3);
 

@@ -2,10 +2,10 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::selector::{Selector, SelectorError};
-use crate::domain::session::filter::{SessionFilter, SessionFilterError};
+use crate::id::Index;
+use crate::limits;
+use crate::selector::{Selector, SelectorError};
+use crate::session::filter::{SessionFilter, SessionFilterError};
 
 /// What a collector counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -204,7 +204,7 @@ impl CollectorDefinition {
     /// `kind u8 (1 sessions, 2 topics) · flags u8 (1 exported, 2 without empty groups) · groups u32 · grouping u8 · count u8 ·
     /// (length u32 · key)* · filter or selector`. Sessions have the grouping 0 and `count` keys; topics have the grouping 0 all,
     /// 1 type, 2 view or 3 path, and `count` parts of a path.
-    pub(in crate::domain) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let exported = if self.is_exported { EXPORTED } else { 0 };
         let mut head = |kind: u8, flags: u8, grouping: u8, count: u8| {
@@ -238,7 +238,7 @@ impl CollectorDefinition {
     }
 
     /// Reads what [`encode`](Self::encode) wrote; none for anything else. Whether the definition is legal is not checked.
-    pub(in crate::domain) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let (kind, flags) = (bytes.try_get_u8().ok()?, bytes.try_get_u8().ok()?);
         let groups_max = bytes.try_get_u32_le().ok()?;

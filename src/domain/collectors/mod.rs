@@ -8,7 +8,7 @@ mod definition;
 mod table;
 
 pub use self::count::{CollectorReading, Group};
-pub(in crate::domain) use self::count::{Countable, count_all};
+pub(crate) use self::count::{Countable, count_all};
 pub use self::definition::{
     Collector, CollectorDefinition, CollectorError, Counted, TopicGrouping,
 };

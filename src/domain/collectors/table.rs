@@ -5,9 +5,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::definition::Collector;
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::limits;
+use crate::outcome::Rejection;
 
 /// The collectors of a cluster.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +31,7 @@ impl CollectorTable {
     ///
     /// # Errors
     /// [`Rejection::TooMany`] at [`limits::COLLECTORS_MAX`].
-    pub(in crate::domain) fn put(&mut self, collector: Collector) -> Result<bool, Rejection> {
+    pub(crate) fn put(&mut self, collector: Collector) -> Result<bool, Rejection> {
         let former = self.by_name.get(collector.name());
         if former.is_some_and(|former| former.definition() == collector.definition()) {
             return Ok(false);
@@ -48,7 +48,7 @@ impl CollectorTable {
     }
 
     /// Removes the collector of a name; false if there is none.
-    pub(in crate::domain) fn remove(&mut self, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, name: &str) -> bool {
         let former = self.by_name.remove(name);
         if let Some(former) = &former {
             self.sum.remove(item_of(former));
@@ -57,12 +57,12 @@ impl CollectorTable {
     }
 
     /// The table's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum.value()
     }
 
     /// The same, computed from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         self.iter().map(|collector| item_of(collector)).collect::<ItemSum>().value()
     }
 }

@@ -17,14 +17,14 @@ use rkyv::{Archive, Portable, Serialize};
 
 use super::CommandError;
 use super::samples::Choices;
-use crate::domain::id::SessionId;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::update_options::{OptionsError, UpdateOptions};
-use crate::domain::topic::value::TypedValue;
+use crate::id::SessionId;
+use crate::topic::headers::Headers;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::update_options::{OptionsError, UpdateOptions};
+use crate::topic::value::TypedValue;
 
 /// A structured command. Its file under `apply/` implements this beside what the command does.
-pub(in crate::domain) trait StoredCommand: Sized {
+pub(crate) trait StoredCommand: Sized {
     /// The newest version of its archive; all versions from 1 on can be read.
     const VERSION: u16 = 1;
 
@@ -51,13 +51,13 @@ pub(in crate::domain) trait StoredCommand: Sized {
 }
 
 /// An archive and its version.
-pub(in crate::domain) struct Packed {
+pub(crate) struct Packed {
     pub(super) version: u16,
     pub(super) archive: AlignedVec,
 }
 
 /// Archives a value as this version of its command.
-pub(in crate::domain) fn pack(
+pub(crate) fn pack(
     version: u16,
     value: &impl for<'a> Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, Error>>,
 ) -> Packed {
@@ -66,7 +66,7 @@ pub(in crate::domain) fn pack(
 }
 
 /// Checked access to an archive.
-pub(in crate::domain) fn access<A>(bytes: &Bytes) -> Result<&A, CommandError>
+pub(crate) fn access<A>(bytes: &Bytes) -> Result<&A, CommandError>
 where
     A: Portable + for<'a> CheckBytes<HighValidator<'a, Error>>,
 {
@@ -74,40 +74,38 @@ where
 }
 
 #[derive(Archive, Serialize)]
-pub(in crate::domain) struct PairV1 {
-    pub(in crate::domain) key: String,
-    pub(in crate::domain) value: String,
+pub(crate) struct PairV1 {
+    pub(crate) key: String,
+    pub(crate) value: String,
 }
 
 #[derive(Archive, Serialize)]
-pub(in crate::domain) struct SpecificationV1 {
+pub(crate) struct SpecificationV1 {
     topic_type: u8,
     properties: Vec<PairV1>,
 }
 
 #[derive(Archive, Serialize)]
-pub(in crate::domain) struct ValueV1 {
+pub(crate) struct ValueV1 {
     value_type: u8,
     bytes: Option<Vec<u8>>,
 }
 
 #[derive(Archive, Serialize)]
-pub(in crate::domain) struct OptionsV1 {
+pub(crate) struct OptionsV1 {
     always: bool,
     transient: bool,
     headers: Vec<u8>,
 }
 
 impl OptionsV1 {
-    pub(in crate::domain) fn of(
-        UpdateOptions { always, transient, headers }: &UpdateOptions,
-    ) -> Self {
+    pub(crate) fn of(UpdateOptions { always, transient, headers }: &UpdateOptions) -> Self {
         Self { always: *always, transient: *transient, headers: headers.as_bytes().to_vec() }
     }
 }
 
 impl ArchivedOptionsV1 {
-    pub(in crate::domain) fn read(&self) -> Result<UpdateOptions, CommandError> {
+    pub(crate) fn read(&self) -> Result<UpdateOptions, CommandError> {
         let headers = match self.headers.is_empty() {
             true => Headers::none(),
             false => Headers::from_bytes(&self.headers).map_err(OptionsError::from)?,
@@ -117,27 +115,27 @@ impl ArchivedOptionsV1 {
 }
 
 impl PairV1 {
-    pub(in crate::domain) fn of(pairs: impl IntoIterator<Item = (String, String)>) -> Vec<Self> {
+    pub(crate) fn of(pairs: impl IntoIterator<Item = (String, String)>) -> Vec<Self> {
         pairs.into_iter().map(|(key, value)| Self { key, value }).collect()
     }
 }
 
 impl SpecificationV1 {
-    pub(in crate::domain) fn of(specification: &Specification) -> Self {
+    pub(crate) fn of(specification: &Specification) -> Self {
         let properties = PairV1::of(specification.properties());
         Self { topic_type: specification.topic_type().code(), properties }
     }
 }
 
 impl ArchivedSpecificationV1 {
-    pub(in crate::domain) fn read(&self) -> Result<Specification, CommandError> {
+    pub(crate) fn read(&self) -> Result<Specification, CommandError> {
         let pairs = self.properties.iter().map(|pair| (pair.key.as_str(), pair.value.as_str()));
         Ok(Specification::new(read_type(self.topic_type)?, pairs)?)
     }
 }
 
 impl ValueV1 {
-    pub(in crate::domain) fn of(value: &TypedValue) -> Self {
+    pub(crate) fn of(value: &TypedValue) -> Self {
         let bytes = value.bytes.as_ref().map(|bytes| bytes.to_vec());
         Self { value_type: value.value_type.code(), bytes }
     }
@@ -145,7 +143,7 @@ impl ValueV1 {
 
 impl ArchivedValueV1 {
     /// The value, as a slice of the archive's bytes.
-    pub(in crate::domain) fn read(&self, bytes: &Bytes) -> Result<TypedValue, CommandError> {
+    pub(crate) fn read(&self, bytes: &Bytes) -> Result<TypedValue, CommandError> {
         Ok(TypedValue {
             value_type: read_type(self.value_type)?,
             bytes: self.bytes.as_ref().map(|value| bytes.slice_ref(value)),

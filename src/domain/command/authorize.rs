@@ -1,12 +1,12 @@
 //! Checks a session's command against its rights. Each command names its permissions in its own file.
 
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{Command, RemoveTopics};
-use crate::domain::security::authorizer::{Authorizer, Denied, may_remove};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
+use crate::command::target::{Access, Target};
+use crate::command::{Command, RemoveTopics};
+use crate::security::authorizer::{Authorizer, Denied, may_remove};
+use crate::security::permission::PathPermission;
+use crate::security::rights::Rights;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
 
 /// Whether a session of these rights and this principal may send a command. The owner of a topic may always set and
 /// remove it.
@@ -76,14 +76,14 @@ pub fn authorize_removal(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, path, plain, set, string, update};
-    use crate::domain::command::archive::StoredCommand as _;
-    use crate::domain::command::{PutRemote, RemoveRemote, SetWill};
-    use crate::domain::id::TopicId;
-    use crate::domain::security::authorizer::authorize_lock;
-    use crate::domain::security::script::Script;
-    use crate::domain::security::store::SecurityStore;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, path, plain, set, string, update};
+    use crate::command::archive::StoredCommand as _;
+    use crate::command::{PutRemote, RemoveRemote, SetWill};
+    use crate::id::TopicId;
+    use crate::security::authorizer::authorize_lock;
+    use crate::security::script::Script;
+    use crate::security::store::SecurityStore;
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn what_concerns_a_whole_branch_is_permitted_in_all_of_it() {

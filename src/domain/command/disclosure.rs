@@ -1,21 +1,21 @@
-//! The permissions for what the outcome of a command [discloses](crate::domain::security::disclosure).
+//! The permissions for what the outcome of a command [discloses](crate::security::disclosure).
 //!
 //! Members of earlier versions do not know [`authorize_indirect`]: the machine asks it from
-//! [`FeatureLevel::CORRECTIONS`](crate::domain::node::feature_level::FeatureLevel::CORRECTIONS) on.
+//! [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel::CORRECTIONS) on.
 
-use crate::domain::command::target::Target;
-use crate::domain::command::{Command, ControlSessions, SessionControl};
-use crate::domain::constraint::Constraint;
-use crate::domain::id::SessionId;
-use crate::domain::removal::RemovalPolicy;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::security::disclosure::Asker;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::selector::Selector;
-use crate::domain::session::record::Session;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
+use crate::command::target::Target;
+use crate::command::{Command, ControlSessions, SessionControl};
+use crate::constraint::Constraint;
+use crate::id::SessionId;
+use crate::removal::RemovalPolicy;
+use crate::security::authorizer::Denied;
+use crate::security::disclosure::Asker;
+use crate::security::permission::PathPermission;
+use crate::selector::Selector;
+use crate::session::record::Session;
+use crate::session::table::SessionTable;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
 
 /// Whether a session may learn what the outcome of a command tells, and receive what the command has others send it. To be
 /// asked beside [`authorize`](super::authorize::authorize).

@@ -11,8 +11,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::limits;
+use crate::id::{Origin, SessionId};
+use crate::limits;
 
 /// The only version.
 pub const VERSION: u8 = 1;

@@ -1,11 +1,11 @@
 //! The errors of decoding a command.
 
-use crate::domain::constraint::ConstraintError;
-use crate::domain::outcome::Rejection;
-use crate::domain::topic::path::PathError;
-use crate::domain::topic::specification::SpecificationError;
-use crate::domain::topic::update_options::OptionsError;
-use crate::domain::topic::value::FlagsError;
+use crate::constraint::ConstraintError;
+use crate::outcome::Rejection;
+use crate::topic::path::PathError;
+use crate::topic::specification::SpecificationError;
+use crate::topic::update_options::OptionsError;
+use crate::topic::value::FlagsError;
 
 /// Bytes that are not a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

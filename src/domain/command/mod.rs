@@ -15,17 +15,17 @@
 //! The value type is what the client claims and its host has checked the bytes against; apply only
 //! compares it with the topic's. A released archive never changes: new fields are a new version.
 
-pub(in crate::domain) mod archive;
+pub(crate) mod archive;
 pub mod authorize;
 pub mod disclosure;
 pub mod entry;
 mod error;
-pub(in crate::domain) mod rules;
+pub(crate) mod rules;
 #[cfg_attr(
     not(any(test, feature = "fuzzing")),
     expect(dead_code, reason = "for tests and fuzz targets")
 )]
-pub(in crate::domain) mod samples;
+pub(crate) mod samples;
 mod table;
 pub mod target;
 
@@ -35,13 +35,13 @@ use self::archive::Packed;
 pub use self::error::CommandError;
 pub use self::rules::Sender;
 pub use self::table::*;
-pub use crate::domain::apply::apply_remote::RemoteChange;
-pub use crate::domain::apply::control_sessions::SessionControl;
-pub use crate::domain::apply::publish_message::TopicAction;
-use crate::domain::id::{StreamId, TopicId};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+pub use crate::apply::apply_remote::RemoteChange;
+pub use crate::apply::control_sessions::SessionControl;
+pub use crate::apply::publish_message::TopicAction;
+use crate::id::{StreamId, TopicId};
+use crate::topic::path::TopicPath;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// Kinds of command bytes. Stored: never reused, never changed.
 mod kind {
@@ -193,12 +193,12 @@ mod tests {
 
     use super::archive::StoredCommand as _;
     use super::*;
-    use crate::domain::id::{NodeId, SessionId};
-    use crate::domain::machine::fuzzing;
-    use crate::domain::node::feature_level::FeatureLevel;
-    use crate::domain::topic::path::PathError;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::update_options::OptionsError;
+    use crate::id::{NodeId, SessionId};
+    use crate::machine::fuzzing;
+    use crate::node::feature_level::FeatureLevel;
+    use crate::topic::path::PathError;
+    use crate::topic::specification::TopicType;
+    use crate::topic::update_options::OptionsError;
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -2,12 +2,12 @@
 //! audit note and description.
 
 use super::target::Target;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::audit::AuditNote;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::security::audit::AuditNote;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
 
 /// Who may send a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum Sender {
 }
 
 /// The questions that every command answers. [`Command`](super::Command) passes each on to its variant.
-pub(in crate::domain) trait CommandRules {
+pub(crate) trait CommandRules {
     /// Who may send it.
     const SENDER: Sender;
     /// The feature level that introduced it.
@@ -53,7 +53,7 @@ pub(in crate::domain) trait CommandRules {
 }
 
 /// The remaining [`CommandRules`] of a command that only the cluster sends, for no session and without a target.
-pub(in crate::domain) trait InternalRules {
+pub(crate) trait InternalRules {
     const LEVEL: FeatureLevel;
 
     fn level_of_fields(&self) -> Option<FeatureLevel> {

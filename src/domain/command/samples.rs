@@ -2,42 +2,42 @@
 
 use bytes::Bytes;
 
-use crate::domain::constraint::Constraint;
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::constraint::Constraint;
+use crate::id::{NodeId, SessionId};
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
-pub(in crate::domain) const SESSION: SessionId = SessionId(0x0102_0304_0506_0708);
-pub(in crate::domain) const NODE: NodeId = NodeId(0x11);
+pub(crate) const SESSION: SessionId = SessionId(0x0102_0304_0506_0708);
+pub(crate) const NODE: NodeId = NodeId(0x11);
 
-pub(in crate::domain) fn path() -> TopicPath {
+pub(crate) fn path() -> TopicPath {
     TopicPath::parse("a/é").expect("the path is legal")
 }
 
-pub(in crate::domain) fn specification() -> Specification {
+pub(crate) fn specification() -> Specification {
     let properties = [("CONFLATION", "off"), ("OWNER", "$Principal is \"ann\"")];
     Specification::new(TopicType::Json, properties).expect("the properties are legal")
 }
 
-pub(in crate::domain) fn constraint() -> Constraint {
+pub(crate) fn constraint() -> Constraint {
     Constraint::no_topic()
 }
 
-pub(in crate::domain) fn options() -> UpdateOptions {
+pub(crate) fn options() -> UpdateOptions {
     let headers = Headers::new([("unit", "m")]).unwrap_or_default();
     UpdateOptions { always: true, transient: true, headers }
 }
 
-pub(in crate::domain) fn value() -> TypedValue {
+pub(crate) fn value() -> TypedValue {
     TypedValue { value_type: TopicType::Json, bytes: Some(Bytes::from_static(b"{\"x\":1}")) }
 }
 
 /// A fuzz input's bytes as choices; zero when they have run out. There are few paths, sessions and
 /// values, so that commands affect each other.
-pub(in crate::domain) struct Choices<'a> {
+pub(crate) struct Choices<'a> {
     input: &'a [u8],
 }
 
@@ -46,15 +46,15 @@ const SELECTORS: [&str; 10] =
     [">a", "a/b", "?a/.*", "?.*//", "*a.*", "#>a////>b", "?a//", "?(", "", "?b/.*/"];
 
 impl<'a> Choices<'a> {
-    pub(in crate::domain) fn of(input: &'a [u8]) -> Self {
+    pub(crate) fn of(input: &'a [u8]) -> Self {
         Self { input }
     }
 
-    pub(in crate::domain) fn have_run_out(&self) -> bool {
+    pub(crate) fn have_run_out(&self) -> bool {
         self.input.is_empty()
     }
 
-    pub(in crate::domain) fn byte(&mut self) -> u8 {
+    pub(crate) fn byte(&mut self) -> u8 {
         match self.input.split_first() {
             Some((first, rest)) => {
                 self.input = rest;
@@ -64,53 +64,53 @@ impl<'a> Choices<'a> {
         }
     }
 
-    pub(in crate::domain) fn below(&mut self, bound: u8) -> u8 {
+    pub(crate) fn below(&mut self, bound: u8) -> u8 {
         self.byte() % bound
     }
 
-    pub(in crate::domain) fn one_in(&mut self, odds: u8) -> bool {
+    pub(crate) fn one_in(&mut self, odds: u8) -> bool {
         self.below(odds) == odds - 1
     }
 
-    pub(in crate::domain) fn text(&mut self, among: &[&str]) -> String {
+    pub(crate) fn text(&mut self, among: &[&str]) -> String {
         let at = usize::from(self.byte()) % among.len();
         among.get(at).copied().unwrap_or_default().to_owned()
     }
 
-    pub(in crate::domain) fn path(&mut self) -> TopicPath {
+    pub(crate) fn path(&mut self) -> TopicPath {
         TopicPath::parse(&self.text(&PATHS)).expect("the paths are legal")
     }
 
-    pub(in crate::domain) fn selector(&mut self) -> String {
+    pub(crate) fn selector(&mut self) -> String {
         self.text(&SELECTORS)
     }
 
-    pub(in crate::domain) fn session(&mut self) -> SessionId {
+    pub(crate) fn session(&mut self) -> SessionId {
         SessionId(u64::from(self.below(5)))
     }
 
-    pub(in crate::domain) fn node(&mut self) -> NodeId {
+    pub(crate) fn node(&mut self) -> NodeId {
         NodeId(u64::from(self.below(3)) + 1)
     }
 
-    pub(in crate::domain) fn secret(&mut self) -> [u8; 32] {
+    pub(crate) fn secret(&mut self) -> [u8; 32] {
         [self.below(4); 32]
     }
 
-    pub(in crate::domain) fn value(&mut self) -> TypedValue {
+    pub(crate) fn value(&mut self) -> TypedValue {
         let value_type = if self.one_in(4) { self.topic_type() } else { TopicType::String };
         let bytes = (!self.one_in(5)).then(|| Bytes::from(vec![b'0' + self.below(3)]));
         TypedValue { value_type, bytes }
     }
 
-    pub(in crate::domain) fn options(&mut self) -> UpdateOptions {
+    pub(crate) fn options(&mut self) -> UpdateOptions {
         match self.below(3) {
             0 => UpdateOptions::default(),
             choice => UpdateOptions { transient: choice == 1, ..options() },
         }
     }
 
-    pub(in crate::domain) fn specification(&mut self) -> Specification {
+    pub(crate) fn specification(&mut self) -> Specification {
         if self.one_in(4) {
             return Specification::plain(self.topic_type());
         }
@@ -123,7 +123,7 @@ impl<'a> Choices<'a> {
         Specification::new(TopicType::String, property).expect("the properties are legal")
     }
 
-    pub(in crate::domain) fn constraint(&mut self) -> Constraint {
+    pub(crate) fn constraint(&mut self) -> Constraint {
         match self.below(4) {
             1 => Constraint::no_topic(),
             2 => Constraint::no_value(),

@@ -8,29 +8,29 @@ use super::rules::{CommandRules, feature_level};
 use super::samples::Choices;
 use super::target::Target;
 use super::{CommandError, Sender};
-pub use crate::domain::apply::refused::Refused;
-pub use crate::domain::apply::set_by_path::SetByPath;
-pub use crate::domain::apply::update::Update;
-pub use crate::domain::apply::update_with::{AnyUpdate, UpdateWith};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Decision, Effects};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::audit::AuditNote;
-use crate::domain::security::authorizer::{Authorizer, Denied};
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::views::ViewTable;
+pub use crate::apply::refused::Refused;
+pub use crate::apply::set_by_path::SetByPath;
+pub use crate::apply::update::Update;
+pub use crate::apply::update_with::{AnyUpdate, UpdateWith};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision, Effects};
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::security::audit::AuditNote;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::rights::KnownRights;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
+use crate::topic::update_options::UpdateOptions;
+use crate::views::ViewTable;
 
 /// The parts of the replicated state. A command is given only those that its row names.
-pub(in crate::domain) struct Parts<'a> {
-    pub(in crate::domain) topics: &'a mut TopicTree,
-    pub(in crate::domain) sessions: &'a mut SessionTable,
-    pub(in crate::domain) configuration: &'a mut Configuration,
-    pub(in crate::domain) rights: &'a mut KnownRights,
-    pub(in crate::domain) views: &'a mut ViewTable,
+pub(crate) struct Parts<'a> {
+    pub(crate) topics: &'a mut TopicTree,
+    pub(crate) sessions: &'a mut SessionTable,
+    pub(crate) configuration: &'a mut Configuration,
+    pub(crate) rights: &'a mut KnownRights,
+    pub(crate) views: &'a mut ViewTable,
 }
 
 /// Makes [`Command`], and what all structured commands have in common, from the rows of the table.
@@ -39,7 +39,7 @@ macro_rules! commands {
         $topics:ident, $sessions:ident, $($part:ident),*; $context:ident, $effects:ident;
         $($kind:literal = $file:ident::$name:ident($($argument:ident),*),)*
     ) => {
-        $(pub use crate::domain::apply::$file::$name;)*
+        $(pub use crate::apply::$file::$name;)*
 
         /// Everything that can be proposed.
         #[derive(Debug, Clone, PartialEq)]
@@ -73,7 +73,7 @@ macro_rules! commands {
 
         impl Command {
             /// Changes the state. The machine has checked the command's sender and feature level.
-            pub(in crate::domain) fn apply(
+            pub(crate) fn apply(
                 self,
                 parts: Parts<'_>,
                 $context: &Context,
@@ -120,14 +120,14 @@ macro_rules! commands {
 
             /// A sample of every structured command, in the order of the table.
             #[cfg(any(test, feature = "fuzzing"))]
-            pub(in crate::domain) fn structured_samples() -> Vec<Self> {
+            pub(crate) fn structured_samples() -> Vec<Self> {
                 vec![$(Self::$name(StoredCommand::sample()),)*]
             }
         }
 
         /// Draws each structured command from a fuzz input, by who may send it.
         #[cfg(any(test, feature = "fuzzing"))]
-        pub(in crate::domain) const DRAWS: &[(Sender, Draw)] = &[
+        pub(crate) const DRAWS: &[(Sender, Draw)] = &[
             $((<$name as CommandRules>::SENDER, |choices, sender| {
                 Command::$name(StoredCommand::draw(choices, sender))
             }),)*
@@ -137,9 +137,9 @@ macro_rules! commands {
 
 /// Draws a command that a session may send.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(in crate::domain) type Draw = fn(&mut Choices<'_>, SessionId) -> Command;
+pub(crate) type Draw = fn(&mut Choices<'_>, SessionId) -> Command;
 
-crate::domain::apply::table!(commands);
+crate::apply::table!(commands);
 
 impl Command {
     /// Who may send it. The host has checked before whether the session's roles allow it.
@@ -180,7 +180,7 @@ impl Command {
         ask!(self, command => command.authorize(session))
     }
 
-    pub(in crate::domain) fn audit_note(
+    pub(crate) fn audit_note(
         &self,
         sender: SessionId,
         sessions: &SessionTable,

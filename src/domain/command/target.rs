@@ -3,12 +3,12 @@
 //! The choice of the log, the protection of remote branches, the index of the log and the history
 //! of a topic all ask [`Command::target`](super::Command::target).
 
-use crate::domain::apply::apply_remote::RemoteChange;
-use crate::domain::constraint::Constraint;
-use crate::domain::id::TopicId;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Specification;
-use crate::domain::topic::value::TypedValue;
+use crate::apply::apply_remote::RemoteChange;
+use crate::constraint::Constraint;
+use crate::id::TopicId;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
+use crate::topic::value::TypedValue;
 
 /// The topics that a command names, to look them up, write or remove them.
 #[derive(Debug, Clone, Copy)]

@@ -5,12 +5,12 @@ use bytes::Bytes;
 use super::evaluate::{self, Facts};
 use super::form::{self, Form, JsonCondition, Lenient, Scalar, ValueTest};
 use super::{Operator, encoding};
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::topic::json::{JsonError, PointerError};
-use crate::domain::topic::path::{PathError, TopicPath};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value::{self, ValueError};
+use crate::id::Index;
+use crate::limits;
+use crate::topic::json::{JsonError, PointerError};
+use crate::topic::path::{PathError, TopicPath};
+use crate::topic::specification::TopicType;
+use crate::topic::value::{self, ValueError};
 
 /// A condition on the topic at the moment of an update. It can only be made by decoding or by its
 /// builders, which reject an `and` that nothing can satisfy and a constraint with too many parts.

@@ -25,11 +25,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
 use super::{ConstraintError, Operator};
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
+use crate::id::Index;
+use crate::limits;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::TopicType;
+use crate::topic::value;
 
 /// The only version.
 const VERSION: u8 = 1;

@@ -6,10 +6,10 @@ use std::cmp::Ordering;
 
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
 use super::{Operator, TopicView};
-use crate::domain::id::Index;
-use crate::domain::topic::json::{self, Scan, Token};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
+use crate::id::Index;
+use crate::topic::json::{self, Scan, Token};
+use crate::topic::specification::TopicType;
+use crate::topic::value;
 
 /// What a constraint asks beside the topic's value.
 pub(super) struct Facts<'a> {

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::evaluate::{Subject, compare_numbers, holds_lenient};
 use super::{ConstraintError, Operator, TopicView};
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::topic::json::{self, Pointer};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
+use crate::id::Index;
+use crate::limits;
+use crate::topic::json::{self, Pointer};
+use crate::topic::path::TopicPath;
+use crate::topic::specification::TopicType;
 
 /// What a value is leniently compared with; its kind decides how.
 #[derive(Debug, Clone, PartialEq)]

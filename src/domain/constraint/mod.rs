@@ -27,25 +27,18 @@
 //! Values that cannot be compared (an object with a number, bytes with anything) are not equal:
 //! `!=` holds, the others do not. A topic without a value satisfies no comparison, not even `!=`.
 
-#[cfg(feature = "machine")]
 mod definition;
-#[cfg(feature = "machine")]
 mod encoding;
-#[cfg(feature = "machine")]
 mod evaluate;
-#[cfg(feature = "machine")]
 mod form;
 #[cfg(any(test, feature = "fuzzing"))]
 mod notation;
-mod operator;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use self::definition::fuzz_constraint;
-#[cfg(feature = "machine")]
 pub use self::definition::{Constraint, ConstraintError, TopicView};
-#[cfg(feature = "machine")]
 pub use self::form::{JsonCondition, Scalar};
-pub use self::operator::Operator;
+pub use quorate_model::constraint::Operator;
 
 #[cfg(test)]
 mod tests {
@@ -53,12 +46,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::id::Index;
-    use crate::domain::limits;
-    use crate::domain::topic::json::Pointer;
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::value;
+    use crate::id::Index;
+    use crate::limits;
+    use crate::topic::json::Pointer;
+    use crate::topic::path::TopicPath;
+    use crate::topic::specification::TopicType;
+    use crate::topic::value;
 
     fn any_scalar() -> impl Strategy<Value = Scalar> {
         prop_oneof![

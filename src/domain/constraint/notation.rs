@@ -25,12 +25,12 @@ use super::evaluate::number;
 use super::form::combined;
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
 use super::{Constraint, ConstraintError, Operator};
-use crate::domain::id::{Index, Position};
-use crate::domain::limits;
-use crate::domain::topic::json::{self, Scan, Token};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
+use crate::id::{Index, Position};
+use crate::limits;
+use crate::topic::json::{self, Scan, Token};
+use crate::topic::path::TopicPath;
+use crate::topic::specification::TopicType;
+use crate::topic::value;
 
 impl Constraint {
     /// Reads the notation of the tests.

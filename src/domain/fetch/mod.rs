@@ -11,13 +11,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use self::page::{Candidate, FetchPage, Fetched};
-use crate::domain::limits;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::specification::TopicType;
+use crate::limits;
+use crate::security::permission::PathPermission;
+use crate::security::rights::Rights;
+use crate::selector::Selector;
+use crate::topic::path::TopicPath;
+use crate::topic::path_range::PathRange;
+use crate::topic::specification::TopicType;
 
 /// The form in which a reader takes values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

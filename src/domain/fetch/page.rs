@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Count, DeepBranches, FetchRequest};
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::{self, TopicPath};
-use crate::domain::topic::path_range::PathRange;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::{self, TopicPath};
+use crate::topic::path_range::PathRange;
 
 /// Bytes that each result adds to a page in addition to its texts and its value.
 const RESULT_BYTES: usize = 32;
@@ -220,10 +220,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::fetch::{FetchError, ReadAs};
-    use crate::domain::id::{Index, TopicId};
-    use crate::domain::selector::Selector;
-    use crate::domain::topic::specification::{Specification, TopicType};
+    use crate::fetch::{FetchError, ReadAs};
+    use crate::id::{Index, TopicId};
+    use crate::selector::Selector;
+    use crate::topic::specification::{Specification, TopicType};
 
     type Tree = BTreeMap<TopicPath, (Arc<TopicInfo>, Option<Bytes>)>;
 

@@ -9,16 +9,16 @@ use bytes::{Bytes, BytesMut};
 
 use super::invariants;
 use super::{Applied, Machine};
-use crate::domain::command::archive::StoredCommand;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::samples::{self, Choices};
-use crate::domain::command::{
+use crate::command::archive::StoredCommand;
+use crate::command::entry::{Payload, Proposal};
+use crate::command::samples::{self, Choices};
+use crate::command::{
     AddMember, Command, DRAWS, NodeStarted, OpenSession, Refused, Sender, SetByPath, Update,
 };
-use crate::domain::id::{Origin, SessionId, StreamId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value::TypedValue;
+use crate::id::{Origin, SessionId, StreamId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::topic::specification::TopicType;
+use crate::topic::value::TypedValue;
 
 /// The entries that a few bytes describe, and the machine that applied them.
 ///
@@ -182,14 +182,14 @@ pub fn every_command() -> Vec<Command> {
 
 impl Machine {
     /// The same state with limits of views that a few commands reach. A snapshot does not keep them.
-    pub(in crate::domain) fn with_low_limits(mut self) -> Self {
+    pub(crate) fn with_low_limits(mut self) -> Self {
         self.views.lower_limits();
         self
     }
 
     /// Removes all reference topics, and lets the views begin anew.
     #[cfg(test)]
-    pub(in crate::domain) fn forget_references(&mut self) {
+    pub(crate) fn forget_references(&mut self) {
         let references = self.topics.iter().map(|topic| topic.info());
         let references = references.filter(|info| info.is_reference()).map(|info| info.id);
         for id in references.collect::<Vec<_>>() {

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::apply::control_sessions::SessionControl;
-use crate::domain::apply::fixture::{Fixture, NODE, ONE, TWO, claim, opening, plain, update, with};
-use crate::domain::command::{
+use crate::apply::control_sessions::SessionControl;
+use crate::apply::fixture::{Fixture, NODE, ONE, TWO, claim, opening, plain, update, with};
+use crate::command::{
     AddMember, AnyUpdate, BeginLineage, BootstrapCluster, CloseSession, Command, ControlSessions,
     DetachSession, Listen, NodeStarted, OpenSession, Refused, Select, SetAnonymous, UpdateWith,
 };
-use crate::domain::effect::CloseReason;
-use crate::domain::id::{ClusterId, Lineage, NodeId, Origin, SessionId, StreamId, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::session::profile::ProfileChange;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::record::StreamHold;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::update_options::UpdateOptions;
+use crate::effect::CloseReason;
+use crate::id::{ClusterId, Lineage, NodeId, Origin, SessionId, StreamId, TopicId};
+use crate::machine::Machine;
+use crate::node::feature_level::FeatureLevel;
+use crate::node::members::{Member, MemberRole};
+use crate::session::profile::ProfileChange;
+use crate::topic::headers::Headers;
+use crate::topic::record::StreamHold;
+use crate::topic::specification::TopicType;
+use crate::topic::update_options::UpdateOptions;
 
 /// Two machines that differ in one field differ in their hash.
 #[test]

@@ -13,31 +13,31 @@ pub mod invariants;
 mod new_cluster;
 pub mod snapshot;
 
-use crate::domain::apply::deal::deal;
-use crate::domain::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
-use crate::domain::apply::withdraw::withdraw_wills_of_ended;
-use crate::domain::collectors::{CollectorReading, Countable, count_all};
-use crate::domain::command::authorize::authorize;
-use crate::domain::command::disclosure::authorize_indirect;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{Command, DeriveTopics, Parts, Sender, SetWill};
-use crate::domain::configuration::Configuration;
-use crate::domain::context::{Context, Effects};
-use crate::domain::effect::Event;
-use crate::domain::hash::{ItemKind, item};
-use crate::domain::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::removal::pass::{Facts, Inspected, RemovalPass};
-use crate::domain::security::disclosure::Asker;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::record::Session;
-use crate::domain::session::table::SessionTable;
-use crate::domain::session::table::admission::{Admission, admit};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::views::{CatchUp, ViewTable, derive};
+use crate::apply::deal::deal;
+use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
+use crate::apply::withdraw::withdraw_wills_of_ended;
+use crate::collectors::{CollectorReading, Countable, count_all};
+use crate::command::authorize::authorize;
+use crate::command::disclosure::authorize_indirect;
+use crate::command::entry::{Payload, Proposal};
+use crate::command::{Command, DeriveTopics, Parts, Sender, SetWill};
+use crate::configuration::Configuration;
+use crate::context::{Context, Effects};
+use crate::effect::Event;
+use crate::hash::{ItemKind, item};
+use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::removal::pass::{Facts, Inspected, RemovalPass};
+use crate::security::disclosure::Asker;
+use crate::security::rights::KnownRights;
+use crate::session::record::Session;
+use crate::session::table::SessionTable;
+use crate::session::table::admission::{Admission, admit};
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
+use crate::views::{CatchUp, ViewTable, derive};
 
 /// The replicated state at an exact index.
 #[derive(Debug, Clone, Default)]
@@ -158,7 +158,7 @@ impl Machine {
     }
 
     /// The state hash as version 1 of snapshots had it.
-    pub(crate) fn former_hash(&self) -> u64 {
+    pub fn former_hash(&self) -> u64 {
         let sessions = self.sessions.former_hash().wrapping_sub(self.sessions.hash());
         self.hash().wrapping_add(sessions)
     }
@@ -431,14 +431,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, open, opening, path, plain, string};
-    use crate::domain::command::archive::StoredCommand as _;
-    use crate::domain::command::{
-        ChangeSecurity, CloseSession, OpenSession, SetAnonymous, SetMemberRole,
-    };
-    use crate::domain::effect::CloseReason;
-    use crate::domain::machine::fuzzing;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, open, opening, path, plain, string};
+    use crate::command::archive::StoredCommand as _;
+    use crate::command::{ChangeSecurity, CloseSession, OpenSession, SetAnonymous, SetMemberRole};
+    use crate::effect::CloseReason;
+    use crate::machine::fuzzing;
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn who_may_send_what() {

@@ -1,9 +1,9 @@
 //! The state of one cluster as the first state of another.
 
 use super::Machine;
-use crate::domain::configuration::{ClusterIdentity, Configuration};
-use crate::domain::id::NodeId;
-use crate::domain::node::members::Member;
+use crate::configuration::{ClusterIdentity, Configuration};
+use crate::id::NodeId;
+use crate::node::members::Member;
 
 impl Machine {
     /// This state for another cluster with one member. Topics, values and passwords stay; sessions
@@ -28,10 +28,10 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, plain, update};
-    use crate::domain::id::{ClusterId, Lineage};
-    use crate::domain::node::members::MemberRole;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, plain, update};
+    use crate::id::{ClusterId, Lineage};
+    use crate::node::members::MemberRole;
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn topics_and_passwords_stay_and_sessions_end() {

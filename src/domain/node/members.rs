@@ -2,8 +2,8 @@
 
 use imbl::OrdMap;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::NodeId;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::NodeId;
 
 /// What a member does in the cluster. The numbers are stored: never reused, never changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,12 +108,12 @@ impl Members {
     }
 
     /// Whether a voter other than `node` would be left without it.
-    pub(in crate::domain) fn has_other_voter(&self, node: NodeId) -> bool {
+    pub(crate) fn has_other_voter(&self, node: NodeId) -> bool {
         self.iter().any(|(other, member)| other != node && member.role == MemberRole::Voter)
     }
 
     /// Adds or replaces a member.
-    pub(in crate::domain) fn set(&mut self, node: NodeId, member: Member) {
+    pub(crate) fn set(&mut self, node: NodeId, member: Member) {
         self.sum.add(member_item(node, &member));
         if let Some(before) = self.by_id.insert(node, member) {
             self.sum.remove(member_item(node, &before));
@@ -121,24 +121,24 @@ impl Members {
     }
 
     /// Removes a member.
-    pub(in crate::domain) fn remove(&mut self, node: NodeId) {
+    pub(crate) fn remove(&mut self, node: NodeId) {
         if let Some(before) = self.by_id.remove(&node) {
             self.sum.remove(member_item(node, &before));
         }
     }
 
     /// Records the log entry that changed them.
-    pub(in crate::domain) fn set_changed(&mut self, entry: u64) {
+    pub(crate) fn set_changed(&mut self, entry: u64) {
         self.changed = entry;
     }
 
     /// Their share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum.value().wrapping_add(changed_item(self.changed))
     }
 
     /// Computes their share of the state hash from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let sum: ItemSum = self.iter().map(|(node, member)| member_item(node, member)).collect();
         sum.value().wrapping_add(changed_item(self.changed))
     }

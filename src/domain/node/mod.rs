@@ -1,7 +1,5 @@
 //! Nodes: names, addresses, membership.
 
-pub mod address;
-pub mod feature_level;
-#[cfg(feature = "machine")]
 pub mod members;
-pub mod name;
+
+pub use quorate_model::node::{address, feature_level, name};

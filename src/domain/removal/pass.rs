@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Condition, ConditionKind, RemovalPolicy};
-use crate::domain::id::{Index, SessionId, TopicId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::node::members::Members;
-use crate::domain::security::authorizer::may_remove;
-use crate::domain::security::revisions::VersionedStore;
-use crate::domain::security::rights::KnownRights;
-use crate::domain::session::filter::FilteredSession;
-use crate::domain::session::record::Session;
-use crate::domain::session::table::SessionTable;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::tree::removals::{PolicyAuthor, RemovalNote, RemovalRecord};
+use crate::id::{Index, SessionId, TopicId};
+use crate::limits::PAGE_ITEMS_MAX;
+use crate::node::members::Members;
+use crate::security::authorizer::may_remove;
+use crate::security::revisions::VersionedStore;
+use crate::security::rights::KnownRights;
+use crate::session::filter::FilteredSession;
+use crate::session::record::Session;
+use crate::session::table::SessionTable;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
+use crate::topic::tree::removals::{PolicyAuthor, RemovalNote, RemovalRecord};
 
 /// Updates are noted when a period has passed by this part of it since the last note: a topic without updates is
 /// removed late by at most as much.
@@ -31,10 +31,10 @@ const POLICIES_KEPT: usize = 256;
 
 /// What conditions are about, beside the topic.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::domain) struct Facts<'a> {
-    pub(in crate::domain) sessions: &'a SessionTable,
-    pub(in crate::domain) members: &'a Members,
-    pub(in crate::domain) wall_time_ms: u64,
+pub(crate) struct Facts<'a> {
+    pub(crate) sessions: &'a SessionTable,
+    pub(crate) members: &'a Members,
+    pub(crate) wall_time_ms: u64,
 }
 
 /// What one pass over policies has found.
@@ -51,112 +51,114 @@ pub struct RemovalPass {
 
 /// Counts comparisons, and remembers the answers to filters.
 #[derive(Debug, Default)]
-pub(in crate::domain) struct Visits {
+pub(crate) struct Visits {
     count: usize,
     matched: BTreeMap<String, bool>,
 }
 
-impl RemovalPolicy {
-    /// The record of a topic that `session` adds with this policy. With an author, the policy removes other topics.
-    pub(in crate::domain) fn first_record(
-        &self,
-        session: SessionId,
-        author: Option<&Session>,
-        version: Index,
-        log_time_ms: u64,
-    ) -> RemovalRecord {
-        let author = author.map(|author| PolicyAuthor {
-            principal: author.principal().to_owned(),
-            roles: author.roles().to_vec(),
-        });
-        RemovalRecord {
-            added_ms: log_time_ms,
-            version,
-            since_ms: self.initially(log_time_ms),
-            sessions: self.depends_on_own_sessions().then_some(session).into_iter().collect(),
-            about_updates: self.about_updates(),
-            author: author.map(Arc::new),
-        }
-    }
-
-    /// Whether each condition holds now, whatever its periods.
-    pub(in crate::domain) fn hold(
-        &self,
-        topic: &Topic,
-        record: &RemovalRecord,
-        facts: Facts<'_>,
-        visits: &mut Visits,
-    ) -> Vec<bool> {
-        let holds = |condition: &Condition| match &condition.kind {
-            ConditionKind::TimeAfter(time_ms) => facts.wall_time_ms > *time_ms,
-            ConditionKind::SubscriptionsBelow(bound) => {
-                let path = &topic.info().path;
-                let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
-                let is_subscribed = |session: &&Session| session.selections().matches(path);
-                let bound = *bound as usize;
-                sessions.by_ref().filter(is_subscribed).take(bound).count() < bound
-            }
-            ConditionKind::NoUpdates => topic.version() == record.version,
-            ConditionKind::NoSession { text, filter } => {
-                let known = visits.matched.get(text).copied();
-                !known.unwrap_or_else(|| {
-                    let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
-                    let matched = sessions.any(|session| {
-                        filter.matches(&FilteredSession::of(session, facts.members))
-                    });
-                    visits.matched.insert(text.clone(), matched);
-                    matched
-                })
-            }
-            ConditionKind::OwnSessionsClosed => {
-                record.sessions.iter().all(|session| facts.sessions.get(*session).is_none())
-            }
-        };
-        self.conditions.iter().map(holds).collect()
-    }
-
-    /// Whether the topics are to be removed, if the conditions `hold` as given.
-    pub(in crate::domain) fn is_due(
-        &self,
-        record: &RemovalRecord,
-        hold: &[bool],
-        log_time_ms: u64,
-    ) -> bool {
-        let is_met = |at: usize| {
-            let Some(condition) = self.conditions.get(at) else { return false };
-            let since = record.since_ms.get(at).copied().flatten();
-            let lasted = since.map_or(0, |since| log_time_ms.saturating_sub(since));
-            hold.get(at) == Some(&true)
-                && lasted >= condition.lasts_ms
-                && log_time_ms.saturating_sub(record.added_ms) >= condition.after_ms
-        };
-        self.formula.is_met(&is_met)
-    }
-
-    /// Whether the record differs so much from what holds now that it is to be changed.
-    fn needs_note(&self, record: &RemovalRecord, hold: &[bool], log_time_ms: u64) -> bool {
-        let mut conditions = self.conditions.iter().zip(hold).zip(&record.since_ms);
-        conditions.any(|((condition, holds), since)| match (&condition.kind, since) {
-            _ if condition.lasts_ms == 0 => false,
-            (ConditionKind::NoUpdates, Some(since)) => {
-                let passed = log_time_ms.saturating_sub(*since);
-                !holds && passed >= condition.lasts_ms / UPDATE_NOTES_PER_PERIOD
-            }
-            _ => *holds != since.is_some(),
-        })
+/// The record of a topic that `session` adds with a policy. With an author, the policy removes other topics.
+pub(crate) fn first_record(
+    policy: &RemovalPolicy,
+    session: SessionId,
+    author: Option<&Session>,
+    version: Index,
+    log_time_ms: u64,
+) -> RemovalRecord {
+    let author = author.map(|author| PolicyAuthor {
+        principal: author.principal().to_owned(),
+        roles: author.roles().to_vec(),
+    });
+    RemovalRecord {
+        added_ms: log_time_ms,
+        version,
+        since_ms: policy.initially(log_time_ms),
+        sessions: policy.depends_on_own_sessions().then_some(session).into_iter().collect(),
+        about_updates: policy.about_updates(),
+        author: author.map(Arc::new),
     }
 }
 
+/// Whether each condition holds now, whatever its periods.
+pub(crate) fn hold(
+    policy: &RemovalPolicy,
+    topic: &Topic,
+    record: &RemovalRecord,
+    facts: Facts<'_>,
+    visits: &mut Visits,
+) -> Vec<bool> {
+    let holds = |condition: &Condition| match &condition.kind {
+        ConditionKind::TimeAfter(time_ms) => facts.wall_time_ms > *time_ms,
+        ConditionKind::SubscriptionsBelow(bound) => {
+            let path = &topic.info().path;
+            let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
+            let is_subscribed = |session: &&Session| session.selections().matches(path);
+            let bound = *bound as usize;
+            sessions.by_ref().filter(is_subscribed).take(bound).count() < bound
+        }
+        ConditionKind::NoUpdates => topic.version() == record.version,
+        ConditionKind::NoSession { text, filter } => {
+            let known = visits.matched.get(text).copied();
+            !known.unwrap_or_else(|| {
+                let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
+                let matched = sessions
+                    .any(|session| filter.matches(&FilteredSession::of(session, facts.members)));
+                visits.matched.insert(text.clone(), matched);
+                matched
+            })
+        }
+        ConditionKind::OwnSessionsClosed => {
+            record.sessions.iter().all(|session| facts.sessions.get(*session).is_none())
+        }
+    };
+    policy.conditions().iter().map(holds).collect()
+}
+
+/// Whether the topics are to be removed, if the conditions `hold` as given.
+pub(crate) fn is_due(
+    policy: &RemovalPolicy,
+    record: &RemovalRecord,
+    hold: &[bool],
+    log_time_ms: u64,
+) -> bool {
+    let is_met = |at: usize| {
+        let Some(condition) = policy.conditions().get(at) else { return false };
+        let since = record.since_ms.get(at).copied().flatten();
+        let lasted = since.map_or(0, |since| log_time_ms.saturating_sub(since));
+        hold.get(at) == Some(&true)
+            && lasted >= condition.lasts_ms
+            && log_time_ms.saturating_sub(record.added_ms) >= condition.after_ms
+    };
+    policy.is_met(&is_met)
+}
+
+/// Whether the record differs so much from what holds now that it is to be changed.
+fn needs_note(
+    policy: &RemovalPolicy,
+    record: &RemovalRecord,
+    hold: &[bool],
+    log_time_ms: u64,
+) -> bool {
+    let mut conditions = policy.conditions().iter().zip(hold).zip(&record.since_ms);
+    conditions.any(|((condition, holds), since)| match (&condition.kind, since) {
+        _ if condition.lasts_ms == 0 => false,
+        (ConditionKind::NoUpdates, Some(since)) => {
+            let passed = log_time_ms.saturating_sub(*since);
+            !holds && passed >= condition.lasts_ms / UPDATE_NOTES_PER_PERIOD
+        }
+        _ => *holds != since.is_some(),
+    })
+}
+
 /// The state that a pass over the policies reads.
-pub(in crate::domain) struct Inspected<'a> {
-    pub(in crate::domain) topics: &'a TopicTree,
-    pub(in crate::domain) security: &'a VersionedStore,
-    pub(in crate::domain) facts: Facts<'a>,
+pub(crate) struct Inspected<'a> {
+    pub(crate) topics: &'a TopicTree,
+    pub(crate) security: &'a VersionedStore,
+    pub(crate) facts: Facts<'a>,
 }
 
 impl Inspected<'_> {
     /// Compares topics with their policies, from the one after `after` on.
-    pub(in crate::domain) fn pass(&self, after: Option<TopicId>, log_time_ms: u64) -> RemovalPass {
+    pub(crate) fn pass(&self, after: Option<TopicId>, log_time_ms: u64) -> RemovalPass {
         let (mut pass, mut visits) = (RemovalPass::default(), Visits::default());
         let mut rights = KnownRights::default();
         let mut policies: BTreeMap<&str, RemovalPolicy> = BTreeMap::new();
@@ -172,15 +174,15 @@ impl Inspected<'_> {
                 visits.count += VISITS_PER_POLICY;
             }
             let Some(policy) = policies.get(text) else { continue };
-            let hold = policy.hold(topic, record, self.facts, &mut visits);
-            if policy.needs_note(record, &hold, log_time_ms) {
+            let hold = hold(&policy, topic, record, self.facts, &mut visits);
+            if needs_note(&policy, record, &hold, log_time_ms) {
                 pass.notes.push(RemovalNote {
                     topic: id,
                     hold: hold.clone(),
                     version: topic.version(),
                 });
             }
-            if policy.is_due(record, &hold, log_time_ms)
+            if is_due(&policy, record, &hold, log_time_ms)
                 && let Some(first) =
                     self.first_removable(topic, record, policy, &mut rights, &mut visits)
             {

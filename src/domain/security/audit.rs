@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use imbl::Vector;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::session::profile::CLIENT_ADDRESS;
-use crate::domain::session::record::Session;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::Index;
+use crate::limits;
+use crate::session::profile::CLIENT_ADDRESS;
+use crate::session::record::Session;
 
 /// Estimated memory of a record without its texts, in bytes.
 const RECORD_BYTES: usize = 160;
@@ -95,7 +95,7 @@ pub struct AuditNote {
 
 impl AuditNote {
     /// The note of one act of a session, with its principal and address.
-    pub(in crate::domain) fn of(session: &Session, act: AuditAct, text: String) -> Self {
+    pub(crate) fn of(session: &Session, act: AuditAct, text: String) -> Self {
         let address = session.properties().get(CLIENT_ADDRESS).cloned().unwrap_or_default();
         Self { act, principal: session.principal().to_owned(), address, text, count: 1 }
     }
@@ -143,13 +143,13 @@ impl AuditTrail {
     }
 
     /// Adds a record, and drops the oldest of its kind beyond the limit.
-    pub(in crate::domain) fn push(&mut self, at: Index, wall_time_ms: u64, note: AuditNote) {
+    pub(crate) fn push(&mut self, at: Index, wall_time_ms: u64, note: AuditNote) {
         self.next += 1;
         self.restore(AuditRecord { number: self.next, at, wall_time_ms, note });
     }
 
     /// Adds a record of a snapshot; false if it is not newer than the last.
-    pub(in crate::domain) fn restore(&mut self, record: AuditRecord) -> bool {
+    pub(crate) fn restore(&mut self, record: AuditRecord) -> bool {
         let place = record.note.act.place();
         let (Some(records), Some(bytes)) = (self.records.get_mut(place), self.bytes.get_mut(place))
         else {
@@ -171,12 +171,12 @@ impl AuditTrail {
     }
 
     /// All records of one kind after the other.
-    pub(in crate::domain) fn iter(&self) -> impl Iterator<Item = &AuditRecord> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &AuditRecord> {
         self.records.iter().flatten().map(AsRef::as_ref)
     }
 
     /// The trail's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         match self.next {
             0 => 0,
             next => self.sum.value().wrapping_add(item(ItemKind::Audit, [next])),
@@ -184,7 +184,7 @@ impl AuditTrail {
     }
 
     /// Computes the same from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let sum = self.iter().map(item_of).collect();
         Self { sum, ..self.clone() }.hash()
     }

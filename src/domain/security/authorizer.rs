@@ -4,13 +4,13 @@ use std::fmt;
 
 use super::permission::{GlobalPermission, PathPermission};
 use super::rights::Rights;
-use crate::domain::id::TopicId;
-use crate::domain::selector::Selector;
-use crate::domain::session::locks::{AUTHENTICATOR, WRITER};
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
+use crate::id::TopicId;
+use crate::selector::Selector;
+use crate::session::locks::{AUTHENTICATOR, WRITER};
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
 
 /// A permission that is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,30 +68,23 @@ fn may_in_branch(rights: &Rights, permission: PathPermission, branch: &str) -> R
 }
 
 /// Checks the permissions of one session against the current topics.
-pub(in crate::domain) struct Authorizer<'a> {
-    pub(in crate::domain) rights: &'a Rights,
+pub(crate) struct Authorizer<'a> {
+    pub(crate) rights: &'a Rights,
     /// Empty is anonymous.
-    pub(in crate::domain) principal: &'a str,
-    pub(in crate::domain) topics: &'a TopicTree,
+    pub(crate) principal: &'a str,
+    pub(crate) topics: &'a TopicTree,
 }
 
 impl Authorizer<'_> {
-    pub(in crate::domain) fn may_globally(
-        &self,
-        permission: GlobalPermission,
-    ) -> Result<(), Denied> {
+    pub(crate) fn may_globally(&self, permission: GlobalPermission) -> Result<(), Denied> {
         may_globally(self.rights, permission)
     }
 
-    pub(in crate::domain) fn may(
-        &self,
-        permission: PathPermission,
-        path: &str,
-    ) -> Result<(), Denied> {
+    pub(crate) fn may(&self, permission: PathPermission, path: &str) -> Result<(), Denied> {
         may(self.rights, permission, path)
     }
 
-    pub(in crate::domain) fn may_in_branch(
+    pub(crate) fn may_in_branch(
         &self,
         permission: PathPermission,
         branch: &str,
@@ -99,7 +92,7 @@ impl Authorizer<'_> {
         may_in_branch(self.rights, permission, branch)
     }
 
-    pub(in crate::domain) fn updates(&self, topic: TopicId) -> Result<(), Denied> {
+    pub(crate) fn updates(&self, topic: TopicId) -> Result<(), Denied> {
         if self.rights.decided_everywhere(PathPermission::UpdateTopic) == Some(true) {
             return Ok(());
         }
@@ -111,13 +104,13 @@ impl Authorizer<'_> {
         }
     }
 
-    pub(in crate::domain) fn updates_at(&self, path: &TopicPath) -> Result<(), Denied> {
+    pub(crate) fn updates_at(&self, path: &TopicPath) -> Result<(), Denied> {
         let permitted = self.may(PathPermission::UpdateTopic, path.as_str());
         permitted.or_else(|denied| if self.owns(path) { Ok(()) } else { Err(denied) })
     }
 
     /// Checks an edit of an event of a time series. An event that this node has not applied yet counts as the session's own.
-    pub(in crate::domain) fn edits(&self, path: &TopicPath, original: u64) -> Result<(), Denied> {
+    pub(crate) fn edits(&self, path: &TopicPath, original: u64) -> Result<(), Denied> {
         let any = self.may(PathPermission::EditTimeSeriesEvents, path.as_str());
         if any.is_ok() || !self.rights.may(PathPermission::EditOwnTimeSeriesEvents, path.as_str()) {
             return any;
@@ -136,7 +129,7 @@ impl Authorizer<'_> {
     }
 
     /// Topics that it may not remove are left out when the selector is applied.
-    pub(in crate::domain) fn removes(&self, selector: &str) -> Result<(), Denied> {
+    pub(crate) fn removes(&self, selector: &str) -> Result<(), Denied> {
         let own = selector.strip_prefix('>').and_then(|path| TopicPath::parse(path).ok());
         match own {
             Some(path) if self.owns(&path) => Ok(()),
@@ -146,7 +139,7 @@ impl Authorizer<'_> {
         }
     }
 
-    pub(in crate::domain) fn selects(&self, selector: &str) -> Result<(), Denied> {
+    pub(crate) fn selects(&self, selector: &str) -> Result<(), Denied> {
         if self.rights.decided_everywhere(PathPermission::SelectTopic) == Some(true) {
             return Ok(());
         }

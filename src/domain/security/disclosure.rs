@@ -5,8 +5,8 @@
 
 use super::permission::{GlobalPermission, PathPermission};
 use super::rights::Rights;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::session::filter::SessionFilter;
+use crate::security::authorizer::Denied;
+use crate::session::filter::SessionFilter;
 
 /// Who asks.
 #[derive(Debug, Clone, Copy)]

@@ -6,8 +6,8 @@ use imbl::Vector;
 
 use super::script::{Script, ScriptError, ScriptLine, quoted};
 use super::store::SecurityStore;
-use crate::domain::id::Index;
-use crate::domain::limits;
+use crate::id::Index;
+use crate::limits;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Default for VersionedStore {
 
 impl VersionedStore {
     /// One that was written to a snapshot.
-    pub(in crate::domain) fn restored(
+    pub(crate) fn restored(
         store: SecurityStore,
         base: SecurityStore,
         revisions: Vector<Revision>,
@@ -155,7 +155,7 @@ impl VersionedStore {
     ///
     /// # Errors
     /// [`ScriptError`]; nothing is changed then.
-    pub(in crate::domain) fn change(&mut self, revision: Revision) -> Result<(), ScriptError> {
+    pub(crate) fn change(&mut self, revision: Revision) -> Result<(), ScriptError> {
         let store = result(&self.store, &revision)?;
         if !store.permits_as(&self.store) {
             self.rights_version = self.rights_version.wrapping_add(1);
@@ -174,10 +174,7 @@ impl VersionedStore {
     }
 
     /// Changes the store of a cluster whose members cannot all read revisions.
-    pub(in crate::domain) fn change_unversioned(
-        &mut self,
-        change: impl FnOnce(&mut SecurityStore),
-    ) {
+    pub(crate) fn change_unversioned(&mut self, change: impl FnOnce(&mut SecurityStore)) {
         change(&mut self.store);
         self.base = self.store.clone();
     }

@@ -10,9 +10,9 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::Selector;
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::limits;
-use crate::domain::topic::path::TopicPath;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::limits;
+use crate::topic::path::TopicPath;
 
 /// Estimated memory of a scope without its name and its entries, in bytes.
 const SCOPE_BYTES: usize = 160;
@@ -260,7 +260,7 @@ impl Selections {
     }
 
     /// The sums agree with the entries.
-    pub(in crate::domain) fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let mut again = Self::default();
         for (name, entries) in self.scopes() {
             again = again.with(name, entries.to_vec());
@@ -269,7 +269,7 @@ impl Selections {
     }
 
     /// Their digest for the state hash.
-    pub(crate) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         self.sums.hash.value()
     }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use imbl::Vector;
 
-use crate::domain::hash::{ItemKind, digest, item};
-use crate::domain::id::{Index, SessionId};
-use crate::domain::limits;
-use crate::domain::outcome::{Outcome, Rejection};
+use crate::hash::{ItemKind, digest, item};
+use crate::id::{Index, SessionId};
+use crate::limits;
+use crate::outcome::{Outcome, Rejection};
 
 /// Answers that are kept at most: all that may be in flight, and one more.
 pub const ANSWERS_MAX: usize = limits::SESSION_IN_FLIGHT_MAX + 1;
@@ -44,7 +44,7 @@ enum Kept {
 
 /// The relation of a request number to the ring.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) enum RequestStatus {
+pub(crate) enum RequestStatus {
     /// It is the next.
     Next,
     /// It was applied at this index, with this outcome.
@@ -57,12 +57,12 @@ pub(in crate::domain) enum RequestStatus {
 
 impl AnsweredRing {
     /// A ring to be filled from a snapshot.
-    pub(in crate::domain) fn restored(last: u64) -> Self {
+    pub(crate) fn restored(last: u64) -> Self {
         Self { last, ..Self::default() }
     }
 
     /// Adds a kept answer while a snapshot is read; oldest first.
-    pub(in crate::domain) fn restore(&mut self, index: Index, outcome: Outcome) {
+    pub(crate) fn restore(&mut self, index: Index, outcome: Outcome) {
         self.keep(Answer { index, outcome: Kept::new(outcome) });
     }
 
@@ -77,7 +77,7 @@ impl AnsweredRing {
     }
 
     /// Estimated memory of the answers' details, in bytes.
-    pub(in crate::domain) fn detail_bytes(&self) -> usize {
+    pub(crate) fn detail_bytes(&self) -> usize {
         self.detail_bytes
     }
 
@@ -109,7 +109,7 @@ impl AnsweredRing {
     }
 
     /// The relation of a request number to the kept answers.
-    pub(in crate::domain) fn status(&self, request: u64) -> RequestStatus {
+    pub(crate) fn status(&self, request: u64) -> RequestStatus {
         if request > self.last {
             return if request - 1 == self.last { RequestStatus::Next } else { RequestStatus::Gap };
         }
@@ -124,7 +124,7 @@ impl AnsweredRing {
     /// Keeps the answer to the next request, and drops answers that the client has acknowledged or
     /// that exceed the bound. `change` is called for each item that is added to (true) or removed
     /// from (false) the state hash.
-    pub(in crate::domain) fn push(
+    pub(crate) fn push(
         &mut self,
         session: SessionId,
         index: Index,

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, SessionId};
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, SessionId};
 
 /// Estimated memory of a registration without its texts, in bytes.
 const HANDLER_BYTES: usize = 512;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::BufMut;
 use imbl::OrdMap;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::limits;
-use crate::domain::selector::{ScopeChange, Selections, SelectionsError, Selector};
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::limits;
+use crate::selector::{ScopeChange, Selections, SelectionsError, Selector};
 
 /// A session's selections and listeners. The digests are stored beside what they cover, so the cost
 /// of changing other fields of the session does not depend on them.

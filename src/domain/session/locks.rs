@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, SessionId};
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, SessionId};
 
 /// How the names of locks begin that protect topics: the holder of `writer:a/b` is the only session that may
 /// update the topic `a/b` and those below it.
@@ -147,7 +147,7 @@ impl LockTable {
     }
 
     /// The sessions that hold a lock or wait for one; each once for every lock.
-    pub(in crate::domain) fn sessions(&self) -> impl Iterator<Item = SessionId> {
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.by_session.keys().map(|(session, _)| *session)
     }
 
@@ -160,11 +160,7 @@ impl LockTable {
 
     /// The locks that a session holds or waits for within this scope or a shorter one.
     #[must_use]
-    pub(in crate::domain) fn held_within(
-        &self,
-        session: SessionId,
-        scope: LockScope,
-    ) -> Vec<Arc<str>> {
+    pub(crate) fn held_within(&self, session: SessionId, scope: LockScope) -> Vec<Arc<str>> {
         let is_within = |name: &&Arc<str>| {
             self.place_of(session, name).is_some_and(|holder| holder.scope <= scope)
         };

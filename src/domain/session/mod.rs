@@ -9,7 +9,7 @@ pub mod locks;
 pub mod messaging;
 pub mod profile;
 pub mod record;
-pub(in crate::domain) mod secrets;
+pub(crate) mod secrets;
 pub mod state;
 pub mod table;
 pub mod trees;

@@ -7,12 +7,12 @@ use bytes::BufMut;
 use super::delivery_settings::{CONFLATION, DeliverySettings, EVENTS_PER_SECOND};
 use super::filter::ends_key;
 use super::interests::put_text;
-use crate::domain::hash::digest;
-pub use crate::domain::id::CLIENT_ID;
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::store::{ROLE_CLIENT, ROLE_TOPIC_CONTROL};
+use crate::hash::digest;
+pub use crate::id::CLIENT_ID;
+use crate::id::Index;
+use crate::limits;
+use crate::outcome::Rejection;
+use crate::security::store::{ROLE_CLIENT, ROLE_TOPIC_CONTROL};
 
 /// Estimated memory of a role or a property without its text, in bytes.
 const TEXT_BYTES: usize = 64;
@@ -50,7 +50,7 @@ pub const START_TIME: &str = "$StartTime";
 /// cluster sets it.
 pub const EXPIRY_TIME: &str = "$ExpiryTime";
 /// The property with the keys of those that the session's credentials have given it, separated by spaces. Other credentials
-/// take them away. It is set from [`FeatureLevel::CORRECTIONS`](crate::domain::node::feature_level::FeatureLevel) on.
+/// take them away. It is set from [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel) on.
 pub const GRANTED: &str = "$Granted";
 
 /// What a session was opened with, and the changes of its roles and properties since.
@@ -119,7 +119,7 @@ pub enum ProfileChangeError {
 
 impl Profile {
     /// The profile of a new session.
-    pub(in crate::domain) fn new(
+    pub(crate) fn new(
         principal: String,
         roles: Vec<String>,
         properties: BTreeMap<String, String>,
@@ -157,7 +157,7 @@ impl Profile {
 
     /// The profile after new credentials have been shown: another principal, other roles, and these properties in place of
     /// those that the former credentials gave.
-    pub(in crate::domain) fn reauthenticated(
+    pub(crate) fn reauthenticated(
         &self,
         principal: String,
         roles: Vec<String>,
@@ -188,7 +188,7 @@ impl Profile {
     }
 
     /// The profile after a change, which must have been checked; none if it changes nothing.
-    pub(in crate::domain) fn changed(&self, change: &ProfileChange) -> Option<Self> {
+    pub(crate) fn changed(&self, change: &ProfileChange) -> Option<Self> {
         let mut properties = self.properties.clone();
         properties.retain(|key, _| !change.remove.contains(key));
         let set = change.set.iter().map(|(key, value)| (key.clone(), normalized(key, value)));
@@ -207,7 +207,7 @@ impl Profile {
     ///
     /// # Errors
     /// [`Rejection::TooMany`].
-    pub(in crate::domain) fn check_limits(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_limits(&self) -> Result<(), Rejection> {
         let fits = self.principal.len() <= limits::PRINCIPAL_BYTES_MAX
             && self.roles.len() <= limits::ROLES_MAX
             && self.roles.iter().all(|role| role.len() <= limits::ROLE_BYTES_MAX)

@@ -8,10 +8,10 @@ use super::interests::Interests;
 use super::profile::{CLIENT_ID, Profile};
 use super::secrets::{Claim, Secrets};
 use super::state::SessionState;
-use crate::domain::hash::{ItemKind, item};
-use crate::domain::id::{Index, NodeId, SessionId};
-use crate::domain::selector::Selections;
-use crate::domain::session::interests::Selected;
+use crate::hash::{ItemKind, item};
+use crate::id::{Index, NodeId, SessionId};
+use crate::selector::Selections;
+use crate::session::interests::Selected;
 
 /// Estimated memory of a session without its texts, selections and answers, in bytes.
 const SESSION_BYTES: usize = 1_024;
@@ -70,19 +70,19 @@ pub struct Host {
 
 /// The parts of a session in a snapshot that can change after it was opened.
 #[derive(Debug)]
-pub(in crate::domain) struct Restored {
-    pub(in crate::domain) epoch: u32,
-    pub(in crate::domain) role_version: u32,
-    pub(in crate::domain) secrets: Secrets,
-    pub(in crate::domain) state: SessionState,
-    pub(in crate::domain) selected_by_others: u32,
-    pub(in crate::domain) rights_since: u32,
-    pub(in crate::domain) ring: AnsweredRing,
+pub(crate) struct Restored {
+    pub(crate) epoch: u32,
+    pub(crate) role_version: u32,
+    pub(crate) secrets: Secrets,
+    pub(crate) state: SessionState,
+    pub(crate) selected_by_others: u32,
+    pub(crate) rights_since: u32,
+    pub(crate) ring: AnsweredRing,
 }
 
 impl Session {
     /// A session that is opened now.
-    pub(in crate::domain) fn opened(
+    pub(crate) fn opened(
         id: SessionId,
         profile: Profile,
         secret_hash: [u8; 32],
@@ -109,7 +109,7 @@ impl Session {
     }
 
     /// A session of a snapshot, to be filled and sealed.
-    pub(in crate::domain) fn restored(
+    pub(crate) fn restored(
         id: SessionId,
         profile: Profile,
         host: Host,
@@ -123,12 +123,12 @@ impl Session {
     }
 
     /// The ring of a session of a snapshot, to be filled.
-    pub(in crate::domain) fn restored_ring(&mut self) -> &mut AnsweredRing {
+    pub(crate) fn restored_ring(&mut self) -> &mut AnsweredRing {
         &mut self.ring
     }
 
     /// Restores its selections and listeners from a snapshot; false if they exceed the limits.
-    pub(in crate::domain) fn restore_interests(
+    pub(crate) fn restore_interests(
         &mut self,
         selections: Selections,
         listeners: Vec<(u32, Selections)>,
@@ -302,12 +302,12 @@ impl Session {
     }
 
     /// The secrets that resume it.
-    pub(in crate::domain) fn secrets(&self) -> &Secrets {
+    pub(crate) fn secrets(&self) -> &Secrets {
         &self.secrets
     }
 
     /// It was opened by the same command as `other`, which is new, and has not moved since.
-    pub(in crate::domain) fn was_opened_as(&self, other: &Self) -> bool {
+    pub(crate) fn was_opened_as(&self, other: &Self) -> bool {
         (self.id, self.epoch, &self.secrets, self.host)
             == (other.id, other.epoch, &other.secrets, other.host)
             && self.principal() == other.principal()
@@ -315,14 +315,14 @@ impl Session {
     }
 
     /// This claim is the one that moved it last.
-    pub(in crate::domain) fn was_moved_by(&self, claim: &Claim) -> bool {
+    pub(crate) fn was_moved_by(&self, claim: &Claim) -> bool {
         let Secrets { current, previous, .. } = &self.secrets;
         (self.host, *current, *previous) == (claim.host, claim.next, Some(claim.shown))
     }
 
     /// Takes on a changed profile. If its roles or its principal differ, commands that were checked against the
     /// former ones are void.
-    pub(in crate::domain) fn set_profile(&mut self, profile: Profile) {
+    pub(crate) fn set_profile(&mut self, profile: Profile) {
         let former = &self.profile;
         if (&profile.roles, &profile.principal) != (&former.roles, &former.principal) {
             self.role_version = self.role_version.wrapping_add(1);
@@ -331,28 +331,28 @@ impl Session {
     }
 
     /// See [`SessionTable::keep_former_rights`](super::table::SessionTable::keep_former_rights).
-    pub(in crate::domain) fn keep_former_rights(&mut self) {
+    pub(crate) fn keep_former_rights(&mut self) {
         self.profile = Arc::new(self.profile.with_former_rights());
     }
 
     /// Notes how often the permissions of roles and the branch mappings had changed when it was opened.
-    pub(in crate::domain) fn set_rights_since(&mut self, sight_version: u32) {
+    pub(crate) fn set_rights_since(&mut self, sight_version: u32) {
         self.rights_since = sight_version;
     }
 
     /// Only for an active session: the table orders detached ones by it.
-    pub(in crate::domain) fn set_reconnect_timeout(&mut self, timeout_ms: u64) {
+    pub(crate) fn set_reconnect_timeout(&mut self, timeout_ms: u64) {
         self.profile = Arc::new(self.profile.with_reconnect_timeout(timeout_ms));
     }
 
     /// Notes when it was opened.
-    pub(in crate::domain) fn set_start_time(&mut self, wall_time_ms: u64) {
+    pub(crate) fn set_start_time(&mut self, wall_time_ms: u64) {
         let profile = Profile::clone(&self.profile).opened_at_ms(wall_time_ms);
         self.profile = Arc::new(profile);
     }
 
     /// Takes over the claim's host and secrets.
-    pub(in crate::domain) fn claimed(&mut self, claim: &Claim, epoch: u32) {
+    pub(crate) fn claimed(&mut self, claim: &Claim, epoch: u32) {
         self.epoch = epoch;
         self.host = claim.host;
         self.secrets = self.secrets.advanced(claim);

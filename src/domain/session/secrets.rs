@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::record::Host;
-use crate::domain::hash::digest;
-use crate::domain::limits;
+use crate::hash::digest;
+use crate::limits;
 
 /// Hashes of the secrets that resume a session.
 ///
@@ -12,25 +12,25 @@ use crate::domain::limits;
 /// valid until it presents a newer one. So does each secret that was issued in exchange for it: a
 /// client that asks several nodes at once may hold any of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) struct Secrets {
+pub(crate) struct Secrets {
     /// The newest that was issued.
-    pub(in crate::domain) current: [u8; 32],
+    pub(crate) current: [u8; 32],
     /// The one that was presented last.
-    pub(in crate::domain) previous: Option<[u8; 32]>,
+    pub(crate) previous: Option<[u8; 32]>,
     /// Issued in exchange for the same one before the newest, oldest first. Usually empty.
-    pub(in crate::domain) earlier: Arc<[[u8; 32]]>,
+    pub(crate) earlier: Arc<[[u8; 32]]>,
 }
 
 /// A node's claim to serve a session.
 #[derive(Debug)]
-pub(in crate::domain) struct Claim {
+pub(crate) struct Claim {
     /// Hash of the secret that the client presented.
-    pub(in crate::domain) shown: [u8; 32],
+    pub(crate) shown: [u8; 32],
     /// Hash of the secret for the next claim.
-    pub(in crate::domain) next: [u8; 32],
+    pub(crate) next: [u8; 32],
     /// The epoch that the claiming node saw; none in logs of earlier versions.
-    pub(in crate::domain) from_epoch: Option<u32>,
-    pub(in crate::domain) host: Host,
+    pub(crate) from_epoch: Option<u32>,
+    pub(crate) host: Host,
 }
 
 impl Secrets {
@@ -39,7 +39,7 @@ impl Secrets {
     }
 
     /// Whether the presented secret resumes the session.
-    pub(in crate::domain) fn admit(&self, claim: &Claim) -> bool {
+    pub(crate) fn admit(&self, claim: &Claim) -> bool {
         let Self { current, previous, .. } = self;
         match claim.from_epoch {
             Some(_) => self.hold(&claim.shown),

@@ -14,7 +14,7 @@ pub enum SessionState {
 
 /// What can happen to a session: the input of a transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain) enum SessionInput {
+pub(crate) enum SessionInput {
     /// A node claims it for its client.
     Move,
     /// Its client, or its host, is gone.
@@ -35,7 +35,7 @@ pub(in crate::domain) enum SessionInput {
 
 /// The result of an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain) enum Transition {
+pub(crate) enum Transition {
     /// The session is in this state now.
     State(SessionState),
     Ended,
@@ -45,7 +45,7 @@ pub(in crate::domain) enum Transition {
 
 impl SessionState {
     /// The transition table: every state, every input.
-    pub(in crate::domain) fn next(self, input: SessionInput) -> Transition {
+    pub(crate) fn next(self, input: SessionInput) -> Transition {
         match (self, input) {
             (Self::Active | Self::Detached { .. }, SessionInput::Move) => {
                 Transition::State(Self::Active)

@@ -15,12 +15,12 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::SessionId;
-use crate::domain::session::state::SessionState;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::SessionId;
+use crate::session::state::SessionState;
+use crate::topic::path::TopicPath;
+use crate::topic::update_options::UpdateOptions;
+use crate::topic::value::TypedValue;
 
 /// Estimated memory of a will without its path and value, in bytes.
 const WILL_BYTES: usize = 256;
@@ -59,15 +59,15 @@ pub struct WillTable {
 }
 
 impl Will {
-    pub(in crate::domain) const REMOVES_TOPIC: u8 = 128;
+    pub(crate) const REMOVES_TOPIC: u8 = 128;
 
     /// Its options and `removes_topic`, as they are stored.
-    pub(in crate::domain) fn bits(&self) -> u8 {
+    pub(crate) fn bits(&self) -> u8 {
         self.options.bits() | if self.removes_topic { Self::REMOVES_TOPIC } else { 0 }
     }
 
     /// Whether it is for the subscribers of its path, whichever topic is there by then. Other wills have no options.
-    pub(in crate::domain) fn is_message(&self) -> bool {
+    pub(crate) fn is_message(&self) -> bool {
         self.options.always || self.options.transient
     }
 
@@ -86,7 +86,7 @@ impl Will {
     }
 
     /// Whether members of earlier versions cannot read it.
-    pub(in crate::domain) fn has_options(&self) -> bool {
+    pub(crate) fn has_options(&self) -> bool {
         self.bits() != 0
     }
 }
@@ -160,7 +160,7 @@ impl WillTable {
     }
 
     /// Whether a will needs the topic at this path.
-    pub(in crate::domain) fn need_topic(&self, path: &TopicPath) -> bool {
+    pub(crate) fn need_topic(&self, path: &TopicPath) -> bool {
         let [first, last] = [0, u64::MAX].map(|id| (path.clone(), SessionId(id)));
         self.with_topic.range(first..=last).next().is_some()
     }

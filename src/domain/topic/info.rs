@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::path::TopicPath;
 use super::specification::Specification;
-use crate::domain::id::{Index, TopicId};
+use crate::id::{Index, TopicId};
 
 /// What never changes while a topic lives; shared by the machine, its events and its readers.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::domain::hash::{ItemKind, digest, item};
-use crate::domain::id::{Index, SessionId, StreamId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::series::events::{NewEvent, Series, SeriesEvent};
-use crate::domain::topic::specification::TopicType;
+use crate::hash::{ItemKind, digest, item};
+use crate::id::{Index, SessionId, StreamId};
+use crate::topic::headers::Headers;
+use crate::topic::info::TopicInfo;
+use crate::topic::series::events::{NewEvent, Series, SeriesEvent};
+use crate::topic::specification::TopicType;
 
 /// A topic: what never changes while it lives, and what does.
 ///
@@ -51,14 +51,14 @@ pub struct StreamHold {
 
 /// A new value and its digest.
 #[derive(Debug)]
-pub(in crate::domain) struct DigestedValue<'a> {
+pub(crate) struct DigestedValue<'a> {
     bytes: Option<&'a Bytes>,
     digest: u64,
 }
 
 impl<'a> DigestedValue<'a> {
     /// Reads the value once.
-    pub(in crate::domain) fn of(bytes: Option<&'a Bytes>) -> Self {
+    pub(crate) fn of(bytes: Option<&'a Bytes>) -> Self {
         Self { bytes, digest: bytes.map_or(0, |bytes| digest(bytes)) }
     }
 
@@ -134,7 +134,7 @@ impl Topic {
     }
 
     /// Whether the topic's value equals another, byte for byte.
-    pub(in crate::domain) fn has_value(&self, other: &DigestedValue<'_>) -> bool {
+    pub(crate) fn has_value(&self, other: &DigestedValue<'_>) -> bool {
         self.value_digest == other.digest && self.value.as_ref() == other.bytes
     }
 

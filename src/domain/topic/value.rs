@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use super::json::{self, JsonError};
 use super::specification::TopicType;
-use crate::domain::limits;
+use crate::limits;
 
 /// The bits of the flags that hold the value type.
 const FLAGS_TYPE: u8 = 0b0000_0111;
@@ -37,7 +37,7 @@ pub struct TypedValue {
 
 /// The reason why a flags byte does not describe a [`TypedValue`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain) enum FlagsError {
+pub(crate) enum FlagsError {
     /// A reserved bit is set, or a null value has bytes.
     Illegal { flags: u8 },
     /// No value type has this code.
@@ -45,15 +45,15 @@ pub(in crate::domain) enum FlagsError {
 }
 
 impl TypedValue {
-    pub(in crate::domain) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.bytes.as_ref().map_or(0, Bytes::len)
     }
 
-    pub(in crate::domain) fn flags(&self) -> u8 {
+    pub(crate) fn flags(&self) -> u8 {
         self.value_type.code() | if self.bytes.is_none() { FLAGS_NULL } else { 0 }
     }
 
-    pub(in crate::domain) fn of(flags: u8, bytes: Bytes) -> Result<Self, FlagsError> {
+    pub(crate) fn of(flags: u8, bytes: Bytes) -> Result<Self, FlagsError> {
         if flags & !(FLAGS_TYPE | FLAGS_NULL) != 0 {
             return Err(FlagsError::Illegal { flags });
         }

@@ -8,12 +8,12 @@ use super::derive::read;
 use super::map::{Missing, Work};
 use super::specification::ViewSpecification;
 use super::table::{Progress, View, ViewDefinition, ViewTable};
-use crate::domain::id::Index;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::to_json;
+use crate::id::Index;
+use crate::security::permission::PathPermission;
+use crate::security::rights::Rights;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::to_json;
 
 /// What views do at a path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

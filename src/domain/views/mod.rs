@@ -37,19 +37,17 @@ pub use self::parse::ViewError;
 pub use self::specification::ViewSpecification;
 pub use self::table::{View, ViewDefinition, ViewTable};
 
-pub(in crate::domain) use self::derive::{CatchUp, derive};
-pub(in crate::domain) use self::table::{
-    Claim, Outputs, PassedValue, Passing, Postponed, Progress, Turn,
-};
-pub(in crate::domain) use self::timing::{Reading, Waiting, WaitingChange, Window};
+pub(crate) use self::derive::{CatchUp, derive};
+pub(crate) use self::table::{Claim, Outputs, PassedValue, Passing, Postponed, Progress, Turn};
+pub(crate) use self::timing::{Reading, Waiting, WaitingChange, Window};
 
 /// A fuzz target: the text of a specification, and behind a line break that of a JSON value.
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub fn fuzz_topic_view(bytes: &[u8]) {
     use self::map::{Source, SourceValue, Work};
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::TopicType;
+    use crate::topic::path::TopicPath;
+    use crate::topic::specification::TopicType;
 
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (text, value) = text.split_once('\n').unwrap_or((text, "{\"a\":[1,{\"b\":\"x\"}]}"));
@@ -62,7 +60,7 @@ pub fn fuzz_topic_view(bytes: &[u8]) {
     };
     let again = ViewSpecification::parse(view.as_str()).expect("its own text is legal");
     assert_eq!(view, again);
-    if crate::domain::topic::json::check(value.as_bytes()).is_err() {
+    if crate::topic::json::check(value.as_bytes()).is_err() {
         return;
     }
     let bytes = bytes::Bytes::copy_from_slice(value.as_bytes());
@@ -74,7 +72,7 @@ pub fn fuzz_topic_view(bytes: &[u8]) {
         let to = view.type_for(topic_type);
         for topic in mapped {
             let value = topic.value.as_deref();
-            let checked = crate::domain::topic::value::check(to, value);
+            let checked = crate::topic::value::check(to, value);
             assert!(checked.is_ok(), "{to} {value:?}: {checked:?}");
         }
     }

@@ -3,9 +3,9 @@
 use regex::Regex;
 
 use super::decimal::{Decimal, Rounding};
-use crate::domain::selector::Selector;
-use crate::domain::topic::json::{Pointer, Tree};
-use crate::domain::topic::specification::{Specification, TopicType, is_inherited};
+use crate::selector::Selector;
+use crate::topic::json::{Pointer, Tree};
+use crate::topic::specification::{Specification, TopicType, is_inherited};
 
 /// A text that is part of a specification, or a number of it: a JSON value that is no container, or an empty one.
 pub(super) type Constant = Tree<'static>;

@@ -2,22 +2,20 @@
 
 use proptest::prelude::*;
 
-use crate::domain::apply::fixture::{
-    Fixture, ONE, opening, path, plain, set, string, update, with,
-};
-use crate::domain::command::samples::Choices;
-use crate::domain::command::{
+use crate::apply::fixture::{Fixture, ONE, opening, path, plain, set, string, update, with};
+use crate::command::samples::Choices;
+use crate::command::{
     AddTopic, AnyUpdate, ChangeSecurity, Command, DeriveTopics, OpenSession, PutView, RemoveTopics,
     RemoveView, SetByPath, SetTopic, UpdateWith,
 };
-use crate::domain::constraint::Constraint;
-use crate::domain::effect::Effect;
-use crate::domain::id::SessionId;
-use crate::domain::limits::{VIEW_CHAIN_MAX, VIEW_EXPANDED_MAX};
-use crate::domain::machine::Machine;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::update_options::UpdateOptions;
+use crate::constraint::Constraint;
+use crate::effect::Effect;
+use crate::id::SessionId;
+use crate::limits::{VIEW_CHAIN_MAX, VIEW_EXPANDED_MAX};
+use crate::machine::Machine;
+use crate::outcome::{Outcome, Rejection};
+use crate::topic::specification::TopicType;
+use crate::topic::update_options::UpdateOptions;
 
 pub(super) const ADMIN: SessionId = SessionId(9);
 
@@ -66,7 +64,7 @@ fn finish_many(fixture: &mut Fixture) {
 /// The reference topics with their types and values.
 fn references(machine: &Machine) -> Vec<String> {
     let topics = machine.topics().iter().filter(|topic| topic.info().is_reference());
-    let text = |topic: &crate::domain::topic::record::Topic| {
+    let text = |topic: &crate::topic::record::Topic| {
         let info = topic.info();
         let properties = info.specification.properties();
         let (depth, value) = (info.derivation, topic.value());
@@ -99,7 +97,7 @@ fn clients_cannot_write_reference_topics() {
     // One that clients add takes the path.
     let specification = Some(plain(TopicType::Int64));
     let constraint = Constraint::parse("noTopic").unwrap();
-    let value = crate::domain::apply::fixture::null(TopicType::Int64);
+    let value = crate::apply::fixture::null(TopicType::Int64);
     let add = SetTopic { path: path("b/x"), specification, constraint, value };
     let (outcome, effects) = fixture.send(ADMIN, Command::SetTopic(add));
     assert!(matches!(outcome, Outcome::Topic { created: true, .. }), "{outcome:?}");
@@ -165,7 +163,7 @@ fn a_view_preserves_only_what_it_may_have() {
     fixture.add("j", plain(TopicType::Json));
     put(&mut fixture, "v", "map j to k/<scalar()> preserve topics");
     for text in ["\"old\"", "\"older\"", "\"new\""] {
-        fixture.send(ADMIN, set("j", crate::domain::apply::fixture::json(text)));
+        fixture.send(ADMIN, set("j", crate::apply::fixture::json(text)));
     }
     assert_eq!(fixture.paths(), ["j", "k/new", "k/old", "k/older"]);
     let change = ChangeSecurity {
@@ -245,7 +243,7 @@ fn large_values_use_up_the_work_of_their_entry() {
     put(&mut fixture, "v", "map ?a// to b/<path(1)> as <value(/x)>");
     finish(&mut fixture, 2_000);
     let large = format!("{{\"x\":1,\"y\":\"{}\"}}", "y".repeat(100 * 1_024));
-    let value = crate::domain::apply::fixture::json(&large);
+    let value = crate::apply::fixture::json(&large);
     let update = |number: usize| set(&format!("a/{number}"), value.clone());
     fixture.send_all(ADMIN, (0..40).map(update));
     let topics = fixture.machine.topics().iter().filter(|topic| topic.info().is_reference());
@@ -415,7 +413,7 @@ fn what_one_source_makes_is_bounded() {
     put(&mut fixture, "v", "map a to b/<expand()>");
     fixture.add("a", plain(TopicType::Json));
     let items: Vec<usize> = (0..VIEW_EXPANDED_MAX + 10).collect();
-    let value = crate::domain::apply::fixture::json(&format!("{items:?}"));
+    let value = crate::apply::fixture::json(&format!("{items:?}"));
     fixture.send(ADMIN, set("a", value));
     finish(&mut fixture, 2_000);
     assert_eq!(references(&fixture.machine).len(), VIEW_EXPANDED_MAX);
@@ -430,9 +428,9 @@ fn views_are_bounded_and_named() {
     let mut fixture = fixture();
     for (name, specification) in [
         ("", "map a to b"),
-        (&*"x".repeat(crate::domain::limits::VIEW_NAME_BYTES_MAX + 1), "map a to b"),
+        (&*"x".repeat(crate::limits::VIEW_NAME_BYTES_MAX + 1), "map a to b"),
         ("v", "map"),
-        ("v", &format!("map a to b{}", " ".repeat(crate::domain::limits::VIEW_BYTES_MAX))),
+        ("v", &format!("map a to b{}", " ".repeat(crate::limits::VIEW_BYTES_MAX))),
     ] {
         let refused = Outcome::Rejected(Rejection::InvalidView);
         assert_eq!(put(&mut fixture, name, specification).0, refused, "{name:.9}");
@@ -441,14 +439,14 @@ fn views_are_bounded_and_named() {
         let specification = format!("map a/{number} to b/{number}");
         Command::PutView(PutView { name: number.to_string(), specification })
     };
-    fixture.send_all(ADMIN, (0..crate::domain::limits::VIEWS_MAX).map(put));
+    fixture.send_all(ADMIN, (0..crate::limits::VIEWS_MAX).map(put));
     let refused = Outcome::Rejected(Rejection::TooMany);
-    assert_eq!(fixture.send(ADMIN, put(crate::domain::limits::VIEWS_MAX)).0, refused);
+    assert_eq!(fixture.send(ADMIN, put(crate::limits::VIEWS_MAX)).0, refused);
     assert_eq!(fixture.send(ADMIN, put(7)).0, Outcome::Unchanged);
     let remove = |name: &str| Command::RemoveView(RemoveView { name: name.to_owned() });
     assert_eq!(fixture.send(ADMIN, remove("7")).0, Outcome::Done);
     assert_eq!(fixture.send(ADMIN, remove("7")).0, Outcome::Unchanged);
-    assert_eq!(fixture.send(ADMIN, put(crate::domain::limits::VIEWS_MAX)).0, Outcome::Done);
+    assert_eq!(fixture.send(ADMIN, put(crate::limits::VIEWS_MAX)).0, Outcome::Done);
 }
 
 /// Random changes of topics and views.
@@ -496,7 +494,7 @@ fn random(choices: &mut Choices<'_>) -> Command {
             ]);
             let at = choices.path();
             match choices.one_in(3) {
-                true => set(at.as_str(), crate::domain::apply::fixture::json(&text)),
+                true => set(at.as_str(), crate::apply::fixture::json(&text)),
                 false => set(at.as_str(), string(&text)),
             }
         }

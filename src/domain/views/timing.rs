@@ -5,18 +5,18 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::map::Mapped;
-use crate::domain::id::Index;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::value::own;
+use crate::id::Index;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::value::own;
 
 /// Estimated memory of a waiting change without its values, in bytes.
 const WAITING_BYTES: usize = 200;
 
 /// What a view makes of a source at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) struct Reading {
+pub(crate) struct Reading {
     /// Views between the reference topics and a topic that clients write.
     pub(super) depth: u8,
     /// The specification of the source.
@@ -27,27 +27,27 @@ pub(in crate::domain) struct Reading {
 
 /// How many changes of a source have passed in the present period of a throttle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::domain) struct Window {
+pub(crate) struct Window {
     /// Log time at which the period began.
-    pub(in crate::domain) since_ms: u64,
-    pub(in crate::domain) passed: u32,
+    pub(crate) since_ms: u64,
+    pub(crate) passed: u32,
     /// There was another one: the newest value follows at the end of the period.
-    pub(in crate::domain) is_held: bool,
+    pub(crate) is_held: bool,
 }
 
 /// A change that is due at a log time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) struct Waiting {
-    pub(in crate::domain) view: u64,
+pub(crate) struct Waiting {
+    pub(crate) view: u64,
     /// The command that had put the view then: another specification has other changes.
-    pub(in crate::domain) put: Index,
-    pub(in crate::domain) source: TopicPath,
-    pub(in crate::domain) change: WaitingChange,
+    pub(crate) put: Index,
+    pub(crate) source: TopicPath,
+    pub(crate) change: WaitingChange,
 }
 
 /// What is to be done then.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) enum WaitingChange {
+pub(crate) enum WaitingChange {
     /// The reference topics get the value that the source has then.
     Newest,
     /// They become what the view had made of the source; none: nothing.
@@ -57,7 +57,7 @@ pub(in crate::domain) enum WaitingChange {
 impl Reading {
     /// Its bytes: `depth u8 · type u8 · pairs · headers · count u32 · (path · value)*`; texts and bytes after their length,
     /// a missing value as the length `u32::MAX`.
-    pub(in crate::domain) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![self.depth, self.source.topic_type().code()];
         let mut put = |part: Option<&[u8]>| {
             bytes.put_u32_le(part.map_or(u32::MAX, |part| part.len() as u32));
@@ -78,7 +78,7 @@ impl Reading {
     }
 
     /// Reads what [`Self::encode`] wrote.
-    pub(in crate::domain) fn decode(mut bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
         let bytes = &mut bytes;
         let (depth, code) = (bytes.try_get_u8().ok()?, bytes.try_get_u8().ok()?);
         let topic_type = TopicType::from_code(code)?;

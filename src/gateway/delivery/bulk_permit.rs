@@ -5,15 +5,15 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 
 /// A stream that takes nothing for so long loses its permit, and one that takes little has to queue for it
 /// again: permits are few, and others wait for them.
-pub(in crate::gateway) const PERMIT_TIME: Duration = Duration::from_millis(250);
+pub const PERMIT_TIME: Duration = Duration::from_millis(250);
 
 /// The permit of a stream that is being written.
 #[derive(Debug)]
-pub(in crate::gateway) struct BulkPermit<'a> {
+pub struct BulkPermit<'a> {
     permits: &'a Semaphore,
     clock: Clock,
     permit: Option<(SemaphorePermit<'a>, Instant)>,
@@ -21,13 +21,13 @@ pub(in crate::gateway) struct BulkPermit<'a> {
 
 impl<'a> BulkPermit<'a> {
     /// For a stream that takes one of these when it begins to write.
-    pub(in crate::gateway) fn new(permits: &'a Semaphore, clock: Clock) -> Self {
+    pub fn new(permits: &'a Semaphore, clock: Clock) -> Self {
         Self { permits, clock, permit: None }
     }
 
     /// Has a permit before more is written. One that is older than [`PERMIT_TIME`] goes to those who wait
     /// first.
-    pub(in crate::gateway) async fn renew(&mut self) {
+    pub async fn renew(&mut self) {
         let now = self.clock.now();
         if self.permit.as_ref().is_some_and(|(_, since)| now < *since + PERMIT_TIME) {
             return;
@@ -39,7 +39,7 @@ impl<'a> BulkPermit<'a> {
     }
 
     /// Others may write.
-    pub(in crate::gateway) fn release(&mut self) {
+    pub fn release(&mut self) {
         self.permit = None;
     }
 }

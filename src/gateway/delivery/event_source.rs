@@ -12,24 +12,24 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
-use crate::domain::id::{Index, Position};
-use crate::domain::machine::Machine;
-use crate::domain::session::record::Session;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::fanout::Joined;
-use crate::gateway::delivery::fanout::outbox::Outbox;
-use crate::gateway::delivery::fanout::session_queue::{Next, ReadOrder};
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::interest_transition::InterestTransition;
-use crate::gateway::delivery::item::{Encoding, Item};
-use crate::gateway::delivery::journal_cursor::JournalCursor;
-use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
-use crate::gateway::delivery::subscriber::{BulkOrder, Subscriber};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::log::Log;
-use crate::protocol::handshake::ResetReason;
-use crate::replica::{Block, JournalReader, Read};
-use crate::telemetry::{event, metrics};
+use crate::context::GatewayContext;
+use crate::delivery::fanout::Joined;
+use crate::delivery::fanout::outbox::Outbox;
+use crate::delivery::fanout::session_queue::{Next, ReadOrder};
+use crate::delivery::interest::Interest;
+use crate::delivery::interest_transition::InterestTransition;
+use crate::delivery::item::{Encoding, Item};
+use crate::delivery::journal_cursor::JournalCursor;
+use crate::delivery::journal_cursor::past_edits::PastEdits;
+use crate::delivery::subscriber::{BulkOrder, Subscriber};
+use crate::delivery::write_buffer::WriteBuffer;
+use crate::log::Log;
+use quorate_domain::id::{Index, Position};
+use quorate_domain::machine::Machine;
+use quorate_domain::session::record::Session;
+use quorate_protocol::handshake::ResetReason;
+use quorate_replication::replica::{Block, JournalReader, Read};
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Blocks that are read from the journal at once.
 const BLOCKS_PER_READ: usize = 64;
@@ -87,7 +87,7 @@ struct Transition {
 
 impl EventSource {
     /// The events of a session from its queue's cursor on.
-    pub(in crate::gateway) fn new(
+    pub(crate) fn new(
         context: &Arc<GatewayContext>,
         subscriber: &Arc<Subscriber>,
         mut cursor: JournalCursor,
@@ -127,7 +127,7 @@ impl EventSource {
     }
 
     /// The interest by which the last events were chosen.
-    pub(in crate::gateway) fn interest(&self) -> Arc<Interest> {
+    pub fn interest(&self) -> Arc<Interest> {
         Arc::clone(self.outbox.lock().interest())
     }
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::selector::{Selection, Selections};
-use crate::domain::session::interests::{ChangedPart, InterestChange, Selected};
-use crate::domain::topic::path::TopicPath;
+use quorate_domain::selector::{Selection, Selections};
+use quorate_domain::session::interests::{ChangedPart, InterestChange, Selected};
+use quorate_domain::topic::path::TopicPath;
 
 /// Text of selectors that is kept for one session, with `ENTRY_BYTES` for each entry.
 pub const FORMER_BYTES_MAX: usize = 256 * 1024;
@@ -181,7 +181,7 @@ fn is_part(part: &Selections, whole: &Selections) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::selector::Selector;
+    use quorate_domain::selector::Selector;
 
     /// A session's way through changes such as `s +>a`, of a scope, and `7 ->b`, of a listener.
     fn former(changes: &[String]) -> Result<(Selected, Former), TooMuchChanged> {

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use crate::domain::id::{Index, Position};
-use crate::domain::machine::Machine;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::specification::{Priority, Specification};
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::item::{Item, wire_specification};
-use crate::gateway::delivery::topic_walk::TopicWalk;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::protocol::topic::WireSpecification;
+use crate::delivery::interest::Interest;
+use crate::delivery::item::{Item, wire_specification};
+use crate::delivery::topic_walk::TopicWalk;
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::id::{Index, Position};
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::path_range::PathRange;
+use quorate_domain::topic::record::Topic;
+use quorate_domain::topic::specification::{Priority, Specification};
+use quorate_protocol::topic::WireSpecification;
 
 /// Items of one bulk stream, written page by page: topics of high priority first, of low priority
 /// last, in path order within.
 #[derive(Debug)]
-pub(in crate::gateway) struct InitialValues {
+pub(crate) struct InitialValues {
     walk: TopicWalk,
     /// Topics that this interest always contained are known to the client; none: no topic is.
     before: Option<Arc<Interest>>,
@@ -37,11 +37,7 @@ pub(in crate::gateway) struct InitialValues {
 impl InitialValues {
     /// Everything in `view` that `after` wants and `before` did not, or not at all times.
     #[must_use]
-    pub(in crate::gateway) fn new(
-        view: Machine,
-        before: Option<Arc<Interest>>,
-        after: Arc<Interest>,
-    ) -> Self {
+    pub(crate) fn new(view: Machine, before: Option<Arc<Interest>>, after: Arc<Interest>) -> Self {
         // A pass for topics of high priority takes 0.16 s for a million others.
         let class = match view.topics().has_high_priority() {
             true => Priority::High,
@@ -63,24 +59,24 @@ impl InitialValues {
 
     /// The last entry that the values know of.
     #[must_use]
-    pub(in crate::gateway) fn as_of(&self) -> u64 {
+    pub(crate) fn as_of(&self) -> u64 {
         self.walk.view().applied()
     }
 
     /// Leaves out the values: their events come on the event stream.
     #[must_use]
-    pub(in crate::gateway) fn without_values(self) -> Self {
+    pub(crate) fn without_values(self) -> Self {
         Self { without_values: true, ..self }
     }
 
     /// Leaves out the topics that were added after `position`: they are sent on the event stream.
     #[must_use]
-    pub(in crate::gateway) fn added_until(self, position: Position) -> Self {
+    pub(crate) fn added_until(self, position: Position) -> Self {
         Self { added_until: Some(position), ..self }
     }
 
     /// Appends the next items, and the end after the last; true when the end has been appended.
-    pub(in crate::gateway) fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
+    pub(crate) fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
         let Self { walk, before, after, without_values, added_until, .. } = self;
         let Self { class, low_seen, specification, count, ended, .. } = self;
         if *ended {

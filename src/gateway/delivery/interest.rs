@@ -6,18 +6,18 @@ use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::domain::id::TopicId;
-use crate::domain::machine::Machine;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::selector::{Selection, Selections};
-use crate::domain::session::interests::Selected;
-use crate::domain::session::record::Session;
-use crate::domain::session::trees::{SessionTree, TreeParts};
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::gateway::delivery::former_interests::Former;
+use crate::delivery::former_interests::Former;
+use quorate_domain::id::TopicId;
+use quorate_domain::machine::Machine;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::selector::{Selection, Selections};
+use quorate_domain::session::interests::Selected;
+use quorate_domain::session::record::Session;
+use quorate_domain::session::trees::{SessionTree, TreeParts};
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::path_range::PathRange;
 
 /// The selections and listeners of a session. It shares memory with the session's record: every change
 /// makes a new one, and many may be kept.
@@ -69,7 +69,7 @@ impl Interest {
 
     /// The same access, with these selections and no listener.
     #[must_use]
-    pub(in crate::gateway) fn with_selections(&self, selections: Arc<Selections>) -> Self {
+    pub fn with_selections(&self, selections: Arc<Selections>) -> Self {
         Self {
             readable: self.readable.clone(),
             tree: self.tree.clone(),
@@ -112,7 +112,7 @@ impl Interest {
 
     /// The session sees some topics at other paths than their own.
     #[must_use]
-    pub(in crate::gateway) fn has_tree(&self) -> bool {
+    pub fn has_tree(&self) -> bool {
         self.tree.is_some()
     }
 
@@ -137,13 +137,13 @@ impl Interest {
 
     /// Both may read the same topics and see them at the same paths.
     #[must_use]
-    pub(in crate::gateway) fn has_access_of(&self, other: &Self) -> bool {
+    pub fn has_access_of(&self, other: &Self) -> bool {
         self.reads_as(other) && self.sees_as(other)
     }
 
     /// With `next` the session is not subscribed to a topic, and would not be with its present selections either.
     #[must_use]
-    pub(in crate::gateway) fn loses_access(&self, next: &Self, topic: &TopicInfo) -> bool {
+    pub(crate) fn loses_access(&self, next: &Self, topic: &TopicInfo) -> bool {
         let keeps = |path: &TopicPath| self.has_selected(path) && next.may_read(path);
         !next.wants(topic) && !next.sees(topic, keeps)
     }
@@ -179,7 +179,7 @@ impl Interest {
 
     /// The same for whichever topic is at a path.
     #[must_use]
-    pub(in crate::gateway) fn subscribed_path(&self, own: &TopicPath) -> Option<TopicPath> {
+    pub fn subscribed_path(&self, own: &TopicPath) -> Option<TopicPath> {
         match &self.tree {
             None => Some(own).filter(|path| self.is_subscribed_at(path)).cloned(),
             Some(tree) => {
@@ -244,7 +244,7 @@ impl Interest {
 
     /// Estimated memory that it does not share.
     #[must_use]
-    pub(in crate::gateway) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let listeners = self.listeners.iter().map(|listener| listener.selections.bytes());
         let tree = self.tree.as_ref().map_or(0, |tree| tree.bytes());
         tree + self.selections.bytes()
@@ -370,7 +370,7 @@ impl Interest {
     /// The same for the fan-out: without a tree that leads to other topics at no path that is selected, so that sessions
     /// with different trees form one group.
     #[must_use]
-    pub(in crate::gateway) fn grouped(self: &Arc<Self>) -> Arc<Self> {
+    pub(crate) fn grouped(self: &Arc<Self>) -> Arc<Self> {
         let tree = self.tree.as_ref().filter(|_| self.former.is_none());
         let leads_elsewhere = |tree: &Arc<SessionTree>| {
             selected_ranges(&self.selections).iter().any(|range| tree.leads_elsewhere_in(range))

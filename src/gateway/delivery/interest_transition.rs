@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
-use crate::domain::id::{Index, Lineage, Position};
-use crate::domain::machine::Machine;
-use crate::domain::selector::Selections;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path_range::PathRange;
-use crate::gateway::delivery::former_interests::Former;
-use crate::gateway::delivery::interest::{Interest, selected_ranges};
-use crate::gateway::delivery::item::Item;
-use crate::gateway::delivery::subscriber::BulkOrder;
-use crate::gateway::delivery::topic_walk::{HeldState, TopicWalk};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::protocol::delivery::{BY_OTHERS, NotifiedChange, UnsubscribeReason};
-use crate::protocol::handshake::ResetReason;
+use crate::delivery::former_interests::Former;
+use crate::delivery::interest::{Interest, selected_ranges};
+use crate::delivery::item::Item;
+use crate::delivery::subscriber::BulkOrder;
+use crate::delivery::topic_walk::{HeldState, TopicWalk};
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::id::{Index, Lineage, Position};
+use quorate_domain::machine::Machine;
+use quorate_domain::selector::Selections;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::path_range::PathRange;
+use quorate_protocol::delivery::{BY_OTHERS, NotifiedChange, UnsubscribeReason};
+use quorate_protocol::handshake::ResetReason;
 
 /// The notices of one change of interest, written page by page.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl InterestTransition {
 
     /// Only the end of a request at `position`. It keeps no state in memory.
     #[must_use]
-    pub(in crate::gateway) fn announcement(position: Position, request: u64) -> Self {
+    pub(crate) fn announcement(position: Position, request: u64) -> Self {
         let nothing = Self::new(Machine::new(), Arc::default(), Arc::default(), &[(request, 0)]);
         Self { position, _held: None, ..nothing }
     }
@@ -112,17 +112,17 @@ impl InterestTransition {
 
     /// Attaches the initial values that this announces: they are sent after their announcement, so that it
     /// never waits for a permit that they hold.
-    pub(in crate::gateway) fn attach_bulk(&mut self, bulk: BulkOrder) {
+    pub(crate) fn attach_bulk(&mut self, bulk: BulkOrder) {
         self.bulk = Some(bulk);
     }
 
     /// Initial values follow.
-    pub(in crate::gateway) fn has_bulk(&self) -> bool {
+    pub(crate) fn has_bulk(&self) -> bool {
         self.bulk.is_some()
     }
 
     /// The initial values, to be sent now that all notices have been written.
-    pub(in crate::gateway) fn take_bulk(&mut self) -> Option<BulkOrder> {
+    pub(crate) fn take_bulk(&mut self) -> Option<BulkOrder> {
         self.bulk.take()
     }
 
@@ -158,7 +158,7 @@ impl InterestTransition {
     }
 
     /// Events after this command were withheld if this change takes the access to their topic away.
-    pub(in crate::gateway) fn set_withheld_after(&mut self, command: Option<Index>) {
+    pub(crate) fn set_withheld_after(&mut self, command: Option<Index>) {
         self.withheld_after = command;
     }
 

@@ -2,15 +2,15 @@
 
 use bytes::BytesMut;
 
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::{Index, Lineage, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::gateway::delivery::interest::Interest;
-use crate::protocol::delivery::{NotifiedChange, UnsubscribeReason};
-use crate::protocol::handshake::ResetReason;
-use crate::protocol::topic::WireSpecification;
+use crate::delivery::interest::Interest;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Index, Lineage, Position, TopicId};
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_protocol::delivery::{NotifiedChange, UnsubscribeReason};
+use quorate_protocol::handshake::ResetReason;
+use quorate_protocol::topic::WireSpecification;
 
 /// Encodings that a node can have; a block keeps its items encoded once for each.
 pub const ENCODINGS_MAX: usize = 5;
@@ -152,7 +152,7 @@ impl Encoding {
     }
 
     #[must_use]
-    pub(in crate::gateway) fn is_stateless(&self) -> bool {
+    pub(crate) fn is_stateless(&self) -> bool {
         self.is_stateless
     }
 

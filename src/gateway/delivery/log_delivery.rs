@@ -5,17 +5,17 @@
 
 use std::sync::Arc;
 
-use crate::domain::id::Lineage;
-use crate::domain::machine::Machine;
-use crate::gateway::delivery::fanout::of_worker::WorkerFanout;
-use crate::gateway::log::Log;
-use crate::local::LocalLog;
-use crate::replica::{Journal, JournalReader};
-use crate::replication::Replication;
+use crate::delivery::fanout::of_worker::WorkerFanout;
+use crate::log::Log;
+use quorate_domain::id::Lineage;
+use quorate_domain::machine::Machine;
+use quorate_replication::Replication;
+use quorate_replication::local::LocalLog;
+use quorate_replication::replica::{Journal, JournalReader};
 
 /// One log, and the live sessions that follow it.
 #[derive(Debug)]
-pub(in crate::gateway) struct LogDelivery {
+pub(crate) struct LogDelivery {
     source: Source,
     /// By the number of their worker; at least one.
     fanouts: Vec<Arc<WorkerFanout>>,
@@ -29,18 +29,18 @@ enum Source {
 
 impl LogDelivery {
     /// Of the replicated log, from here on.
-    pub(in crate::gateway) fn of_replicated(replication: Replication, workers: usize) -> Self {
+    pub(crate) fn of_replicated(replication: Replication, workers: usize) -> Self {
         let fanouts = fanouts(replication.journal(), workers);
         Self { source: Source::Replicated(replication), fanouts }
     }
 
     /// Of the node's local log, from here on.
-    pub(in crate::gateway) fn of_local(local: LocalLog, workers: usize) -> Self {
+    pub(crate) fn of_local(local: LocalLog, workers: usize) -> Self {
         let fanouts = fanouts(local.journal(), workers);
         Self { source: Source::Local(Box::new(local)), fanouts }
     }
 
-    pub(in crate::gateway) fn log(&self) -> Log {
+    pub(crate) fn log(&self) -> Log {
         match self.source {
             Source::Replicated(_) => Log::Cluster,
             Source::Local(_) => Log::Node,
@@ -48,7 +48,7 @@ impl LogDelivery {
     }
 
     /// `None` for the cluster's log.
-    pub(in crate::gateway) fn local(&self) -> Option<&LocalLog> {
+    pub(crate) fn local(&self) -> Option<&LocalLog> {
         match &self.source {
             Source::Replicated(_) => None,
             Source::Local(local) => Some(local),
@@ -56,7 +56,7 @@ impl LogDelivery {
     }
 
     /// An O(1) clone of the newest applied state.
-    pub(in crate::gateway) fn view(&self) -> Machine {
+    pub(crate) fn view(&self) -> Machine {
         match &self.source {
             Source::Replicated(replication) => replication.view(),
             Source::Local(local) => local.view(),
@@ -64,7 +64,7 @@ impl LogDelivery {
     }
 
     /// The events that the applied entries caused.
-    pub(in crate::gateway) fn journal(&self) -> &Journal {
+    pub(crate) fn journal(&self) -> &Journal {
         match &self.source {
             Source::Replicated(replication) => replication.journal(),
             Source::Local(local) => local.journal(),
@@ -72,7 +72,7 @@ impl LogDelivery {
     }
 
     /// A reader of the journal that continues from disk where the ring has dropped events.
-    pub(in crate::gateway) fn journal_reader(&self) -> JournalReader {
+    pub(crate) fn journal_reader(&self) -> JournalReader {
         match &self.source {
             Source::Replicated(replication) => replication.journal_reader(),
             Source::Local(local) => local.journal_reader(),
@@ -80,7 +80,7 @@ impl LogDelivery {
     }
 
     /// The lineage that positions belong to.
-    pub(in crate::gateway) fn lineage(&self) -> Lineage {
+    pub(crate) fn lineage(&self) -> Lineage {
         match &self.source {
             Source::Replicated(replication) => replication.lineage(),
             Source::Local(local) => local.lineage(),
@@ -88,7 +88,7 @@ impl LogDelivery {
     }
 
     /// The fan-out to the sessions of a worker.
-    pub(in crate::gateway) fn fanout_of(&self, worker: usize) -> &Arc<WorkerFanout> {
+    pub(crate) fn fanout_of(&self, worker: usize) -> &Arc<WorkerFanout> {
         self.fanouts.get(worker).expect("each worker has a fan-out")
     }
 }

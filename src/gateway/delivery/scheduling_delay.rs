@@ -15,13 +15,13 @@ const SMOOTHING: u32 = 6;
 
 /// Running average of the time between the wake-up of an event source and its run.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct SchedulingDelay {
+pub(crate) struct SchedulingDelay {
     average_us: AtomicU64,
 }
 
 impl SchedulingDelay {
     /// An event source that was woken ran after this time.
-    pub(in crate::gateway) fn observe(&self, waited: Duration) {
+    pub(crate) fn observe(&self, waited: Duration) {
         let sample = u64::try_from(waited.as_micros()).unwrap_or(u64::MAX);
         // Lost updates between threads only smooth a little more.
         let before = self.average_us.load(Ordering::Relaxed);
@@ -35,13 +35,13 @@ impl SchedulingDelay {
 
     /// Event sources wait too long: more events per run would serve all better.
     #[must_use]
-    pub(in crate::gateway) fn is_saturated(&self) -> bool {
+    pub(crate) fn is_saturated(&self) -> bool {
         self.average_us.load(Ordering::Relaxed) >= SATURATED_US
     }
 
     /// How long a writer that last waited for `before` should wait now, after it has written.
     #[must_use]
-    pub(in crate::gateway) fn linger(&self, before: Duration) -> Duration {
+    pub(crate) fn linger(&self, before: Duration) -> Duration {
         if self.is_saturated() {
             (before * 2).clamp(LINGER_MIN, LINGER_MAX)
         } else {

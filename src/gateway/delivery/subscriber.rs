@@ -9,26 +9,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::limits::SELECTIONS_MAX;
-use crate::domain::machine::Machine;
-use crate::domain::session::delivery_settings::DeliverySettings;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::fanout::of_worker::WorkerFanout;
-use crate::gateway::delivery::fanout::outbox::Outbox;
-use crate::gateway::delivery::fanout::session_queue::SessionQueue;
-use crate::gateway::delivery::former_interests::Former;
-use crate::gateway::delivery::initial_values::InitialValues;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::interest_transition::InterestTransition;
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::journal_cursor::JournalCursor;
-use crate::gateway::delivery::log_delivery::LogDelivery;
-use crate::gateway::delivery::topic_walk::HeldState;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::log::Log;
-use crate::protocol::delivery::BY_OTHERS;
-use crate::protocol::handshake::ResetReason;
+use crate::context::GatewayContext;
+use crate::delivery::fanout::of_worker::WorkerFanout;
+use crate::delivery::fanout::outbox::Outbox;
+use crate::delivery::fanout::session_queue::SessionQueue;
+use crate::delivery::former_interests::Former;
+use crate::delivery::initial_values::InitialValues;
+use crate::delivery::interest::Interest;
+use crate::delivery::interest_transition::InterestTransition;
+use crate::delivery::item::Encoding;
+use crate::delivery::journal_cursor::JournalCursor;
+use crate::delivery::log_delivery::LogDelivery;
+use crate::delivery::topic_walk::HeldState;
+use crate::delivery::write_buffer::WriteBuffer;
+use crate::log::Log;
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::limits::SELECTIONS_MAX;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::delivery_settings::DeliverySettings;
+use quorate_protocol::delivery::BY_OTHERS;
+use quorate_protocol::handshake::ResetReason;
 
 /// Streams of initial values of one session that are being sent; each holds a state in memory. The next
 /// change of interest is sent when one of them has ended.
@@ -40,7 +40,7 @@ const CATCH_UP_ENTRIES: u64 = 4_096;
 
 /// The subscriptions of one connection to the topics of one log.
 #[derive(Debug)]
-pub(in crate::gateway) struct Subscriber {
+pub(crate) struct Subscriber {
     context: Arc<GatewayContext>,
     delivery: Arc<LogDelivery>,
     /// That of the worker which serves the connection.
@@ -64,7 +64,7 @@ pub struct BulkOrder {
     pub request: u64,
     /// The values are those of the state at this position.
     pub position: Position,
-    pub(in crate::gateway) values: InitialValues,
+    pub(crate) values: InitialValues,
     _held: HeldState,
 }
 
@@ -82,7 +82,7 @@ impl BulkOrder {
 
 /// Where a session's events begin on this connection.
 #[derive(Debug, Clone)]
-pub(in crate::gateway) enum StartMode {
+pub(crate) enum StartMode {
     /// With its first selection, by initial values.
     Fresh,
     /// With its first selection, by the events after this position.
@@ -100,7 +100,7 @@ pub(in crate::gateway) enum StartMode {
 impl Subscriber {
     /// The subscriptions of a session that has just been attached.
     #[must_use]
-    pub(in crate::gateway) fn new(
+    pub(crate) fn new(
         context: &Arc<GatewayContext>,
         log: Log,
         session: SessionId,
@@ -157,31 +157,31 @@ impl Subscriber {
 
     /// The same for a client whose events have this encoding.
     #[must_use]
-    pub(in crate::gateway) fn encoded_as(self, encoding: Encoding) -> Self {
+    pub(crate) fn encoded_as(self, encoding: Encoding) -> Self {
         Self { is_stateless: encoding.is_stateless(), ..self }
     }
 
     /// The log that it follows.
     #[must_use]
-    pub(in crate::gateway) fn delivery(&self) -> &Arc<LogDelivery> {
+    pub(crate) fn delivery(&self) -> &Arc<LogDelivery> {
         &self.delivery
     }
 
     /// The fan-out that its event source joins.
     #[must_use]
-    pub(in crate::gateway) fn fanout(&self) -> &WorkerFanout {
+    pub(crate) fn fanout(&self) -> &WorkerFanout {
         &self.fanout
     }
 
     /// The queue of the session, for its event source.
     #[must_use]
-    pub(in crate::gateway) fn outbox(&self) -> &Arc<Outbox> {
+    pub(crate) fn outbox(&self) -> &Arc<Outbox> {
         &self.outbox
     }
 
     /// The reader of the session's event source, if there are events to be sent from the start.
     #[must_use]
-    pub(in crate::gateway) fn begins_with(&self) -> Option<JournalCursor> {
+    pub(crate) fn begins_with(&self) -> Option<JournalCursor> {
         match self.replays_until {
             Some(position) => Some(JournalCursor::replaying_until(position)),
             None => {
@@ -195,20 +195,14 @@ impl Subscriber {
 
     /// The number of a new bulk stream.
     #[must_use]
-    pub(in crate::gateway) fn next_bulk(&self) -> u64 {
+    pub(crate) fn next_bulk(&self) -> u64 {
         self.bulks.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Follows a change of the session's selections or listeners that was applied at `index`; the item that
     /// ends its announcement names the `request`. `begin`: nothing was sent on the event stream yet, so
     /// events begin right before the change, or at the past position given.
-    pub(in crate::gateway) fn change(
-        &self,
-        request: u64,
-        index: Index,
-        begin: bool,
-        past: Option<Position>,
-    ) {
+    pub(crate) fn change(&self, request: u64, index: Index, begin: bool, past: Option<Position>) {
         // Outside of the fan-out, only the event source moves the cursor.
         let mut fanout = self.fanout.lock();
         fanout.leave(&self.outbox);
@@ -244,7 +238,7 @@ impl Subscriber {
     }
 
     /// Starts over from current values, since events after the cursor are gone.
-    pub(in crate::gateway) fn start_over(&self, reason: ResetReason) {
+    pub(crate) fn start_over(&self, reason: ResetReason) {
         let mut fanout = self.fanout.lock();
         fanout.leave(&self.outbox);
         let mut queue = self.outbox.lock();
@@ -271,30 +265,30 @@ impl Subscriber {
 
     /// Whether the queued changes of interest end with the access that the session has in this state of the cluster's log.
     #[must_use]
-    pub(in crate::gateway) fn follows_access(&self, view: &Machine) -> bool {
+    pub(crate) fn follows_access(&self, view: &Machine) -> bool {
         let queued = Arc::clone(self.outbox.lock().newest_interest());
         queued.has_access_of(&interest_of(&self.context, view, self.session))
     }
 
     /// Delivers events in this way from now on.
-    pub(in crate::gateway) fn set_delivery(&self, settings: DeliverySettings) {
+    pub(crate) fn set_delivery(&self, settings: DeliverySettings) {
         self.outbox.lock().set_delivery(settings);
     }
 
     /// Changes of interest that have been applied and whose items have not all been sent.
     #[must_use]
-    pub(in crate::gateway) fn changes_ahead(&self) -> usize {
+    pub(crate) fn changes_ahead(&self) -> usize {
         self.outbox.lock().requests_ahead()
     }
 
     /// Waits for a permit for a stream of initial values.
-    pub(in crate::gateway) async fn bulk_permit(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn bulk_permit(&self) -> Option<OwnedSemaphorePermit> {
         // It is never closed.
         Arc::clone(&self.unsent).acquire_owned().await.ok()
     }
 
     /// The session leaves this connection.
-    pub(in crate::gateway) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         self.fanout.lock().leave(&self.outbox);
     }
 }
@@ -302,7 +296,7 @@ impl Subscriber {
 /// Queues a change for a session that catches up: from `view` on its interest is `after`. True: the client
 /// does not read the items of its changes, so this one was merged with the newest. `past`: it is the first
 /// change, and events begin there.
-pub(in crate::gateway) fn follow(
+pub(crate) fn follow(
     queue: &mut SessionQueue,
     view: Machine,
     after: Arc<Interest>,
@@ -354,7 +348,7 @@ pub(in crate::gateway) fn follow(
 /// topics that it does not know. Then one transition unsubscribes it from what is no longer selected,
 /// notifies its listeners of all that they may have missed, and brings the initial values of all topics
 /// that the client may lack.
-pub(in crate::gateway) fn catch_up(
+pub(crate) fn catch_up(
     view: Machine,
     interest: Arc<Interest>,
     position: Position,
@@ -380,7 +374,7 @@ pub(in crate::gateway) fn catch_up(
 /// that it selects now, without values, and unsubscribed from what it selected at other times; its listeners
 /// are notified of all that they may have missed. The removal of topics that it may know from then is sent
 /// at its position in the log.
-pub(in crate::gateway) fn replay(
+pub(crate) fn replay(
     view: Machine,
     interest: Arc<Interest>,
     position: Position,

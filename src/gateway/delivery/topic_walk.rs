@@ -3,21 +3,21 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::record::Topic;
-use crate::telemetry::metrics;
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::path_range::PathRange;
+use quorate_domain::topic::record::Topic;
+use quorate_runtime::telemetry::metrics;
 
 /// Topics that one page visits; short enough not to delay the other tasks of a thread.
 pub const PAGE_VISITS: usize = 512;
 
 /// Counts a state that is kept for a client while it lives.
 #[derive(Debug)]
-pub(in crate::gateway) struct HeldState(());
+pub struct HeldState(());
 
 impl HeldState {
-    pub(in crate::gateway) fn new() -> Self {
+    pub fn new() -> Self {
         metrics::state_held(true);
         Self(())
     }

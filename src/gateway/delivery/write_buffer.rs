@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::gateway::delivery::item::{Encoding, Item};
+use crate::delivery::item::{Encoding, Item};
 
 /// No more is added to a buffer that has reached this.
 pub const BATCH_BYTES_SOFT: usize = 64 * 1024;

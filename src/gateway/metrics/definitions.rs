@@ -1,21 +1,21 @@
 //! Definitions of collectors: from the wire, and as a list.
 
-use crate::domain::collectors::{
+use crate::session::request::translate::InvalidRequest;
+use quorate_domain::collectors::{
     Collector, CollectorDefinition, CollectorError, Counted, TopicGrouping,
 };
-use crate::domain::command::PutCollector;
-use crate::domain::id::Index;
-use crate::domain::limits::COLLECTOR_GROUPS;
-use crate::domain::machine::Machine;
-use crate::gateway::session::request::translate::InvalidRequest;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::{Answer, metrics as wire};
+use quorate_domain::command::PutCollector;
+use quorate_domain::id::Index;
+use quorate_domain::limits::COLLECTOR_GROUPS;
+use quorate_domain::machine::Machine;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{Answer, metrics as wire};
 
 /// The command that puts a collector.
 ///
 /// # Errors
 /// [`InvalidRequest`] names the first thing that is not legal.
-pub(in crate::gateway) fn put(
+pub(crate) fn put(
     name: String,
     asked: wire::MetricCollector,
 ) -> Result<PutCollector, InvalidRequest> {
@@ -50,7 +50,7 @@ pub(in crate::gateway) fn put(
 }
 
 /// All collectors.
-pub(in crate::gateway) fn list(view: &Machine) -> Answer {
+pub(crate) fn list(view: &Machine) -> Answer {
     let collectors = view.configuration().collectors().iter();
     let listed = collectors.map(|collector| wire::ListedCollector {
         name: collector.name().to_owned(),

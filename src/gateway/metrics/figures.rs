@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::domain::collectors::{Collector, CollectorReading, Counted};
-use crate::domain::id::Index;
-use crate::domain::machine::Machine;
-use crate::replication::Replication;
-use crate::supervisor::{StopSignal, Supervisor};
-use crate::telemetry::exposition::{put_gauge, put_sample};
-use crate::telemetry::prometheus::Recorder;
+use quorate_domain::collectors::{Collector, CollectorReading, Counted};
+use quorate_domain::id::Index;
+use quorate_domain::machine::Machine;
+use quorate_replication::Replication;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::telemetry::exposition::{put_gauge, put_sample};
+use quorate_runtime::telemetry::prometheus::Recorder;
 
 /// Collectors count at most once in this time.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,18 +51,14 @@ struct Newest {
 impl NodeFigures {
     /// Of the node that `replication` belongs to; threads are started in the group `supervisor`, which has to be the
     /// node's: a drained node has metrics too.
-    pub(in crate::gateway) fn new(
-        replication: Replication,
-        supervisor: Supervisor,
-        clock: Clock,
-    ) -> Self {
+    pub(crate) fn new(replication: Replication, supervisor: Supervisor, clock: Clock) -> Self {
         let (turn, newest) = (Arc::new(Semaphore::new(1)), Mutex::default());
         Self { counting: Arc::new(Counting { replication, clock, turn, newest }), supervisor }
     }
 
     /// All metrics of the process, and the newest figures of all collectors, in the text format of Prometheus. To write
     /// them takes milliseconds.
-    pub(in crate::gateway) fn all(&self) -> String {
+    pub(crate) fn all(&self) -> String {
         let mut text = Recorder::installed().map(|recorder| recorder.render()).unwrap_or_default();
         text.push_str(&self.counting.text(|_| true));
         text
@@ -77,7 +73,7 @@ impl NodeFigures {
 
     /// Lets the collectors count if it is time, and waits for them for `patience`. After that there are their former
     /// figures.
-    pub(in crate::gateway) async fn refresh(&self, patience: Duration) {
+    pub(crate) async fn refresh(&self, patience: Duration) {
         let count = async {
             // It is never closed.
             let Ok(turn) = Arc::clone(&self.counting.turn).acquire_owned().await else { return };
@@ -179,7 +175,7 @@ fn exposition(readings: &[CollectorReading], is_wanted: impl Fn(&Collector) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::collectors::{CollectorDefinition, Group, TopicGrouping};
+    use quorate_domain::collectors::{CollectorDefinition, Group, TopicGrouping};
 
     #[test]
     fn figures_have_the_labels_of_their_groups() {

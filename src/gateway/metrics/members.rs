@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 
-use crate::clock::milliseconds;
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::selector::whole_value;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::request::reads::refused;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::protocol::read::metrics::{
+use crate::context::GatewayContext;
+use crate::session::request::reads::refused;
+use quorate_domain::id::{NodeId, SessionId};
+use quorate_domain::selector::whole_value;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::metrics::{
     MetricsCall, MetricsQuestion, MissingMetrics, NodeDetail, NodeMetrics,
 };
-use crate::replication::{CallPurpose, PeerFault};
-use crate::telemetry::{exposition, history, recent_lines};
+use quorate_replication::{CallPurpose, PeerFault};
+use quorate_runtime::clock::milliseconds;
+use quorate_runtime::telemetry::{exposition, history, recent_lines};
 
 /// The expression for the names of the metrics.
 const FILTER_BYTES_MAX: usize = 1024;
@@ -30,7 +30,7 @@ const MEMBER_PATIENCE: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// A refusal: there is no such member, or the filter is not legal.
-pub(in crate::gateway) async fn metrics(
+pub(crate) async fn metrics(
     context: &Arc<GatewayContext>,
     session: SessionId,
     question: &MetricsQuestion,
@@ -49,7 +49,7 @@ pub(in crate::gateway) async fn metrics(
 }
 
 /// The same with a detail of every member in place of its metrics.
-pub(in crate::gateway) async fn details(
+pub(crate) async fn details(
     context: &Arc<GatewayContext>,
     session: SessionId,
     detail: NodeDetail,
@@ -60,7 +60,7 @@ pub(in crate::gateway) async fn details(
 }
 
 /// The same with the history of every member's metrics.
-pub(in crate::gateway) async fn metric_history(
+pub(crate) async fn metric_history(
     context: &Arc<GatewayContext>,
     session: SessionId,
     patience: Duration,
@@ -136,7 +136,7 @@ fn without_metrics(node: String, reason: String) -> NodeMetrics {
 }
 
 /// Lets the other members read the metrics, the settings and the log lines of this node.
-pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
+pub(crate) fn serve_members(context: &Arc<GatewayContext>) {
     for purpose in [CallPurpose::Metrics, CallPurpose::Details] {
         // The context holds what holds this.
         let gateway = Arc::downgrade(context);

@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use crate::domain::id::Position;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::subscriber::BulkOrder;
-use crate::gateway::delivery::write_buffer::{BATCH_BYTES_SOFT, WriteBuffer};
-use crate::gateway::session::request::reads::RowsOrder;
-use crate::protocol::ErrorCode;
-use crate::protocol::delivery::{BulkBegin, BulkMessage, BulkPurpose};
-use crate::transport::{CloseCode, Connection, FrameSender, Priority, SendError};
+use crate::context::GatewayContext;
+use crate::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
+use crate::delivery::item::Encoding;
+use crate::delivery::subscriber::BulkOrder;
+use crate::delivery::write_buffer::{BATCH_BYTES_SOFT, WriteBuffer};
+use crate::session::request::reads::RowsOrder;
+use quorate_domain::id::Position;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::delivery::{BulkBegin, BulkMessage, BulkPurpose};
+use quorate_transport::{CloseCode, Connection, FrameSender, Priority, SendError};
 
 /// Sends initial values to their end.
 ///
 /// # Errors
 /// [`SendError`] if the connection is over or the client stopped the stream.
-pub(in crate::gateway) async fn send_initial_values(
+pub(crate) async fn send_initial_values(
     context: &Arc<GatewayContext>,
     connection: &Connection,
     mut order: BulkOrder,
@@ -51,7 +51,7 @@ pub(in crate::gateway) async fn send_initial_values(
 ///
 /// # Errors
 /// As [`send_initial_values`].
-pub(in crate::gateway) async fn send_rows(
+pub(crate) async fn send_rows(
     context: &Arc<GatewayContext>,
     connection: &Connection,
     order: RowsOrder,

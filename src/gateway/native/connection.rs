@@ -6,24 +6,22 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use crate::gateway::context::GatewayContext;
-use crate::gateway::native::bulk_stream::send_rows;
-use crate::gateway::native::encode::message_of;
-use crate::gateway::native::event_writer;
-use crate::gateway::native::handshake::OpenConnection;
-use crate::gateway::native::pulse::Pulse;
-use crate::gateway::session::inbox::wait_until;
-use crate::gateway::session::registry::Ending;
-use crate::gateway::session::request::reads::ReadJob;
-use crate::gateway::session::service::{
-    Closing, End, RequestedCommand, Response, Session, SessionEvent,
-};
-use crate::protocol::conversation::Conversation;
-use crate::protocol::server_message::AcknowledgementWriter;
-use crate::protocol::{ClientMessage, DecodeError, ErrorCode, ServerMessage, kind};
-use crate::supervisor::OwnedTask;
-use crate::telemetry::metrics;
-use crate::transport::{CloseCode, Connection, Frame, FrameReceiver, FrameSender, ReceiveError};
+use crate::context::GatewayContext;
+use crate::native::bulk_stream::send_rows;
+use crate::native::encode::message_of;
+use crate::native::event_writer;
+use crate::native::handshake::OpenConnection;
+use crate::native::pulse::Pulse;
+use crate::session::inbox::wait_until;
+use crate::session::registry::Ending;
+use crate::session::request::reads::ReadJob;
+use crate::session::service::{Closing, End, RequestedCommand, Response, Session, SessionEvent};
+use quorate_protocol::conversation::Conversation;
+use quorate_protocol::server_message::AcknowledgementWriter;
+use quorate_protocol::{ClientMessage, DecodeError, ErrorCode, ServerMessage, kind};
+use quorate_runtime::supervisor::OwnedTask;
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::{CloseCode, Connection, Frame, FrameReceiver, FrameSender, ReceiveError};
 
 /// Bytes that wait on the control stream from which on no more requests are read, nor replies of reads
 /// added.
@@ -49,7 +47,7 @@ struct NativeConnection {
 
 /// Serves an open session until its connection ends. A block and no async function, whose future
 /// would keep each of its arguments twice: one of a session that lasts stays for as long.
-pub(in crate::gateway) fn run(
+pub(crate) fn run(
     context: Arc<GatewayContext>,
     connection: Connection,
     opened: Box<OpenConnection>,

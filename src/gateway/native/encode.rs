@@ -2,12 +2,12 @@
 
 use bytes::BytesMut;
 
-use crate::domain::id::Position;
-use crate::domain::topic::headers::Headers;
-use crate::gateway::delivery::item::{Encoding, Item, wire_specification};
-use crate::gateway::session::service::Response;
-use crate::protocol::delivery::{self, BulkMessage, Event, EventMessage};
-use crate::protocol::{ServerMessage, handshake};
+use crate::delivery::item::{Encoding, Item, wire_specification};
+use crate::session::service::Response;
+use quorate_domain::id::Position;
+use quorate_domain::topic::headers::Headers;
+use quorate_protocol::delivery::{self, BulkMessage, Event, EventMessage};
+use quorate_protocol::{ServerMessage, handshake};
 
 /// Items as frames of the native protocol.
 pub const NATIVE: Encoding = Encoding::new(0, put);
@@ -18,7 +18,7 @@ static DELTAS: Encoding = Encoding::new(3, put_as_delta);
 const WITHOUT_HEADERS: Encoding = Encoding::new(2, put_without_headers);
 
 /// The message for a response; `None` for acknowledgements, which a connection gathers, and for tasks.
-pub(in crate::gateway) fn message_of(response: Response) -> Option<ServerMessage> {
+pub fn message_of(response: Response) -> Option<ServerMessage> {
     Some(match response {
         Response::Reply { request, index, reply } => {
             ServerMessage::Reply { request, index, reply: *reply }
@@ -38,7 +38,7 @@ pub(in crate::gateway) fn message_of(response: Response) -> Option<ServerMessage
 }
 
 /// The encoding for a client that can read these features, see [`handshake`].
-pub(in crate::gateway) fn encoding_for(features: u32) -> Encoding {
+pub(crate) fn encoding_for(features: u32) -> Encoding {
     match features {
         features if features & handshake::HEADERS == 0 => WITHOUT_HEADERS,
         features if features & handshake::DELTAS == 0 => NATIVE,

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::domain::id::SessionId;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::event_source::{Delivery, EventSource};
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::subscriber::BulkOrder;
-use crate::gateway::native::bulk_stream::send_initial_values;
-use crate::transport::{Connection, SendError};
+use crate::context::GatewayContext;
+use crate::delivery::event_source::{Delivery, EventSource};
+use crate::delivery::item::Encoding;
+use crate::delivery::subscriber::BulkOrder;
+use crate::native::bulk_stream::send_initial_values;
+use quorate_domain::id::SessionId;
+use quorate_transport::{Connection, SendError};
 
 /// Runs until the connection is over or the client takes no more events. A block and no async function,
 /// whose future would keep each of its arguments twice.
 #[expect(clippy::manual_async_fn, reason = "the future of one would keep each argument twice")]
-pub(in crate::gateway) fn run(
+pub(crate) fn run(
     context: Arc<GatewayContext>,
     connection: Connection,
     mut source: Box<EventSource>,

@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use crate::gateway::context::GatewayContext;
-use crate::gateway::native::encode::encoding_for;
-use crate::gateway::native::sessionless_read;
-use crate::gateway::session::inbox::Inbox;
-use crate::gateway::session::open::{self, ClientAddress, Front, Opened};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::session::service::Session;
-use crate::protocol::frame::PAYLOAD_BYTES_MAX;
-use crate::protocol::handshake::{Hello, NodeAddress, Refused, SessionlessRead, Welcome};
-use crate::protocol::kind::SMALL_BODY_BYTES_MAX;
-use crate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
-use crate::transport::{CloseCode, Connection, FrameReceiver, FrameSender, ReceiveError};
+use crate::context::GatewayContext;
+use crate::native::encode::encoding_for;
+use crate::native::sessionless_read;
+use crate::session::inbox::Inbox;
+use crate::session::open::{self, ClientAddress, Front, Opened};
+use crate::session::refusal::OpenRefused;
+use crate::session::service::Session;
+use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
+use quorate_protocol::handshake::{Hello, NodeAddress, Refused, SessionlessRead, Welcome};
+use quorate_protocol::kind::SMALL_BODY_BYTES_MAX;
+use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
+use quorate_transport::{CloseCode, Connection, FrameReceiver, FrameSender, ReceiveError};
 
 /// A session and its control stream.
 #[derive(Debug)]
-pub(in crate::gateway) struct OpenConnection {
-    pub(in crate::gateway) session: Session,
-    pub(in crate::gateway) inbox: Inbox,
+pub(crate) struct OpenConnection {
+    pub(crate) session: Session,
+    pub(crate) inbox: Inbox,
     /// Node to client.
-    pub(in crate::gateway) sender: FrameSender,
+    pub(crate) sender: FrameSender,
     /// Client to node.
-    pub(in crate::gateway) receiver: FrameReceiver,
+    pub(crate) receiver: FrameReceiver,
 }
 
 /// The control stream of a client that has not been authenticated.
@@ -47,7 +47,7 @@ enum FirstMessage {
 ///
 /// # Errors
 /// [`OpenRefused`], after it has been sent if the client can be reached.
-pub(in crate::gateway) async fn open(
+pub(crate) async fn open(
     context: &Arc<GatewayContext>,
     connection: &Connection,
     nodes: Vec<NodeAddress>,

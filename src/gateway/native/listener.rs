@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::gateway::context::GatewayContext;
-use crate::gateway::native::connection;
-use crate::gateway::native::handshake;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::NodeAddress;
-use crate::supervisor::{Placement, StopSignal};
-use crate::telemetry::metrics;
-use crate::transport::{Accepting, CloseCode, Connection, ConnectionPermit, Endpoint};
+use crate::context::GatewayContext;
+use crate::native::connection;
+use crate::native::handshake;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::NodeAddress;
+use quorate_runtime::supervisor::{Placement, StopSignal};
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::{Accepting, CloseCode, Connection, ConnectionPermit, Endpoint};
 
 /// Accepts at the socket of one worker until `stop`.
-pub(in crate::gateway) async fn run(
+pub(crate) async fn run(
     context: Arc<GatewayContext>,
     endpoint: Endpoint,
     worker: usize,
@@ -73,7 +73,7 @@ async fn serve_stream(
 }
 
 /// One client, whatever carries its connection. `nodes` are the addresses that it may try in the same way.
-pub(in crate::gateway) async fn serve_connection(
+pub async fn serve_connection(
     context: Arc<GatewayContext>,
     connection: Connection,
     nodes: Vec<NodeAddress>,

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use tokio::sync::Semaphore;
 
-use crate::domain::id::{Index, SessionId};
-use crate::domain::session::profile::CLIENT_ADDRESS;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::credentials::authenticate::authenticate;
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal::{self, OpenRefused};
-use crate::gateway::session::request::reads::{self, Reader};
-use crate::protocol::handshake::SessionlessRead;
-use crate::protocol::read::{Level, Query};
-use crate::protocol::{ErrorCode, ServerMessage};
-use crate::replication::NodeState;
-use crate::transport::FrameSender;
+use crate::context::GatewayContext;
+use crate::session::credentials::authenticate::authenticate;
+use crate::session::open::ClientAddress;
+use crate::session::refusal::{self, OpenRefused};
+use crate::session::request::reads::{self, Reader};
+use quorate_domain::id::{Index, SessionId};
+use quorate_domain::session::profile::CLIENT_ADDRESS;
+use quorate_protocol::handshake::SessionlessRead;
+use quorate_protocol::read::{Level, Query};
+use quorate_protocol::{ErrorCode, ServerMessage};
+use quorate_replication::NodeState;
+use quorate_transport::FrameSender;
 
 /// Answers the read and ends the stream.
 ///
 /// # Errors
 /// [`OpenRefused`], which is still to be sent to the client.
-pub(in crate::gateway) async fn answer(
+pub(crate) async fn answer(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     sender: &mut FrameSender,

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::command::{CloseSession, Command, DetachSession};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::SessionId;
-use crate::gateway::context::GatewayContext;
-use crate::replica::{ProposeError, Refusal};
+use crate::context::GatewayContext;
+use quorate_domain::command::{CloseSession, Command, DetachSession};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::SessionId;
+use quorate_replication::replica::{ProposeError, Refusal};
 
 /// What one proposal may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -16,16 +16,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Records that a session's client is disconnected. Proposed until it has been applied or the node stops; a
 /// session that moves meanwhile has a higher epoch and is not affected.
-pub(in crate::gateway) fn detach(context: &Arc<GatewayContext>, session: SessionId, epoch: u32) {
+pub(crate) fn detach(context: &Arc<GatewayContext>, session: SessionId, epoch: u32) {
     propose(context, Command::DetachSession(DetachSession { session, epoch }));
 }
 
 /// Records that a session is closed.
-pub(in crate::gateway) fn close(
-    context: &Arc<GatewayContext>,
-    session: SessionId,
-    reason: CloseReason,
-) {
+pub(crate) fn close(context: &Arc<GatewayContext>, session: SessionId, reason: CloseReason) {
     propose(context, Command::CloseSession(CloseSession { session, reason }));
 }
 

@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::domain::command::Command;
-use crate::domain::command::authorize::{authorize, authorize_removal};
-use crate::domain::command::disclosure::authorize_indirect;
-use crate::domain::id::SessionId;
-use crate::domain::machine::Answered;
-use crate::domain::security::disclosure::Asker;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::subscriber::{StartMode, Subscriber};
-use crate::gateway::log::Log;
-use crate::gateway::session::credentials::rights_cache::RightsCache;
-use crate::gateway::session::request_window::RequestWindow;
-use crate::local::{LocalLog, SessionRights};
-use crate::protocol::handshake::{LocalBranches, LocalPosition, ResetReason, Resume};
-use crate::replica::{NumberedCommand, SessionProposer};
-use crate::replication::Replication;
-use crate::supervisor::StopSignal;
+use crate::context::GatewayContext;
+use crate::delivery::subscriber::{StartMode, Subscriber};
+use crate::log::Log;
+use crate::session::credentials::rights_cache::RightsCache;
+use crate::session::request_window::RequestWindow;
+use quorate_domain::command::Command;
+use quorate_domain::command::authorize::{authorize, authorize_removal};
+use quorate_domain::command::disclosure::authorize_indirect;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Answered;
+use quorate_domain::security::disclosure::Asker;
+use quorate_protocol::handshake::{LocalBranches, LocalPosition, ResetReason, Resume};
+use quorate_replication::Replication;
+use quorate_replication::local::{LocalLog, SessionRights};
+use quorate_replication::replica::{NumberedCommand, SessionProposer};
+use quorate_runtime::supervisor::StopSignal;
 
 /// Between two searches for sessions that are no longer served here; one that is found twice is forgotten.
 const PERIOD: Duration = Duration::from_secs(15);
 
 /// The commands of one session for one log.
 #[derive(Debug)]
-pub(in crate::gateway) struct SessionCommands {
+pub(crate) struct SessionCommands {
     pub(super) proposer: SessionProposer,
     pub(super) requests: RequestWindow,
     /// Commands that have come and are proposed together.
@@ -44,7 +44,7 @@ impl SessionCommands {
 
 /// One connection's commands for the local log, and its subscriptions there.
 #[derive(Debug)]
-pub(in crate::gateway) struct LocalPart {
+pub(crate) struct LocalPart {
     pub(super) commands: SessionCommands,
     pub(super) subscriber: Arc<Subscriber>,
     pub(super) events_have_begun: bool,
@@ -125,7 +125,7 @@ fn start(context: &GatewayContext, local: &LocalLog, resume: &Resume) -> StartMo
 }
 
 /// Removes sessions from the local log that have ended, or that other nodes serve; until `stop`.
-pub(in crate::gateway) async fn forget_ended(
+pub(crate) async fn forget_ended(
     context: Arc<GatewayContext>,
     local: LocalLog,
     mut stop: StopSignal,

@@ -3,17 +3,17 @@
 //! A front opens a session by [`open`], passes requests and the events of its [`inbox`] to the
 //! [`service`], and sends what comes of it. Nothing here names a frame, a socket or a front.
 
-pub(in crate::gateway) mod calls;
-pub(in crate::gateway) mod credentials;
-pub(in crate::gateway) mod detach;
+pub(crate) mod calls;
+pub mod credentials;
+pub(crate) mod detach;
 pub mod inbox;
-pub(in crate::gateway) mod local_log;
-pub(in crate::gateway) mod network_permits;
+pub(crate) mod local_log;
+pub mod network_permits;
 pub mod open;
-pub(in crate::gateway) mod orphan_reaper;
+pub(crate) mod orphan_reaper;
 pub mod refusal;
 pub mod registry;
 pub mod request;
-pub(in crate::gateway) mod request_window;
+pub(crate) mod request_window;
 mod resume;
 pub mod service;

@@ -7,14 +7,14 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::entropy::HashMap;
+use quorate_runtime::entropy::HashMap;
 
 /// A network may take one more permit while it holds fewer than the free ones divided by this.
 const SHARE: usize = 8;
 
 /// The permits.
 #[derive(Debug)]
-pub(in crate::gateway) struct NetworkPermits {
+pub struct NetworkPermits {
     max: usize,
     taken: Mutex<Taken>,
 }
@@ -28,14 +28,14 @@ struct Taken {
 
 /// One permit, released on drop.
 #[derive(Debug)]
-pub(in crate::gateway) struct NetworkPermit {
+pub struct NetworkPermit {
     network_permits: Arc<NetworkPermits>,
     network: Option<IpAddr>,
 }
 
 impl NetworkPermits {
     /// `max` permits, all free.
-    pub(in crate::gateway) fn new(max: usize) -> Arc<Self> {
+    pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max, taken: Mutex::default() })
     }
 
@@ -45,10 +45,7 @@ impl NetworkPermits {
 
     /// A permit for a client from this network, if there is one. `None` as network: an address that many
     /// clients share, which has no separate limit.
-    pub(in crate::gateway) fn take(
-        self: &Arc<Self>,
-        network: Option<IpAddr>,
-    ) -> Option<NetworkPermit> {
+    pub fn take(self: &Arc<Self>, network: Option<IpAddr>) -> Option<NetworkPermit> {
         let mut taken = self.taken();
         let free = self.max.saturating_sub(taken.total);
         let own = network.map_or(0, |network| taken.by_network.get(&network).copied().unwrap_or(0));

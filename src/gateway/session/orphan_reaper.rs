@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::domain::id::SessionId;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::detach;
-use crate::supervisor::StopSignal;
+use crate::context::GatewayContext;
+use crate::session::detach;
+use quorate_domain::id::SessionId;
+use quorate_runtime::supervisor::StopSignal;
 
 /// Between two searches; a session without connection in both is an orphan. Longer than a handshake.
 const PERIOD: Duration = Duration::from_secs(15);
 
 /// Runs until `stop`.
-pub(in crate::gateway) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
+pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
     let mut before = BTreeSet::new();
     let mut quorum = context.replication.quorum();
     let mut search = tokio::time::interval(PERIOD);

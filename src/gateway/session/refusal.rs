@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use crate::domain::effect::CloseReason;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::protocol::ErrorCode;
-use crate::protocol::server_message::{Acknowledged, Reply};
-use crate::replica::{ProposeError, Refusal};
-use crate::replication::{NodeState, ReadError};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::server_message::{Acknowledged, Reply};
+use quorate_replication::replica::{ProposeError, Refusal};
+use quorate_replication::{NodeState, ReadError};
 
 /// When a client may send again what there was no permit for, in milliseconds.
-pub(in crate::gateway) const RETRY_MS: u32 = 50;
+pub(crate) const RETRY_MS: u32 = 50;
 /// When a client of an inquorate node may try another one, in milliseconds. Short: the node has been without
 /// a quorum for longer than an election takes, so the others may have one.
-pub(in crate::gateway) const SUSPENDED_RETRY_MS: u32 = 200;
+pub(crate) const SUSPENDED_RETRY_MS: u32 = 200;
 
 /// Why no session was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct OpenRefused {
 
 /// The outcome of a command as a client receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) enum Answer {
+pub(crate) enum Answer {
     /// No more than a code.
     Plain(Acknowledged),
     Detailed(Reply),
@@ -39,7 +39,7 @@ pub(in crate::gateway) enum Answer {
 impl OpenRefused {
     /// A refusal whose retry hint follows from its code.
     #[must_use]
-    pub(in crate::gateway) fn new(code: ErrorCode, text: impl ToString) -> Self {
+    pub fn new(code: ErrorCode, text: impl ToString) -> Self {
         let retry_ms = code.is_transient().then_some(match code {
             ErrorCode::Inquorate
             | ErrorCode::DiskFull
@@ -53,27 +53,27 @@ impl OpenRefused {
 
     /// The refusal of a wrong password.
     #[must_use]
-    pub(in crate::gateway) fn wrong_password(principal: &str) -> Self {
+    pub(crate) fn wrong_password(principal: &str) -> Self {
         let text = format!("for {principal:?}");
         Self { is_guess: true, ..Self::new(ErrorCode::BadCredentials, text) }
     }
 
     /// A refusal that says when to try again, in milliseconds.
     #[must_use]
-    pub(in crate::gateway) fn passing(code: ErrorCode, text: impl ToString, retry_ms: u32) -> Self {
+    pub(crate) fn passing(code: ErrorCode, text: impl ToString, retry_ms: u32) -> Self {
         Self { retry_ms: Some(retry_ms), ..Self::new(code, text) }
     }
 
     /// A refusal that says how long to wait.
     #[must_use]
-    pub(in crate::gateway) fn later(code: ErrorCode, text: impl ToString, wait: Duration) -> Self {
+    pub(crate) fn later(code: ErrorCode, text: impl ToString, wait: Duration) -> Self {
         Self::passing(code, text, u32::try_from(wait.as_millis()).unwrap_or(u32::MAX))
     }
 }
 
 /// The outcome of a session's command.
 #[must_use]
-pub(in crate::gateway) fn answer(outcome: &Outcome) -> Answer {
+pub(crate) fn answer(outcome: &Outcome) -> Answer {
     match outcome {
         Outcome::Done | Outcome::Session { .. } => Answer::Plain(Acknowledged::Done),
         Outcome::Sessions { count, .. } => Answer::Detailed(Reply::Sessions { count: *count }),
@@ -98,13 +98,13 @@ pub(in crate::gateway) fn answer(outcome: &Outcome) -> Answer {
 
 /// The code of a rejection: the same number.
 #[must_use]
-pub(in crate::gateway) fn code(reason: Rejection) -> ErrorCode {
+pub(crate) fn code(reason: Rejection) -> ErrorCode {
     ErrorCode::from(reason.code())
 }
 
 /// The code and retry hint of a refusal before the log.
 #[must_use]
-pub(in crate::gateway) fn refusal(refusal: Refusal) -> (ErrorCode, u32) {
+pub(crate) fn refusal(refusal: Refusal) -> (ErrorCode, u32) {
     match refusal {
         Refusal::Overloaded { retry_ms } => (ErrorCode::Overloaded, retry_ms),
         Refusal::Inquorate => (ErrorCode::Inquorate, SUSPENDED_RETRY_MS),
@@ -116,7 +116,7 @@ pub(in crate::gateway) fn refusal(refusal: Refusal) -> (ErrorCode, u32) {
 
 /// The code and retry hint of a proposal of the node's own on behalf of a client.
 #[must_use]
-pub(in crate::gateway) fn propose_error(error: ProposeError) -> (ErrorCode, u32) {
+pub(crate) fn propose_error(error: ProposeError) -> (ErrorCode, u32) {
     match error {
         ProposeError::Refused(reason) => refusal(reason),
         ProposeError::OutcomeUnknown => (ErrorCode::Deadline, RETRY_MS),
@@ -125,7 +125,7 @@ pub(in crate::gateway) fn propose_error(error: ProposeError) -> (ErrorCode, u32)
 
 /// The code and retry hint of a read that could not be placed.
 #[must_use]
-pub(in crate::gateway) fn read_error(error: ReadError) -> (ErrorCode, u32) {
+pub fn read_error(error: ReadError) -> (ErrorCode, u32) {
     match error {
         ReadError::Deadline { .. } => (ErrorCode::Deadline, RETRY_MS),
         ReadError::Inquorate => (ErrorCode::Inquorate, SUSPENDED_RETRY_MS),
@@ -134,7 +134,7 @@ pub(in crate::gateway) fn read_error(error: ReadError) -> (ErrorCode, u32) {
 
 /// Why a node in this state takes no sessions; none if it does.
 #[must_use]
-pub(in crate::gateway) fn state(state: NodeState) -> Option<ErrorCode> {
+pub(crate) fn state(state: NodeState) -> Option<ErrorCode> {
     match state {
         NodeState::Ready => None,
         NodeState::ReadOnly => Some(ErrorCode::DiskFull),
@@ -152,11 +152,7 @@ pub(in crate::gateway) fn state(state: NodeState) -> Option<ErrorCode> {
 /// Why the clients of a node should use another one, though it keeps them; none if they need not. A node that
 /// is about to stop still answers them.
 #[must_use]
-pub(in crate::gateway) fn suspended(
-    state: NodeState,
-    quorate: bool,
-    is_leaving: bool,
-) -> Option<ErrorCode> {
+pub(crate) fn suspended(state: NodeState, quorate: bool, is_leaving: bool) -> Option<ErrorCode> {
     match state {
         NodeState::ReadOnly => Some(ErrorCode::DiskFull),
         _ if !quorate => Some(ErrorCode::Inquorate),
@@ -167,7 +163,7 @@ pub(in crate::gateway) fn suspended(
 
 /// The code under which a connection ends when its session has.
 #[must_use]
-pub(in crate::gateway) fn close_reason(reason: CloseReason) -> ErrorCode {
+pub(crate) fn close_reason(reason: CloseReason) -> ErrorCode {
     match reason {
         CloseReason::ByClient => ErrorCode::None,
         CloseReason::Expired => ErrorCode::Expired,
@@ -181,7 +177,7 @@ pub(in crate::gateway) fn close_reason(reason: CloseReason) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::TopicId;
+    use quorate_domain::id::TopicId;
 
     #[test]
     fn rejections_keep_their_numbers() {

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::id::SessionId;
-use crate::domain::limits::SESSION_IN_FLIGHT_MAX;
-use crate::domain::outcome::Rejection;
-use crate::gateway::session::request::translate::InvalidRequest;
+use crate::session::request::translate::InvalidRequest;
+use quorate_domain::id::SessionId;
+use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
+use quorate_domain::outcome::Rejection;
 
 /// What to do with a request that has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) enum Admission {
+pub(crate) enum Admission {
     /// Take it.
     Take,
     /// It follows a number that was shed: the client sends it again.
@@ -29,7 +29,7 @@ pub(in crate::gateway) enum Admission {
 
 /// The requests of one connection.
 #[derive(Debug)]
-pub(in crate::gateway) struct RequestWindow {
+pub(crate) struct RequestWindow {
     /// The lowest number that has not come on this connection; none before the first.
     next: Option<u64>,
     /// The highest number applied when the connection began.
@@ -44,7 +44,7 @@ pub(in crate::gateway) struct RequestWindow {
 
 /// What is remembered of a request until its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) enum Note {
+pub(crate) enum Note {
     /// It was refused by this node; the answer has the text.
     InvalidRequest(InvalidRequest),
     /// It changes the session's interest, and may select topics that are missing.
@@ -59,16 +59,16 @@ pub(in crate::gateway) enum Note {
 
 /// Topics that a command selects, for handlers of missing topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct Selected {
+pub(crate) struct Selected {
     /// For these sessions; empty: for the one that sent the command.
-    pub(in crate::gateway) sessions: Vec<SessionId>,
-    pub(in crate::gateway) selector: String,
+    pub(crate) sessions: Vec<SessionId>,
+    pub(crate) selector: String,
 }
 
 impl RequestWindow {
     /// A connection that begins when the session's requests up to `applied` have been applied.
     #[must_use]
-    pub(in crate::gateway) fn new(applied: u64) -> Self {
+    pub(crate) fn new(applied: u64) -> Self {
         Self {
             next: None,
             applied_before: applied,
@@ -80,7 +80,7 @@ impl RequestWindow {
     }
 
     /// A request of this number has come.
-    pub(in crate::gateway) fn admit(&mut self, request: u64) -> Admission {
+    pub(crate) fn admit(&mut self, request: u64) -> Admission {
         if let Some(shed) = self.shed {
             if request > shed {
                 let is_on_its_way = request - shed <= SESSION_IN_FLIGHT_MAX as u64;
@@ -106,18 +106,18 @@ impl RequestWindow {
 
     /// A request that may come next would be one more than `in_flight` without an answer.
     #[must_use]
-    pub(in crate::gateway) fn is_over(&self, request: u64, in_flight: usize) -> bool {
+    pub(crate) fn is_over(&self, request: u64, in_flight: usize) -> bool {
         self.answered.is_some_and(|answered| request.saturating_sub(answered) > in_flight as u64)
     }
 
     /// The node has answered this request.
-    pub(in crate::gateway) fn answer(&mut self, request: u64) {
+    pub(crate) fn answer(&mut self, request: u64) {
         self.answered = self.answered.max(Some(request));
     }
 
     /// This number and all above it are not taken. False: the client has been notified of a lower one,
     /// and begins again there.
-    pub(in crate::gateway) fn shed_from(&mut self, request: u64) -> bool {
+    pub(crate) fn shed_from(&mut self, request: u64) -> bool {
         if self.shed.is_some_and(|shed| shed <= request) {
             return false;
         }
@@ -127,23 +127,23 @@ impl RequestWindow {
     }
 
     /// The client holds every answer below this number.
-    pub(in crate::gateway) fn answered(&mut self, below: u64) {
+    pub(crate) fn answered(&mut self, below: u64) {
         self.answered_below = self.answered_below.max(below);
     }
 
     /// The number below which the client holds every answer.
     #[must_use]
-    pub(in crate::gateway) fn answered_below(&self) -> u64 {
+    pub(crate) fn answered_below(&self) -> u64 {
         self.answered_below
     }
 
     /// Remembers something until the answer.
-    pub(in crate::gateway) fn note(&mut self, request: u64, note: Note) {
+    pub(crate) fn note(&mut self, request: u64, note: Note) {
         self.notes.insert(request, note);
     }
 
     /// What was remembered, when the answer has come.
-    pub(in crate::gateway) fn take_note(&mut self, request: u64) -> Option<Note> {
+    pub(crate) fn take_note(&mut self, request: u64) -> Option<Note> {
         let note = self.notes.remove(&request)?;
         if self.notes.is_empty() {
             // An empty map keeps its last node.

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::domain::effect::{ChangedSession, Effect, Event, SessionChange};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::security::rights::Rights;
-use crate::domain::session::interests::{InterestChange, Selected};
-use crate::domain::session::trees::{PastTree, TreeChange};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::former_interests::{Former, selected_before};
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::subscriber::StartMode;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{ResetReason, Resume, StartFrom, Verdict};
-use crate::replica::Read;
-use crate::replication::Replication;
+use crate::context::GatewayContext;
+use crate::delivery::former_interests::{Former, selected_before};
+use crate::delivery::interest::Interest;
+use crate::delivery::subscriber::StartMode;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::effect::{ChangedSession, Effect, Event, SessionChange};
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::security::rights::Rights;
+use quorate_domain::session::interests::{InterestChange, Selected};
+use quorate_domain::session::trees::{PastTree, TreeChange};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{ResetReason, Resume, StartFrom, Verdict};
+use quorate_replication::Replication;
+use quorate_replication::replica::Read;
 
 /// Changes of its selections that a session may have missed and be continued; with one more it is reset.
 const CHANGES_MAX: usize = 4_096;
@@ -341,7 +341,7 @@ fn reset_here(replication: &Replication, reason: ResetReason) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::Lineage;
+    use quorate_domain::id::Lineage;
 
     fn resume_at(position: Position) -> Resume {
         Resume {

@@ -13,11 +13,11 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::gateway::context::GatewayContext;
-use crate::supervisor::Placement;
-use crate::telemetry::metrics;
-use crate::transport::tls::Identity;
-use crate::transport::{ConnectionPermit, Endpoint, TlsError};
+use crate::context::GatewayContext;
+use quorate_runtime::supervisor::Placement;
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::tls::Identity;
+use quorate_transport::{ConnectionPermit, Endpoint, TlsError};
 
 /// What a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,12 +26,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection whose client broke a limit is neither read nor closed. It counts towards the limits meanwhile: a
 /// client that is refused at once begins again at once, and takes the time of all others. HTTP/2 has other requests on the
 /// connection, which continues: those that come in this time wait for its end, except behind a proxy.
-pub(super) const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Connections over the limits that are kept open for that time; further ones are closed at once.
 const REFUSED_MAX: usize = 256;
 
 /// Connections of clients in the metrics.
-pub(super) const EDGE: &str = "client";
+pub const EDGE: &str = "client";
 
 /// Why a TCP port cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -49,16 +49,16 @@ pub enum ListenError {
 }
 
 /// A port, before anything is accepted on it.
-pub(super) struct TcpPort {
-    pub(super) listener: TcpListener,
+pub struct TcpPort {
+    pub listener: TcpListener,
     /// The address that it is bound to.
-    pub(super) local: SocketAddr,
-    pub(super) tls: Option<TlsAcceptor>,
+    pub local: SocketAddr,
+    pub tls: Option<TlsAcceptor>,
 }
 
 impl TcpPort {
     /// Opens the port. With an identity it speaks TLS, in which a client may choose one of the `protocols`.
-    pub(super) async fn open(
+    pub async fn open(
         address: SocketAddr,
         identity: Option<&Identity>,
         protocols: &[&[u8]],
@@ -72,15 +72,15 @@ impl TcpPort {
 }
 
 /// A connection that the limits allow.
-pub(super) struct TcpClient {
-    pub(super) remote: SocketAddr,
-    pub(super) permit: ConnectionPermit,
+pub struct TcpClient {
+    pub remote: SocketAddr,
+    pub permit: ConnectionPermit,
     /// Counts it for its worker.
-    pub(super) placement: Placement,
+    pub placement: Placement,
 }
 
 /// Accepts until the gateway stops. Each connection is a task with this `name`, on one of the workers.
-pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
+pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     context: Arc<GatewayContext>,
     endpoint: Endpoint,
     listener: TcpListener,
@@ -116,7 +116,7 @@ pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Registers an accepted socket with the worker of its connection, so that this one is woken for it.
-pub(super) fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
+pub fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
     let Ok(stream) = TcpStream::from_std(stream) else {
         metrics::connection_refused(EDGE);
         return None;
@@ -127,7 +127,7 @@ pub(super) fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
 }
 
 /// Runs the TLS handshake; `None` if it fails, or the gateway stops.
-pub(super) async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     context: &GatewayContext,
     acceptor: &TlsAcceptor,
     stream: S,

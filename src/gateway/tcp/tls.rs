@@ -6,8 +6,8 @@ use rustls::ServerConfig;
 use rustls::version::TLS13;
 use tokio_rustls::TlsAcceptor;
 
-use crate::transport::TlsError;
-use crate::transport::tls::Identity;
+use quorate_transport::TlsError;
+use quorate_transport::tls::Identity;
 
 /// Accepts TLS 1.3. The identity is asked for the certificate at each handshake, so a renewed one is shown from
 /// the next on. `protocols` are those that a client may choose.
@@ -34,8 +34,8 @@ mod tests {
     use tokio_rustls::TlsConnector;
 
     use super::*;
-    use crate::domain::node::name::NodeName;
-    use crate::transport::certificate::{make_ca, make_node};
+    use quorate_domain::node::name::NodeName;
+    use quorate_transport::certificate::{make_ca, make_node};
 
     const H2: &[u8] = b"h2";
     const HTTP_1_1: &[u8] = b"http/1.1";

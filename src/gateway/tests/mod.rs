@@ -6,8 +6,8 @@ mod tree_model;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::protocol::frame::take_payload;
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_protocol::frame::take_payload;
 
 /// The kinds and bodies of all frames that were written.
 fn frames(mut write_buffer: WriteBuffer) -> Vec<(u8, Bytes)> {

@@ -8,26 +8,26 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{
+use crate::delivery::fanout::session_queue::{Next, SessionQueue};
+use crate::delivery::former_interests::Former;
+use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::JournalCursor;
+use crate::delivery::subscriber::{catch_up, follow, replay};
+use crate::delivery::write_buffer::WriteBuffer;
+use crate::native::encode::NATIVE;
+use crate::tests::frames;
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::{
     AddTopic, Command, Listen, OpenSession, RemoveTopics, Select, Unlisten,
 };
-use crate::domain::effect::Effect;
-use crate::domain::id::{NodeId, Origin, Position, SessionId, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::gateway::delivery::fanout::session_queue::{Next, SessionQueue};
-use crate::gateway::delivery::former_interests::Former;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::journal_cursor::JournalCursor;
-use crate::gateway::delivery::subscriber::{catch_up, follow, replay};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::native::encode::NATIVE;
-use crate::gateway::tests::frames;
-use crate::protocol::delivery::{self, EventMessage, NotifiedChange};
-use crate::replica::Block;
+use quorate_domain::effect::Effect;
+use quorate_domain::id::{NodeId, Origin, Position, SessionId, TopicId};
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::path_range::PathRange;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_protocol::delivery::{self, EventMessage, NotifiedChange};
+use quorate_replication::replica::Block;
 
 const SESSION: SessionId = SessionId(1);
 const SELECTORS: [&str; 4] = ["?.*//", "?a//", ">a/0", "*.*1"];

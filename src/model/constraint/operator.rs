@@ -36,7 +36,8 @@ pub enum Operator {
 #[cfg(feature = "machine")]
 impl Operator {
     /// Operators that compare leniently, with their signs in texts.
-    pub(crate) const LENIENT: [(Self, &str); 6] = [
+    #[doc(hidden)]
+    pub const LENIENT: [(Self, &str); 6] = [
         (Self::NotEqual, "!="),
         (Self::GreaterOrEqual, ">="),
         (Self::LessOrEqual, "<="),
@@ -46,12 +47,14 @@ impl Operator {
     ];
 
     /// Its sign in texts.
-    pub(crate) fn sign(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn sign(self) -> &'static str {
         Self::LENIENT.iter().find(|(operator, _)| *operator == self).map_or("is", |(_, sign)| sign)
     }
 
     /// Its number in the log. Never reused.
-    pub(crate) fn code(self) -> u8 {
+    #[doc(hidden)]
+    pub fn code(self) -> u8 {
         match self {
             Self::Is => 1,
             Self::Equal => 2,
@@ -64,14 +67,16 @@ impl Operator {
     }
 
     /// The operator with this number in the log.
-    pub(crate) fn from_code(code: u8) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn from_code(code: u8) -> Option<Self> {
         std::iter::once(Self::Is)
             .chain(Self::LENIENT.map(|(operator, _)| operator))
             .find(|operator| operator.code() == code)
     }
 
     /// An ordering that it accepts.
-    pub(crate) fn accepts(self, ordering: Ordering) -> bool {
+    #[doc(hidden)]
+    pub fn accepts(self, ordering: Ordering) -> bool {
         match self {
             Self::Is | Self::Equal => ordering.is_eq(),
             Self::NotEqual => ordering.is_ne(),
@@ -83,7 +88,8 @@ impl Operator {
     }
 
     /// Whether it compares by order, which only numbers have.
-    pub(crate) fn orders(self) -> bool {
+    #[doc(hidden)]
+    pub fn orders(self) -> bool {
         !matches!(self, Self::Is | Self::Equal | Self::NotEqual)
     }
 }

@@ -4,12 +4,10 @@ use minicbor::decode::Error as ReadError;
 use minicbor::encode::{Error as WriteError, Write};
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use crate::domain::id::{
-    ClusterId, Index, Lineage, NodeId, Position, SessionId, StreamId, TopicId,
-};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::path::TopicPath;
+use crate::id::{ClusterId, Index, Lineage, NodeId, Position, SessionId, StreamId, TopicId};
+use crate::node::address::{NodeAddress, WebAddress};
+use crate::node::name::NodeName;
+use crate::topic::path::TopicPath;
 
 macro_rules! as_u64 {
     ($($name:ident),+) => {

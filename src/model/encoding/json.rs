@@ -3,9 +3,9 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::domain::id::{ClusterId, Index, Lineage, Position, SessionId, StreamId, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
+use crate::id::{ClusterId, Index, Lineage, Position, SessionId, StreamId, TopicId};
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
 
 /// Numbers of 64 bits as their decimal digits.
 macro_rules! as_digits {

@@ -19,10 +19,9 @@
 //! record since when conditions hold, and remove the topics. Each removal checks the policy again.
 
 mod parse;
-pub mod pass;
 
-use crate::domain::selector::Selector;
-use crate::domain::session::filter::SessionFilter;
+use crate::selector::Selector;
+use crate::session::filter::SessionFilter;
 
 pub use parse::RemovalPolicyError;
 
@@ -43,7 +42,7 @@ pub fn fuzz_removal_policy(bytes: &[u8]) {
     match RemovalPolicy::parse(text) {
         Ok(policy) => {
             let conditions = policy.condition_count();
-            assert!((1..=crate::domain::limits::REMOVAL_CONDITIONS_MAX).contains(&conditions));
+            assert!((1..=crate::limits::REMOVAL_CONDITIONS_MAX).contains(&conditions));
             assert_eq!(policy.initially(7).len(), conditions);
             // Every condition has a place in the formula.
             let holds = |value| policy.formula.is_met(&|_| value);
@@ -57,14 +56,18 @@ pub fn fuzz_removal_policy(bytes: &[u8]) {
 
 /// One condition and its periods.
 #[derive(Debug, Clone)]
-struct Condition {
-    kind: ConditionKind,
-    lasts_ms: u64,
-    after_ms: u64,
+pub struct Condition {
+    /// The fact that must hold.
+    pub kind: ConditionKind,
+    /// The period after `for`; zero without one.
+    pub lasts_ms: u64,
+    /// The period after `after`; zero without one.
+    pub after_ms: u64,
 }
 
+/// The fact that a condition is about.
 #[derive(Debug, Clone)]
-enum ConditionKind {
+pub enum ConditionKind {
     /// The wall clock is past this time.
     TimeAfter(u64),
     /// Fewer sessions than this are subscribed to the topic.
@@ -72,7 +75,12 @@ enum ConditionKind {
     /// The topic was not updated since the last note.
     NoUpdates,
     /// No session matches.
-    NoSession { text: String, filter: SessionFilter },
+    NoSession {
+        /// The filter as written.
+        text: String,
+        /// The parsed filter.
+        filter: SessionFilter,
+    },
     /// The sessions that have added the topic have ended.
     OwnSessionsClosed,
 }
@@ -88,8 +96,20 @@ enum Formula {
 impl RemovalPolicy {
     /// How many conditions it has.
     #[must_use]
-    pub(in crate::domain) fn condition_count(&self) -> usize {
+    pub fn condition_count(&self) -> usize {
         self.conditions.len()
+    }
+
+    /// Its conditions, in the order of the text.
+    #[must_use]
+    pub fn conditions(&self) -> &[Condition] {
+        &self.conditions
+    }
+
+    /// Whether the policy is met. `is_met` answers for the condition at a place.
+    #[must_use]
+    pub fn is_met(&self, is_met: &dyn Fn(usize) -> bool) -> bool {
+        self.formula.is_met(is_met)
     }
 
     /// Whether it says `this session closes`.
@@ -109,7 +129,7 @@ impl RemovalPolicy {
 
     /// What is removed; none: the topic itself.
     #[must_use]
-    pub(in crate::domain) fn target(&self) -> Option<&Selector> {
+    pub fn target(&self) -> Option<&Selector> {
         self.target.as_ref()
     }
 }

@@ -4,11 +4,11 @@ use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use super::{Condition, ConditionKind, Formula, RemovalPolicy};
-use crate::domain::limits;
-pub use crate::domain::reader::TextError as RemovalPolicyError;
-use crate::domain::reader::{Parsed, Reader, one_or};
-use crate::domain::selector::Selector;
-use crate::domain::session::filter::SessionFilter;
+use crate::limits;
+pub use crate::reader::TextError as RemovalPolicyError;
+use crate::reader::{Parsed, Reader, one_or};
+use crate::selector::Selector;
+use crate::session::filter::SessionFilter;
 
 /// How deeply parentheses may be nested.
 const NESTING_MAX: usize = 16;
@@ -42,14 +42,14 @@ impl RemovalPolicy {
     }
 
     /// What is recorded of the conditions of a topic that is added now.
-    pub(super) fn initially(&self, log_time_ms: u64) -> Vec<Option<u64>> {
+    pub fn initially(&self, log_time_ms: u64) -> Vec<Option<u64>> {
         let about_updates = self.about_updates();
         let since = |at| (about_updates == Some(at)).then_some(log_time_ms);
         (0..self.condition_count()).map(since).collect()
     }
 
     /// The place of the condition `no updates`.
-    pub(in crate::domain) fn about_updates(&self) -> Option<usize> {
+    pub fn about_updates(&self) -> Option<usize> {
         let mut kinds = self.conditions.iter().map(|condition| &condition.kind);
         kinds.position(|kind| matches!(kind, ConditionKind::NoUpdates))
     }

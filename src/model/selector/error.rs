@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::domain::limits;
+use crate::limits;
 
 /// Why a text is not a selector: the text, the position, what is wrong there and how to correct it.
 #[derive(Debug, Clone, PartialEq, Eq)]

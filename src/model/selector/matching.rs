@@ -2,8 +2,8 @@
 //! select.
 
 use super::pattern::Pattern;
-use crate::domain::topic::path::{self, TopicPath};
-use crate::domain::topic::path_range::PathRange;
+use crate::topic::path::{self, TopicPath};
+use crate::topic::path_range::PathRange;
 
 /// Which topics a selector selects relative to the paths that its pattern matches. The pattern is
 /// matched against paths, so topics below a matching path are selected even if there is no topic at

@@ -28,8 +28,6 @@ mod error;
 mod matching;
 mod parse;
 mod pattern;
-#[cfg(feature = "machine")]
-mod selections;
 mod set;
 
 use std::cmp::Ordering;
@@ -42,11 +40,7 @@ pub use self::error::{SelectorError, SelectorProblem};
 use self::matching::{Form, Member};
 use self::parse::SEPARATOR;
 #[cfg(feature = "machine")]
-pub(crate) use self::pattern::whole_value;
-#[cfg(feature = "machine")]
-pub use self::selections::{ScopeChange, Selection, Selections, SelectionsError};
-#[cfg(feature = "machine")]
-use super::hash::digest;
+pub use self::pattern::whole_value;
 #[cfg(any(test, feature = "fuzzing"))]
 use super::limits;
 use super::topic::path::TopicPath;
@@ -116,7 +110,7 @@ impl Selector {
         let prefix = set::common_prefix(&members);
         Self(Arc::new(Inner {
             #[cfg(feature = "machine")]
-            digest: digest(text.as_bytes()),
+            digest: xxhash_rust::xxh3::xxh3_64(text.as_bytes()),
             text,
             members: members.into(),
             prefix,
@@ -190,7 +184,7 @@ impl Selector {
     /// What each segment after the literal prefix ends with in all selected paths, as far as that is
     /// known. Nothing is known of a set.
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn endings(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn endings(&self) -> impl Iterator<Item = &[u8]> {
         let alone = self.0.members.first().filter(|_| self.0.members.len() == 1);
         alone.into_iter().flat_map(Member::endings)
     }
@@ -217,7 +211,7 @@ impl Selector {
     /// As [`Self::covers`] within a budget of comparisons, from which it subtracts the number of
     /// members of one times that of the other. If that exceeds the budget, the result is false.
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn covers_within(&self, other: &Self, checks: &mut usize) -> bool {
+    pub fn covers_within(&self, other: &Self, checks: &mut usize) -> bool {
         let needed = self.0.members.len() * other.0.members.len();
         let Some(left) = checks.checked_sub(needed) else { return false };
         *checks = left;
@@ -243,7 +237,7 @@ impl Selector {
 
     /// The digest of its canonical text.
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         self.0.digest
     }
 }

@@ -17,8 +17,8 @@ use super::dialect::DialectError;
 use super::error::{SelectorError, SelectorProblem};
 use super::matching::{Form, Member, Reach};
 use super::pattern::{Pattern, Unit};
-use crate::domain::limits;
-use crate::domain::topic::path::{PathError, TopicPath};
+use crate::limits;
+use crate::topic::path::{PathError, TopicPath};
 
 /// Characters that no abbreviated path begins with, besides those that name a kind.
 const RESERVED: [char; 4] = ['$', '%', '&', '<'];

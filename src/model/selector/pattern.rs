@@ -9,7 +9,7 @@ use regex_syntax::utf8::Utf8Sequences;
 
 use super::dialect::{self, DialectError, Expression};
 use super::error::SelectorProblem;
-use crate::domain::limits;
+use crate::limits;
 
 /// Memory limit of the lazily built automaton of one expression, in bytes, without the compiled
 /// form itself.
@@ -112,7 +112,7 @@ impl Pattern {
 /// Compiles an expression in the selectors' dialect that has to match the whole of a value, which may be
 /// empty. Also gives its estimated size in bytes.
 #[cfg(feature = "machine")]
-pub(crate) fn whole_value(text: &str) -> Result<(Regex, usize), SelectorProblem> {
+pub fn whole_value(text: &str) -> Result<(Regex, usize), SelectorProblem> {
     whole_text(&dialect::read(text).map_err(|error| error.problem)?)
 }
 

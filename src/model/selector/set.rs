@@ -3,8 +3,8 @@
 
 use super::matching::{Form, Member, Reach};
 use super::pattern::Pattern;
-use crate::domain::topic::path::{self, TopicPath};
-use crate::domain::topic::path_range::PathRange;
+use crate::topic::path::{self, TopicPath};
+use crate::topic::path_range::PathRange;
 
 /// The longest path at or below which all selected topics are; none is the root.
 pub(super) fn common_prefix(members: &[Member]) -> Option<TopicPath> {

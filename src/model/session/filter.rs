@@ -8,7 +8,7 @@
 //! | `Team is 'blue'`, `Team eq 'blue'` | whose property has this value |
 //! | `Team ne 'blue'` | that do not match `Team is 'blue'`; those without the property match |
 //! | `Team in ['blue', 'red']` | whose property has one of these values |
-//! | `Team matches 'b.*'` | whose whole value the expression matches, in the notation of [selectors](crate::domain::selector) |
+//! | `Team matches 'b.*'` | whose whole value the expression matches, in the notation of [selectors](crate::selector) |
 //! | `not C`, `C and D`, `C or D`, `(C)` | combinations; `and` binds tighter than `or` |
 //!
 //! Operators may be written in any case; properties and values are compared exactly. Values are in single or double quotes, in
@@ -21,13 +21,9 @@ use std::str::FromStr;
 
 use regex::Regex;
 
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::node::members::Members;
-use crate::domain::reader::{Reader, one_or};
-use crate::domain::selector::whole_value;
-use crate::domain::session::profile::Profile;
-use crate::domain::session::record::Session;
+use crate::limits;
+use crate::reader::{Reader, one_or};
+use crate::selector::whole_value;
 
 /// How deeply parentheses may be nested.
 const NESTING_MAX: usize = 32;
@@ -36,48 +32,8 @@ const NESTING_MAX: usize = 32;
 pub trait Filtered {
     /// The value of a property, fixed ones (`$…`) included.
     fn property(&self, key: &str) -> Option<Cow<'_, str>>;
+    /// The roles of the session.
     fn roles(&self) -> &[String];
-}
-
-/// A session as a filter sees it.
-#[derive(Debug)]
-pub struct FilteredSession<'a> {
-    pub session: SessionId,
-    /// Its properties and roles.
-    pub profile: &'a Profile,
-    /// The name of the node that serves it.
-    pub node: Cow<'a, str>,
-}
-
-impl<'a> FilteredSession<'a> {
-    /// A session of the replicated state.
-    #[must_use]
-    pub fn of(session: &'a Session, members: &'a Members) -> Self {
-        let (id, profile, host) = (session.id(), session.profile(), session.host());
-        let name = members.get(host).map(|member| member.name.as_str().into());
-        Self { session: id, profile, node: name.unwrap_or_else(|| host.to_string().into()) }
-    }
-}
-
-impl Filtered for FilteredSession<'_> {
-    fn property(&self, key: &str) -> Option<Cow<'_, str>> {
-        match key {
-            "$SessionId" => Some(self.session.to_string().into()),
-            "$ServerName" => Some((&*self.node).into()),
-            "$Roles" => Some(roles_property(&self.profile.roles).into()),
-            _ => self.profile.properties.get(key).map(|value| value.as_str().into()),
-        }
-    }
-
-    fn roles(&self) -> &[String] {
-        &self.profile.roles
-    }
-}
-
-/// The property `$Roles` of a session with these roles.
-#[must_use]
-pub fn roles_property(roles: &[String]) -> String {
-    roles.iter().map(|role| format!("\"{role}\"")).collect::<Vec<_>>().join(",")
 }
 
 /// A condition on the properties and roles of sessions.
@@ -516,6 +472,6 @@ impl Parser<'_> {
 }
 
 /// Whether a character ends the name of a property that is not in quotes. No key may contain it.
-pub(super) fn ends_key(character: char) -> bool {
+pub fn ends_key(character: char) -> bool {
     character.is_whitespace() || matches!(character, '\'' | '"' | '(' | ')')
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
 
-use crate::domain::limits::HEADERS_BYTES_MAX;
+use crate::limits::HEADERS_BYTES_MAX;
 
 /// The headers of one value.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::fmt;
 
 use smol_str::SmolStr;
 
-use crate::domain::limits;
+use crate::limits;
 
 /// A legal topic path: segments of one or more characters, joined by `/`. Short ones need no
 /// allocation; clones of longer ones share theirs.
@@ -39,7 +39,8 @@ pub enum PathError {
 impl TopicPath {
     /// The empty text for the whole tree, the paths above this one, and itself.
     #[cfg(feature = "machine")]
-    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         let text = self.as_str();
         let above = text.match_indices('/').filter_map(|(end, _)| text.get(..end));
         [""].into_iter().chain(above).chain([text])
@@ -115,7 +116,7 @@ pub(crate) fn depth(path: &str) -> usize {
 }
 
 /// The text of the path's first `depth` segments; none when it has fewer, or for zero.
-pub(crate) fn first_segments(path: &str, depth: usize) -> Option<&str> {
+pub fn first_segments(path: &str, depth: usize) -> Option<&str> {
     let last = depth.checked_sub(1)?;
     match path.match_indices('/').nth(last) {
         Some((at, _)) => path.get(..at),
@@ -124,12 +125,12 @@ pub(crate) fn first_segments(path: &str, depth: usize) -> Option<&str> {
 }
 
 /// Whether `path` is `branch` or below it.
-pub(crate) fn is_in_branch(path: &str, branch: &str) -> bool {
+pub fn is_in_branch(path: &str, branch: &str) -> bool {
     path.strip_prefix(branch).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The order of paths: by segments, each compared as bytes.
-pub(crate) fn compare(left: &str, right: &str) -> Ordering {
+pub fn compare(left: &str, right: &str) -> Ordering {
     let (left, right) = (left.as_bytes(), right.as_bytes());
     // Neighbours in a tree share long beginnings, so those are skipped eight bytes at a time.
     let mut equal = 0;

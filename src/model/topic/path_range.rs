@@ -140,7 +140,7 @@ impl PathRange {
     /// The same part of the branch `to`, for a range that is in the branch `from`.
     #[must_use]
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn moved(&self, from: &TopicPath, to: &TopicPath) -> Self {
+    pub fn moved(&self, from: &TopicPath, to: &TopicPath) -> Self {
         let moved = |path: &TopicPath| {
             let rest = path.as_str().strip_prefix(from.as_str()).unwrap_or_default();
             TopicPath::bound(&format!("{to}{rest}"))
@@ -150,7 +150,7 @@ impl PathRange {
 
     /// What is both in one of `left` and in one of `right`. These and the result are disjoint and in order.
     #[cfg(feature = "server")]
-    pub(crate) fn in_both(mut left: &[Self], mut right: &[Self]) -> Vec<Self> {
+    pub fn in_both(mut left: &[Self], mut right: &[Self]) -> Vec<Self> {
         let mut both = Vec::new();
         while let ([one, ones @ ..], [other, others @ ..]) = (left, right) {
             both.push(one.intersection(other));
@@ -164,7 +164,7 @@ impl PathRange {
     }
 
     /// Sorted, with what overlaps or touches merged and what is empty left out.
-    pub(crate) fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
+    pub fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
         ranges.retain(|range| !range.is_empty());
         ranges.sort_by(|left, right| {
             compare_starts(&left.start, &right.start).then(compare_ends(&left.end, &right.end))

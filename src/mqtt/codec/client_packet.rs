@@ -7,7 +7,7 @@ use super::reader::{Reader, variable_at};
 use super::{Acknowledgement, Qos, Reason, Step, Version, Violation};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) enum ClientPacket {
+pub(crate) enum ClientPacket {
     Connect(Box<Connect>),
     Publish(Publish),
     Acknowledgement(Acknowledgement),
@@ -18,44 +18,44 @@ pub(in crate::gateway::mqtt) enum ClientPacket {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) struct Connect {
-    pub(in crate::gateway::mqtt) is_clean: bool,
+pub(crate) struct Connect {
+    pub(crate) is_clean: bool,
     /// 0: the client promises no packets.
-    pub(in crate::gateway::mqtt) keep_alive_s: u16,
-    pub(in crate::gateway::mqtt) properties: Properties,
-    pub(in crate::gateway::mqtt) client_id: String,
-    pub(in crate::gateway::mqtt) will: Option<Publish>,
-    pub(in crate::gateway::mqtt) user: Option<String>,
-    pub(in crate::gateway::mqtt) password: Option<Bytes>,
+    pub(crate) keep_alive_s: u16,
+    pub(crate) properties: Properties,
+    pub(crate) client_id: String,
+    pub(crate) will: Option<Publish>,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Bytes>,
 }
 
 /// A message of a client, or its will.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) struct Publish {
+pub(crate) struct Publish {
     /// Empty if the message has an alias in its place.
-    pub(in crate::gateway::mqtt) name: String,
-    pub(in crate::gateway::mqtt) qos: Qos,
-    pub(in crate::gateway::mqtt) retain: bool,
+    pub(crate) name: String,
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
     /// 0 with QoS 0, and for a will.
-    pub(in crate::gateway::mqtt) packet_id: u16,
-    pub(in crate::gateway::mqtt) properties: Properties,
-    pub(in crate::gateway::mqtt) payload: Bytes,
+    pub(crate) packet_id: u16,
+    pub(crate) properties: Properties,
+    pub(crate) payload: Bytes,
 }
 
 /// What a client wants of one subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) struct FilterOptions {
+pub(crate) struct FilterOptions {
     /// The highest with which it receives messages.
-    pub(in crate::gateway::mqtt) qos: Qos,
-    pub(in crate::gateway::mqtt) no_local: bool,
-    pub(in crate::gateway::mqtt) retain_as_published: bool,
-    pub(in crate::gateway::mqtt) retain_handling: RetainHandling,
-    pub(in crate::gateway::mqtt) subscription_id: Option<u32>,
+    pub(crate) qos: Qos,
+    pub(crate) no_local: bool,
+    pub(crate) retain_as_published: bool,
+    pub(crate) retain_handling: RetainHandling,
+    pub(crate) subscription_id: Option<u32>,
 }
 
 /// When a subscription begins with the retained messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) enum RetainHandling {
+pub(crate) enum RetainHandling {
     Always,
     IfNew,
     Never,
@@ -63,7 +63,7 @@ pub(in crate::gateway::mqtt) enum RetainHandling {
 
 /// Takes the next whole packet from a buffer: its first byte and its body. One of more than `bytes_max` is refused
 /// before it has come.
-pub(in crate::gateway::mqtt) fn take_packet(
+pub(crate) fn take_packet(
     buffer: &mut BytesMut,
     bytes_max: usize,
 ) -> Result<Option<(u8, Bytes)>, Violation> {
@@ -83,15 +83,12 @@ pub(in crate::gateway::mqtt) fn take_packet(
 const CONNECT: u8 = 0x10;
 
 /// Whether a first byte is that of CONNECT. Its flags count: a handshake of TLS begins with 0x16.
-pub(in crate::gateway::mqtt) fn is_connect(first: u8) -> bool {
+pub(crate) fn is_connect(first: u8) -> bool {
     first == CONNECT
 }
 
 /// The version that the first packet of a connection asks for; for an unknown version of MQTT the nearest one, as `Err`.
-pub(in crate::gateway::mqtt) fn version_of(
-    first: u8,
-    body: &[u8],
-) -> Result<Result<Version, Version>, Violation> {
+pub(crate) fn version_of(first: u8, body: &[u8]) -> Result<Result<Version, Version>, Violation> {
     match (first, body) {
         (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 4, ..]) => Ok(Ok(Version::Three)),
         (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 5, ..]) => Ok(Ok(Version::Five)),
@@ -104,11 +101,7 @@ pub(in crate::gateway::mqtt) fn version_of(
 }
 
 impl ClientPacket {
-    pub(in crate::gateway::mqtt) fn decode(
-        version: Version,
-        first: u8,
-        body: Bytes,
-    ) -> Result<Self, Violation> {
+    pub(crate) fn decode(version: Version, first: u8, body: Bytes) -> Result<Self, Violation> {
         let mut body = Body { reader: Reader(body), version };
         let packet = match first {
             CONNECT => Self::Connect(Box::new(body.connect()?)),
@@ -253,7 +246,7 @@ impl Body {
     ) -> Result<Vec<T>, Violation> {
         let mut filters = Vec::new();
         while !self.reader.is_empty() {
-            if filters.len() == crate::domain::limits::SELECTIONS_MAX {
+            if filters.len() == quorate_domain::limits::SELECTIONS_MAX {
                 let text = "a packet has more than 1,024 filters";
                 return Err(Violation::new(Reason::QUOTA_EXCEEDED, text));
             }

@@ -9,39 +9,39 @@ use super::{Reason, Violation};
 const USER_PROPERTIES_MAX: usize = 64;
 
 /// Identifiers of properties.
-pub(in crate::gateway::mqtt) mod id {
-    pub(in crate::gateway::mqtt) const PAYLOAD_FORMAT: u8 = 0x01;
-    pub(in crate::gateway::mqtt) const MESSAGE_EXPIRY: u8 = 0x02;
-    pub(in crate::gateway::mqtt) const CONTENT_TYPE: u8 = 0x03;
-    pub(in crate::gateway::mqtt) const RESPONSE_TOPIC: u8 = 0x08;
-    pub(in crate::gateway::mqtt) const CORRELATION_DATA: u8 = 0x09;
-    pub(in crate::gateway::mqtt) const SUBSCRIPTION_ID: u8 = 0x0b;
-    pub(in crate::gateway::mqtt) const SESSION_EXPIRY: u8 = 0x11;
-    pub(in crate::gateway::mqtt) const ASSIGNED_CLIENT_ID: u8 = 0x12;
-    pub(in crate::gateway::mqtt) const SERVER_KEEP_ALIVE: u8 = 0x13;
-    pub(in crate::gateway::mqtt) const AUTHENTICATION_METHOD: u8 = 0x15;
-    pub(in crate::gateway::mqtt) const AUTHENTICATION_DATA: u8 = 0x16;
-    pub(in crate::gateway::mqtt) const REQUEST_PROBLEM_INFORMATION: u8 = 0x17;
-    pub(in crate::gateway::mqtt) const WILL_DELAY: u8 = 0x18;
-    pub(in crate::gateway::mqtt) const REQUEST_RESPONSE_INFORMATION: u8 = 0x19;
-    pub(in crate::gateway::mqtt) const SERVER_REFERENCE: u8 = 0x1c;
-    pub(in crate::gateway::mqtt) const REASON_STRING: u8 = 0x1f;
-    pub(in crate::gateway::mqtt) const RECEIVE_MAXIMUM: u8 = 0x21;
-    pub(in crate::gateway::mqtt) const TOPIC_ALIAS_MAXIMUM: u8 = 0x22;
-    pub(in crate::gateway::mqtt) const TOPIC_ALIAS: u8 = 0x23;
-    pub(in crate::gateway::mqtt) const USER_PROPERTY: u8 = 0x26;
-    pub(in crate::gateway::mqtt) const MAXIMUM_PACKET_SIZE: u8 = 0x27;
+pub(crate) mod id {
+    pub(crate) const PAYLOAD_FORMAT: u8 = 0x01;
+    pub(crate) const MESSAGE_EXPIRY: u8 = 0x02;
+    pub(crate) const CONTENT_TYPE: u8 = 0x03;
+    pub(crate) const RESPONSE_TOPIC: u8 = 0x08;
+    pub(crate) const CORRELATION_DATA: u8 = 0x09;
+    pub(crate) const SUBSCRIPTION_ID: u8 = 0x0b;
+    pub(crate) const SESSION_EXPIRY: u8 = 0x11;
+    pub(crate) const ASSIGNED_CLIENT_ID: u8 = 0x12;
+    pub(crate) const SERVER_KEEP_ALIVE: u8 = 0x13;
+    pub(crate) const AUTHENTICATION_METHOD: u8 = 0x15;
+    pub(crate) const AUTHENTICATION_DATA: u8 = 0x16;
+    pub(crate) const REQUEST_PROBLEM_INFORMATION: u8 = 0x17;
+    pub(crate) const WILL_DELAY: u8 = 0x18;
+    pub(crate) const REQUEST_RESPONSE_INFORMATION: u8 = 0x19;
+    pub(crate) const SERVER_REFERENCE: u8 = 0x1c;
+    pub(crate) const REASON_STRING: u8 = 0x1f;
+    pub(crate) const RECEIVE_MAXIMUM: u8 = 0x21;
+    pub(crate) const TOPIC_ALIAS_MAXIMUM: u8 = 0x22;
+    pub(crate) const TOPIC_ALIAS: u8 = 0x23;
+    pub(crate) const USER_PROPERTY: u8 = 0x26;
+    pub(crate) const MAXIMUM_PACKET_SIZE: u8 = 0x27;
 }
 
 /// Where a client sends properties, as bits.
 pub(super) mod place {
-    pub(in crate::gateway::mqtt) const CONNECT: u8 = 1;
-    pub(in crate::gateway::mqtt) const WILL: u8 = 1 << 1;
-    pub(in crate::gateway::mqtt) const PUBLISH: u8 = 1 << 2;
-    pub(in crate::gateway::mqtt) const ACKNOWLEDGEMENT: u8 = 1 << 3;
-    pub(in crate::gateway::mqtt) const SUBSCRIBE: u8 = 1 << 4;
-    pub(in crate::gateway::mqtt) const UNSUBSCRIBE: u8 = 1 << 5;
-    pub(in crate::gateway::mqtt) const DISCONNECT: u8 = 1 << 6;
+    pub(crate) const CONNECT: u8 = 1;
+    pub(crate) const WILL: u8 = 1 << 1;
+    pub(crate) const PUBLISH: u8 = 1 << 2;
+    pub(crate) const ACKNOWLEDGEMENT: u8 = 1 << 3;
+    pub(crate) const SUBSCRIBE: u8 = 1 << 4;
+    pub(crate) const UNSUBSCRIBE: u8 = 1 << 5;
+    pub(crate) const DISCONNECT: u8 = 1 << 6;
     pub(super) const MESSAGE: u8 = WILL | PUBLISH;
     pub(super) const NONE: u8 = 0;
     pub(super) const ALL: u8 = u8::MAX;
@@ -88,7 +88,7 @@ const TABLE: [(u8, Form, u8); 21] = [
 const POSITIVE: [u8; 3] = [id::SUBSCRIPTION_ID, id::RECEIVE_MAXIMUM, id::MAXIMUM_PACKET_SIZE];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) enum PropertyValue {
+pub(crate) enum PropertyValue {
     Number(u32),
     Text(String),
     Data(Bytes),
@@ -96,11 +96,11 @@ pub(in crate::gateway::mqtt) enum PropertyValue {
 }
 
 /// An identifier and its value.
-pub(in crate::gateway::mqtt) type Property = (u8, PropertyValue);
+pub(crate) type Property = (u8, PropertyValue);
 
 /// The properties of one packet, in their order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) struct Properties(pub(in crate::gateway::mqtt) Vec<Property>);
+pub(crate) struct Properties(pub(crate) Vec<Property>);
 
 fn row_of(property: u8) -> Option<(Form, u8)> {
     TABLE.iter().find(|(known, ..)| *known == property).map(|(_, form, places)| (*form, *places))
@@ -137,18 +137,18 @@ impl Properties {
         Ok(properties)
     }
 
-    pub(in crate::gateway::mqtt) fn get(&self, property: u8) -> Option<&PropertyValue> {
+    pub(crate) fn get(&self, property: u8) -> Option<&PropertyValue> {
         self.0.iter().find(|(known, _)| *known == property).map(|(_, value)| value)
     }
 
-    pub(in crate::gateway::mqtt) fn number(&self, property: u8) -> Option<u32> {
+    pub(crate) fn number(&self, property: u8) -> Option<u32> {
         match self.get(property)? {
             PropertyValue::Number(number) => Some(*number),
             _ => None,
         }
     }
 
-    pub(in crate::gateway::mqtt) fn text(&self, property: u8) -> Option<&str> {
+    pub(crate) fn text(&self, property: u8) -> Option<&str> {
         match self.get(property)? {
             PropertyValue::Text(text) => Some(text),
             _ => None,
@@ -178,7 +178,7 @@ impl Properties {
     }
 
     /// Writes them without their length.
-    pub(in crate::gateway::mqtt) fn put_content(&self, buffer: &mut BytesMut) {
+    pub(crate) fn put_content(&self, buffer: &mut BytesMut) {
         for (property, value) in &self.0 {
             buffer.put_u8(*property);
             match value {

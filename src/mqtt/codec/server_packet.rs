@@ -8,7 +8,7 @@ use super::{Acknowledgement, Qos, Reason, Step, Version};
 
 /// Every packet but PUBLISH.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::mqtt) enum ServerPacket {
+pub(crate) enum ServerPacket {
     /// CONNACK that accepts a client.
     Connected {
         is_present: bool,
@@ -40,7 +40,7 @@ pub(in crate::gateway::mqtt) enum ServerPacket {
 
 impl ServerPacket {
     /// Appends it, unless it has more than `bytes_max` \[MQTT-3.1.2-24\]. `explanation` is its Reason String if that fits.
-    pub(in crate::gateway::mqtt) fn put(
+    pub(crate) fn put(
         &self,
         buffer: &mut BytesMut,
         version: Version,
@@ -164,22 +164,22 @@ fn packet_bytes(body: usize) -> usize {
 
 /// A message for a client.
 #[derive(Debug)]
-pub(in crate::gateway::mqtt) struct OutgoingPublish<'a> {
-    pub(in crate::gateway::mqtt) name: &'a str,
-    pub(in crate::gateway::mqtt) qos: Qos,
-    pub(in crate::gateway::mqtt) retain: bool,
+pub(crate) struct OutgoingPublish<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
     /// Not written with QoS 0.
-    pub(in crate::gateway::mqtt) packet_id: u16,
+    pub(crate) packet_id: u16,
     /// The flag DUP.
-    pub(in crate::gateway::mqtt) is_repeated: bool,
+    pub(crate) is_repeated: bool,
     /// Those that all clients get, encoded, and those of this one; `None` in version 3.1.1.
-    pub(in crate::gateway::mqtt) properties: Option<(&'a [u8], Properties)>,
-    pub(in crate::gateway::mqtt) payload: &'a [u8],
+    pub(crate) properties: Option<(&'a [u8], Properties)>,
+    pub(crate) payload: &'a [u8],
 }
 
 impl OutgoingPublish<'_> {
     /// Appends it; false, and nothing is appended, if it has more than `bytes_max`.
-    pub(in crate::gateway::mqtt) fn put(&self, buffer: &mut BytesMut, bytes_max: usize) -> bool {
+    pub(crate) fn put(&self, buffer: &mut BytesMut, bytes_max: usize) -> bool {
         let has_id = self.qos != Qos::AtMostOnce;
         let content = self.properties.as_ref().map(|(all, own)| all.len() + own.content_bytes());
         let properties = content.map_or(0, |bytes| variable_bytes(bytes) + bytes);

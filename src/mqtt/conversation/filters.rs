@@ -5,20 +5,18 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 
 use super::{Conversation, Purpose};
-use crate::domain::command::{Command, Subscribe};
-use crate::domain::id::Index;
-use crate::gateway::mqtt::codec::{
-    FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation,
-};
-use crate::gateway::mqtt::commands::Action;
-use crate::gateway::mqtt::names;
-use crate::gateway::mqtt::outgoing::subscriptions::stored;
-use crate::gateway::mqtt::reasons::{self, Refusal};
-use crate::protocol::ErrorCode;
+use crate::codec::{FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation};
+use crate::commands::Action;
+use crate::names;
+use crate::outgoing::subscriptions::stored;
+use crate::reasons::{self, Refusal};
+use quorate_domain::command::{Command, Subscribe};
+use quorate_domain::id::Index;
+use quorate_protocol::ErrorCode;
 
 /// What follows the result of an action for one filter, or for all.
 #[derive(Debug)]
-pub(in crate::gateway::mqtt) enum FilterPurpose {
+pub(crate) enum FilterPurpose {
     /// One reason of SUBACK; with the action that makes a new shared subscription a member of its group.
     Subscribe(String, FilterOptions, Option<Action>),
     /// One reason of SUBACK, for a subscription that stays as it is.

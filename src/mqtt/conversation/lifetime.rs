@@ -5,21 +5,21 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::{Cause, Conversation, Exit, Purpose};
-use crate::domain::command::{
+use crate::codec::{Properties, Reason, ServerPacket, Violation, id};
+use crate::commands::Action;
+use crate::handshake::Accepted;
+use crate::incoming::Plan;
+use crate::reasons::{self, Refusal};
+use quorate_domain::command::{
     Command, PublishMessage, RecordReceipts, SetByPath, SetReconnectTimeout, SetWill, TopicAction,
 };
-use crate::domain::machine::Machine;
-use crate::domain::session::messaging::receipts::Receipts;
-use crate::domain::session::wills::Will;
-use crate::gateway::mqtt::codec::{Properties, Reason, ServerPacket, Violation, id};
-use crate::gateway::mqtt::commands::Action;
-use crate::gateway::mqtt::handshake::Accepted;
-use crate::gateway::mqtt::incoming::Plan;
-use crate::gateway::mqtt::reasons::{self, Refusal};
-use crate::gateway::session::service::End;
-use crate::protocol::ErrorCode;
-use crate::simulated_host::{PlantedFault, is_planted};
-use crate::telemetry::metrics;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::messaging::receipts::Receipts;
+use quorate_domain::session::wills::Will;
+use quorate_gateway::session::service::End;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::simulated_host::{PlantedFault, is_planted};
+use quorate_runtime::telemetry::metrics;
 
 /// How long a session lasts.
 #[derive(Debug)]
@@ -88,13 +88,13 @@ impl Conversation {
         self.in_turn(purpose);
     }
 
-    pub(in crate::gateway::mqtt) fn has_will(&self) -> bool {
+    pub(crate) fn has_will(&self) -> bool {
         self.lifetime.has_will
     }
 
     /// The time after the connection in which the client loses neither its session nor its delayed will; unlimited if the
     /// session ends with the connection.
-    pub(in crate::gateway::mqtt) fn time_to_resume(&self, view: &Machine) -> Duration {
+    pub(crate) fn time_to_resume(&self, view: &Machine) -> Duration {
         let will = view.sessions().wills().get(self.incoming.session());
         match (self.lifetime.timeout_ms, will.map_or(0, |it| it.will.delay_ms)) {
             (0, _) => Duration::MAX,
@@ -161,7 +161,7 @@ impl Conversation {
     }
 
     /// Records which messages the client has acknowledged. `is_last`: this connection sends no more.
-    pub(in crate::gateway::mqtt) fn record_receipts(&mut self, is_last: bool) {
+    pub(crate) fn record_receipts(&mut self, is_last: bool) {
         let Some(receipts) = self.outgoing.take_receipts() else { return };
         let last_epoch = if is_last { self.lifetime.epoch } else { 0 };
         let record = Command::RecordReceipts(RecordReceipts(Receipts { last_epoch, ..receipts }));
@@ -169,7 +169,7 @@ impl Conversation {
     }
 
     /// Frees what was kept for messages that the client has acknowledged by now.
-    pub(in crate::gateway::mqtt) fn free_finished(&mut self, leaves: bool) {
+    pub(crate) fn free_finished(&mut self, leaves: bool) {
         while let Some(command) = self.outgoing.take_finished(leaves) {
             let settles = matches!(command, Command::SettleRemainder(_));
             self.commands.push(
@@ -180,7 +180,7 @@ impl Conversation {
     }
 
     /// Sends the last commands of a connection.
-    pub(in crate::gateway::mqtt) fn take_leave(&mut self, exit: &Exit) {
+    pub(crate) fn take_leave(&mut self, exit: &Exit) {
         if let (Cause::Violation, Some((reason, text))) = (exit.cause, &exit.reason) {
             metrics::mqtt_refused(reason.0);
             self.incoming.log_refusal(text);
@@ -195,7 +195,7 @@ impl Conversation {
     }
 
     /// What the end of the connection means for its session.
-    pub(in crate::gateway::mqtt) fn end_of(&self, exit: &Exit) -> End {
+    pub(crate) fn end_of(&self, exit: &Exit) -> End {
         match (exit.cause, &exit.reason) {
             _ if self.lifetime.timeout_ms > 0 => End::Lost,
             (Cause::Goodbye, _) => End::Goodbye,

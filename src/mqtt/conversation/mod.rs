@@ -19,13 +19,13 @@ use super::incoming::{Incoming, Plan};
 use super::message::clears;
 use super::outgoing::Outgoing;
 use super::reasons::{self, Refusal};
-use crate::clock::milliseconds;
-use crate::domain::id::Index;
-use crate::domain::machine::Machine;
-use crate::domain::session::messaging::Messaging;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::mqtt::MqttFront;
+use crate::MqttFront;
+use quorate_domain::id::Index;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::messaging::Messaging;
+use quorate_domain::topic::path::TopicPath;
+use quorate_gateway::context::GatewayContext;
+use quorate_runtime::clock::milliseconds;
 
 /// How a connection ends once its commands have been answered.
 #[derive(Debug)]

@@ -13,24 +13,24 @@ use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
-use crate::config::settings::MissingTopic;
-use crate::domain::command::authorize::authorize;
-use crate::domain::command::{
+use quorate_domain::command::authorize::authorize;
+use quorate_domain::command::{
     AddMessageTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill, TopicAction,
 };
-use crate::domain::id::SessionId;
-use crate::domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::domain::machine::Machine;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::messaging::Messaging;
-use crate::domain::session::wills::Will;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value::TypedValue;
-use crate::gateway::context::GatewayContext;
-use crate::protocol::ErrorCode;
-use crate::simulated_host::{PlantedFault, is_planted};
+use quorate_domain::id::SessionId;
+use quorate_domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_domain::machine::Machine;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::session::messaging::Messaging;
+use quorate_domain::session::wills::Will;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::update_options::UpdateOptions;
+use quorate_domain::topic::value::TypedValue;
+use quorate_gateway::context::GatewayContext;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::config::settings::MissingTopic;
+use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Topic aliases that a client may use.
 pub(super) const ALIASES_MAX: u16 = 16;

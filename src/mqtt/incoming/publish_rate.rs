@@ -5,18 +5,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::gateway::mqtt::MqttFront;
-use crate::telemetry::metrics;
+use crate::MqttFront;
+use quorate_runtime::telemetry::metrics;
 
 /// The longest wait after a message. A connection that waits is kept, also if its client has gone.
 const PUBLISH_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Counts a message; gives the time until which its connection waits.
-pub(in crate::gateway::mqtt) fn record(
-    front: &MqttFront,
-    principal: &Arc<str>,
-    now: Instant,
-) -> Option<Instant> {
+pub(crate) fn record(front: &MqttFront, principal: &Arc<str>, now: Instant) -> Option<Instant> {
     let mut rates = front.publish_rates.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
     rates.record_at_most(Arc::clone(principal), PUBLISH_PAUSE_MAX, now);
     let pause = rates.waits(Arc::clone(principal), now)?;

@@ -1,22 +1,22 @@
 //! The limits of a principal that the state machine applies. Its refusal is only a code; this names the setting.
 
-use crate::domain::id::SessionId;
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::mqtt::names;
-use crate::gateway::mqtt::reasons::Refusal;
-use crate::protocol::ErrorCode;
+use crate::names;
+use crate::reasons::Refusal;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_gateway::context::GatewayContext;
+use quorate_protocol::ErrorCode;
 
 /// The limits of the principal of a session.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway::mqtt) struct Quotas<'a> {
+pub(crate) struct Quotas<'a> {
     pub(super) context: &'a GatewayContext,
     pub(super) session: SessionId,
 }
 
 impl Quotas<'_> {
-    pub(in crate::gateway::mqtt) fn leading_wildcards_max(self) -> u32 {
+    pub(crate) fn leading_wildcards_max(self) -> u32 {
         self.context.limits.mqtt.leading_wildcards_max
     }
 
@@ -32,11 +32,7 @@ impl Quotas<'_> {
     }
 
     /// The refusal of a new topic.
-    pub(in crate::gateway::mqtt) fn explain_addition(
-        self,
-        refusal: Refusal,
-        path: &TopicPath,
-    ) -> Refusal {
+    pub(crate) fn explain_addition(self, refusal: Refusal, path: &TopicPath) -> Refusal {
         if refusal.code != ErrorCode::TooMany {
             return refusal;
         }
@@ -49,11 +45,7 @@ impl Quotas<'_> {
     }
 
     /// The refusal of a filter, which has other limits too.
-    pub(in crate::gateway::mqtt) fn explain_filter(
-        self,
-        refusal: Refusal,
-        filter: &str,
-    ) -> Refusal {
+    pub(crate) fn explain_filter(self, refusal: Refusal, filter: &str) -> Refusal {
         let is_counted = names::without_share(filter).is_some_and(|it| it.starts_with(['+', '#']));
         if refusal.code != ErrorCode::TooMany || !is_counted {
             return refusal;

@@ -2,38 +2,33 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::domain::id::SessionId;
-use crate::domain::limits::CLIENT_ID_BYTES_MAX;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::open::ClientAddress;
-use crate::telemetry::event;
+use quorate_domain::id::SessionId;
+use quorate_domain::limits::CLIENT_ID_BYTES_MAX;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::session::open::ClientAddress;
+use quorate_runtime::telemetry::event;
 
 /// Writes the lines of one connection, within the limit of its address.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway::mqtt) struct RefusalLog {
+pub(crate) struct RefusalLog {
     remote: SocketAddr,
     network: Option<IpAddr>,
 }
 
 /// What is known of a client beside its address.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway::mqtt) enum RefusedClient<'a> {
+pub(crate) enum RefusedClient<'a> {
     Unknown,
     ClientId(&'a str),
     Session(SessionId),
 }
 
 impl RefusalLog {
-    pub(in crate::gateway::mqtt) fn of(client: &ClientAddress) -> Self {
+    pub(crate) fn of(client: &ClientAddress) -> Self {
         Self { remote: client.remote, network: client.network }
     }
 
-    pub(in crate::gateway::mqtt) fn write(
-        self,
-        context: &GatewayContext,
-        client: RefusedClient<'_>,
-        text: &str,
-    ) {
+    pub(crate) fn write(self, context: &GatewayContext, client: RefusedClient<'_>, text: &str) {
         let Self { remote, network } = self;
         let view = context.replication.view();
         let (session, principal, client_id) = match client {

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use crate::domain::id::{Index, Position};
-use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
-use crate::gateway::mqtt::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
-use crate::simulated_host::{PlantedFault, is_planted};
+use crate::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
+use quorate_domain::id::{Index, Position};
+use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
+use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Identifiers up to this one are functions of positions; the others are counted.
 pub(super) const POSITIONAL_IDS: u16 = 60_000;

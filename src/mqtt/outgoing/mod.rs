@@ -32,16 +32,16 @@ use self::window::{Source, Ticket, Window};
 use super::codec::{Acknowledgement, FilterOptions, Qos, RetainHandling, id};
 use super::handshake::Accepted;
 use super::names;
-use crate::domain::command::{Command, Subscribe};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::machine::Machine;
-use crate::domain::session::messaging::receipts::Receipts;
-use crate::domain::session::messaging::{Messaging, given_name};
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::mqtt::MqttFront;
-use crate::telemetry::metrics;
+use crate::MqttFront;
+use quorate_domain::command::{Command, Subscribe};
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::session::messaging::receipts::Receipts;
+use quorate_domain::session::messaging::{Messaging, given_name};
+use quorate_domain::topic::path::TopicPath;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::interest::Interest;
+use quorate_runtime::telemetry::metrics;
 
 /// How often a member of a group looks for the remainders of others.
 const REMAINDER_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 
 use super::record::{Message, NEVER};
 use super::window::Ticket;
-use crate::gateway::mqtt::codec::{OutgoingPublish, Properties, PropertyValue, Version, id};
-use crate::gateway::mqtt::incoming::ALIASES_MAX;
+use crate::codec::{OutgoingPublish, Properties, PropertyValue, Version, id};
+use crate::incoming::ALIASES_MAX;
 
 /// A message with what the client's subscriptions say about it.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Addressed<'a> {
 }
 
 #[derive(Debug)]
-pub(in crate::gateway::mqtt) struct Packets {
+pub(crate) struct Packets {
     version: Version,
     bytes_max: usize,
     aliases_max: usize,
@@ -27,11 +27,7 @@ pub(in crate::gateway::mqtt) struct Packets {
 
 impl Packets {
     /// For a client with this Maximum Packet Size and Topic Alias Maximum.
-    pub(in crate::gateway::mqtt) fn new(
-        version: Version,
-        bytes_max: usize,
-        aliases_max: u32,
-    ) -> Self {
+    pub(crate) fn new(version: Version, bytes_max: usize, aliases_max: u32) -> Self {
         let aliases_max = aliases_max.min(ALIASES_MAX.into()) as usize;
         Self { version, bytes_max, aliases_max, aliases: Vec::new() }
     }

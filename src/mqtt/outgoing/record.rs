@@ -14,13 +14,13 @@
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use crate::domain::id::{Index, Position, SessionId};
-use crate::gateway::delivery::item::{Encoding, Item};
-use crate::gateway::mqtt::codec::Qos;
-use crate::gateway::mqtt::message::{Envelope, payload_of};
-use crate::simulated_host::{PlantedFault, is_planted};
+use crate::codec::Qos;
+use crate::message::{Envelope, payload_of};
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_gateway::delivery::item::{Encoding, Item};
+use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
-pub(in crate::gateway::mqtt) const RECORDS: Encoding = Encoding::new(4, put).stateless();
+pub(crate) const RECORDS: Encoding = Encoding::new(4, put).stateless();
 
 const VALUE: u8 = 1;
 const SELECTED: u8 = 2;

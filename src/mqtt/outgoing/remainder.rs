@@ -12,17 +12,17 @@ use super::record::{RECORDS, Record};
 use super::sender::Sender;
 use super::subscriptions::{Wanted, restored};
 use super::window::{Source, Window};
-use crate::domain::command::SettleRemainder;
-use crate::domain::effect::Effect;
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::session::messaging::remainders::Remainder;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::item::Item;
-use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
-use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
-use crate::gateway::mqtt::codec::{FilterOptions, Qos};
-use crate::gateway::mqtt::names;
-use crate::replica::{JournalReader, Read};
+use crate::codec::{FilterOptions, Qos};
+use crate::names;
+use quorate_domain::command::SettleRemainder;
+use quorate_domain::effect::Effect;
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::session::messaging::remainders::Remainder;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::item::Item;
+use quorate_gateway::delivery::journal_cursor::past_edits::PastEdits;
+use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
+use quorate_replication::replica::{JournalReader, Read};
 
 /// Blocks of the journal that are searched before other tasks take their turn.
 const BLOCKS_PER_READ: usize = 64;

@@ -10,11 +10,11 @@ use super::record::ValueRecord;
 use super::retained::Beginning;
 use super::subscriptions::Subscriptions;
 use super::window::Source;
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::mqtt::codec::Qos;
-use crate::gateway::mqtt::names;
+use crate::codec::Qos;
+use crate::names;
+use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::topic::path::TopicPath;
+use quorate_gateway::context::GatewayContext;
 
 #[derive(Debug)]
 pub(super) struct ResumedBeginnings {

@@ -10,18 +10,18 @@ use super::packets::Addressed;
 use super::record::{Message, NEVER};
 use super::sender::Sender;
 use super::window::Source;
-use crate::domain::id::Index;
-use crate::domain::machine::Machine;
-use crate::domain::selector::{Selections, Selector};
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::topic_walk::{HeldState, PAGE_VISITS, TopicWalk};
-use crate::gateway::mqtt::MqttFront;
-use crate::gateway::mqtt::codec::FilterOptions;
-use crate::gateway::mqtt::message::{Envelope, payload_of};
-use crate::gateway::mqtt::names;
+use crate::MqttFront;
+use crate::codec::FilterOptions;
+use crate::message::{Envelope, payload_of};
+use crate::names;
+use quorate_domain::id::Index;
+use quorate_domain::machine::Machine;
+use quorate_domain::selector::{Selections, Selector};
+use quorate_gateway::delivery::interest::Interest;
+use quorate_gateway::delivery::topic_walk::{HeldState, PAGE_VISITS, TopicWalk};
 
 /// Retained messages that a client is sent before other clients take their turn.
-pub(in crate::gateway::mqtt) const RETAINED_PER_TURN: u32 = 128;
+pub(crate) const RETAINED_PER_TURN: u32 = 128;
 /// A retained message costs as much as so many topics that are passed over.
 const VISITS_PER_MESSAGE: usize = PAGE_VISITS / RETAINED_PER_TURN as usize;
 /// The longest wait after a turn, however many subscriptions of a principal begin at once.

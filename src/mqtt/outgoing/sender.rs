@@ -5,8 +5,8 @@ use bytes::BytesMut;
 use super::packets::{Addressed, Packets};
 use super::record::Message;
 use super::window::{Source, Ticket, Window, Withheld};
-use crate::gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
-use crate::gateway::mqtt::codec::Qos;
+use crate::codec::Qos;
+use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 
 /// Makes packets of messages, as the window allows.
 #[derive(Debug)]

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::packets::Addressed;
 use super::record::{Message, ValueRecord};
-use crate::domain::id::Index;
-use crate::domain::session::messaging::{self, Messaging, SubscriptionOptions, ended_name};
-use crate::gateway::mqtt::codec::{FilterOptions, Qos, RetainHandling};
-use crate::gateway::mqtt::names;
+use crate::codec::{FilterOptions, Qos, RetainHandling};
+use crate::names;
+use quorate_domain::id::Index;
+use quorate_domain::session::messaging::{self, Messaging, SubscriptionOptions, ended_name};
 
 /// Copies of one message that the shared subscriptions of a client get with QoS 2; further ones have QoS 1. All stay
 /// recorded until the last is complete.
@@ -28,7 +28,7 @@ struct Subscription {
 
 /// By their filters. The session limits their number.
 #[derive(Debug, Default)]
-pub(in crate::gateway::mqtt) struct Subscriptions {
+pub(crate) struct Subscriptions {
     /// Filters without wildcards: a name is looked up here.
     exact: BTreeMap<String, Subscription>,
     with_wildcards: BTreeMap<String, Subscription>,
@@ -69,10 +69,7 @@ impl Wanted {
 }
 
 /// The options as the session keeps them. Whether the filter is new has been decided.
-pub(in crate::gateway::mqtt) fn stored(
-    options: FilterOptions,
-    is_shared: bool,
-) -> SubscriptionOptions {
+pub(crate) fn stored(options: FilterOptions, is_shared: bool) -> SubscriptionOptions {
     let FilterOptions { qos, no_local, retain_as_published, retain_handling, subscription_id } =
         options;
     let of_front = qos as u64
@@ -110,7 +107,7 @@ impl Subscriptions {
         }
     }
 
-    pub(in crate::gateway::mqtt) fn has(&self, filter: &str) -> bool {
+    pub(crate) fn has(&self, filter: &str) -> bool {
         self.options(filter).is_some()
     }
 
@@ -172,7 +169,7 @@ impl Subscriptions {
     }
 
     /// Ends a subscription, as `request` has done in the session; true if there was one.
-    pub(in crate::gateway::mqtt) fn remove(&mut self, filter: &str, request: u64) -> bool {
+    pub(crate) fn remove(&mut self, filter: &str, request: u64) -> bool {
         let Some(removed) = self.take(filter) else { return false };
         if names::is_shared(filter) {
             self.ending.push((request, filter.to_owned(), removed));
@@ -181,7 +178,7 @@ impl Subscriptions {
     }
 
     /// Ends a subscription that the session keeps, as the command at `index` has done; true if there was one.
-    pub(in crate::gateway::mqtt) fn keep(&mut self, filter: &str, index: Index) -> bool {
+    pub(crate) fn keep(&mut self, filter: &str, index: Index) -> bool {
         let Some(ended) = self.take(filter) else { return false };
         self.kept.push((index, filter.to_owned(), ended));
         true
@@ -204,7 +201,7 @@ impl Subscriptions {
     }
 
     /// Whether it matters for a message of this name who has published it.
-    pub(in crate::gateway::mqtt) fn has_no_local(&self, name: &str) -> bool {
+    pub(crate) fn has_no_local(&self, name: &str) -> bool {
         self.without_own > 0 && self.matching(name).any(|one| one.options.no_local)
     }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::domain::id::SessionId;
-use crate::domain::security::permission::GlobalPermission;
-use crate::gateway::context::GatewayContext;
+use quorate_domain::id::SessionId;
+use quorate_domain::security::permission::GlobalPermission;
+use quorate_gateway::context::GatewayContext;
 
 pub(super) const ROOT: &str = "$SYS/";
 /// Between two messages of one name.

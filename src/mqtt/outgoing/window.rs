@@ -2,10 +2,10 @@
 
 use super::in_flight::InFlight;
 use super::ledger::{Ledger, POSITIONAL_IDS, positional_id};
-use crate::domain::id::{Index, Position};
-use crate::domain::limits::EXCHANGES_MAX;
-use crate::domain::session::messaging::receipts::{Exchange, Receipts, Stage};
-use crate::gateway::mqtt::codec::{Acknowledgement, Qos, Reason, Step};
+use crate::codec::{Acknowledgement, Qos, Reason, Step};
+use quorate_domain::id::{Index, Position};
+use quorate_domain::limits::EXCHANGES_MAX;
+use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 
 /// Messages with QoS 1 or 2 that a client has not acknowledged, whatever it allows.
 const IN_FLIGHT_MAX: usize = 1_024;
@@ -67,7 +67,7 @@ enum Bound {
 }
 
 #[derive(Debug)]
-pub(in crate::gateway::mqtt) struct Window {
+pub(crate) struct Window {
     in_flight_max: usize,
     /// The step that is expected of the client for each packet identifier.
     in_flight: InFlight<(Step, Bound)>,
@@ -241,10 +241,7 @@ impl Window {
     }
 
     /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
-    pub(in crate::gateway::mqtt) fn acknowledged(
-        &mut self,
-        answer: Acknowledgement,
-    ) -> Option<Acknowledgement> {
+    pub(crate) fn acknowledged(&mut self, answer: Acknowledgement) -> Option<Acknowledgement> {
         let Acknowledgement { step, packet_id, reason } = answer;
         let is_receipt = step == Step::Received && !reason.is_failure();
         let recorded = self.ledger.as_mut().and_then(|it| Some(it.open_exchange(packet_id)?.stage));

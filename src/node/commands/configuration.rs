@@ -6,17 +6,16 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::config::{ConfigError, NodeSettings, RunFlags};
-use crate::node;
-use crate::supervisor::ExitCode;
-use crate::telemetry::logging;
+use quorate_runtime::config::{ConfigError, NodeSettings, RunFlags};
+use quorate_runtime::supervisor::ExitCode;
+use quorate_runtime::telemetry::logging;
 
-use crate::cli::failure::{Failure, code_of};
-use crate::cli::security::revisions;
-use crate::cli::{output, runtime};
+use quorate_cli::failure::{Failure, code_of};
+use quorate_cli::security::revisions;
+use quorate_cli::{output, runtime};
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
 }
@@ -46,7 +45,7 @@ enum Subcommands {
     Replicated(revisions::Subcommands),
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match arguments.command {
         Subcommands::Print { config, json } => {
             let settings =
@@ -82,14 +81,14 @@ pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 fn check(settings: NodeSettings) -> anyhow::Result<Vec<String>> {
     logging::check_filter(&settings.telemetry.log_filter)
         .map_err(|error| Failure::usage(error.to_string()))?;
-    let found = node::check(&settings).map_err(|error| {
+    let found = crate::check(&settings).map_err(|error| {
         let code = error.exit_code();
         Failure::with(code, format!("{:#}", anyhow::Error::from(error)))
     })?;
     Ok(settings.warnings.into_iter().chain(found).collect())
 }
 
-pub(in crate::cli) fn refused(error: ConfigError) -> anyhow::Error {
+pub(crate) fn refused(error: ConfigError) -> anyhow::Error {
     Failure::usage(format!("{:#}", anyhow::Error::from(error)))
 }
 

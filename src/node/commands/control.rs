@@ -9,21 +9,21 @@ use clap::Subcommand;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cli::failure::Failure;
-use crate::cli::security::admin::new_password;
-use crate::cli::{output, runtime};
-use crate::clock::Clock;
-use crate::node::{Holder, PasswordRequestError, request_password};
-use crate::supervisor::ExitCode;
+use crate::{Holder, PasswordRequestError, request_password};
+use quorate_cli::failure::Failure;
+use quorate_cli::security::admin::new_password;
+use quorate_cli::{output, runtime};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
-use super::local_cluster::page_of;
+use quorate_cli::nodes::local_cluster::page_of;
 
 /// How long a node may take to say that it is drained.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
 }
@@ -59,7 +59,7 @@ enum Subcommands {
     },
 }
 
-pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     match &arguments.command {
         Subcommands::Drain { dir, force } => {
             // Before its start has ended it has no clients to move, and would ignore them for ever.

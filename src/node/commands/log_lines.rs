@@ -17,8 +17,8 @@ use tracing::callsite::Identifier;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::clock::Clock;
-use crate::telemetry::{event, recent_lines};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::{event, recent_lines};
 
 /// Lines that wait for standard error.
 const QUEUE_BYTES: usize = 1 << 20;
@@ -237,7 +237,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::*;
-    use crate::supervisor::Supervisor;
+    use quorate_runtime::supervisor::Supervisor;
 
     /// An output that can be full.
     #[derive(Clone, Default)]

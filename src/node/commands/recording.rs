@@ -1,11 +1,11 @@
 //! The threads of `quorate run` that record the history of metrics and send traces. They end with the process.
 
-use crate::clock::Clock;
-use crate::supervisor::Supervisor;
-use crate::telemetry::history;
-use crate::telemetry::prometheus::Recorder;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::history;
+use quorate_runtime::telemetry::prometheus::Recorder;
 #[cfg(feature = "otlp")]
-use crate::{config::NodeSettings, telemetry::traces};
+use quorate_runtime::{config::NodeSettings, telemetry::traces};
 
 /// Has a thread since a reading counts the open files, which would delay heartbeats.
 pub(super) fn keep_history() -> anyhow::Result<()> {
@@ -25,7 +25,7 @@ pub(super) fn send_traces(settings: &NodeSettings) -> anyhow::Result<()> {
     let source = traces::Source {
         node: settings.name.to_string(),
         one_in: settings.telemetry.trace_one_in,
-        now: || (Clock::system().now(), crate::clock::system_wall_ns()),
+        now: || (Clock::system().now(), quorate_runtime::clock::system_wall_ns()),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let export = traces::start(receiver, source);

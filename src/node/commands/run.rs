@@ -8,15 +8,15 @@ use std::time::Duration;
 use rustix::fs::Mode;
 use tokio::time::Instant;
 
-use crate::cli::failure::{Failure, code_of};
-use crate::cli::nodes::configuration::refused;
-use crate::cli::{output, runtime};
-use crate::clock::Clock;
-use crate::config::settings::LogFormat;
-use crate::config::{NodeSettings, RunFlags};
-use crate::node::{Environment, Node, NodeError};
-use crate::supervisor::{Exit, ExitCode, Supervisor};
-use crate::telemetry::{event, logging, prometheus::Recorder};
+use crate::commands::configuration::refused;
+use crate::{Environment, Node, NodeError};
+use quorate_cli::failure::{Failure, code_of};
+use quorate_cli::{output, runtime};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::LogFormat;
+use quorate_runtime::config::{NodeSettings, RunFlags};
+use quorate_runtime::supervisor::{Exit, ExitCode, Supervisor};
+use quorate_runtime::telemetry::{event, logging, prometheus::Recorder};
 
 use super::log_lines::LogLines;
 use super::systemd;
@@ -42,7 +42,7 @@ Exit codes:
   78  the name is in use, or the directory belongs to another cluster, or is a copy or outdated,
       or the cluster needs a newer version, or replicates other topics"
 )]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     /// The node's settings; flags override them.
     #[arg(long)]
     config: Option<PathBuf>,
@@ -75,7 +75,7 @@ pub(in crate::cli) struct Arguments {
     stop_with_stdin: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let flags = RunFlags {
         name: arguments.name,
         dir: arguments.dir,
@@ -145,7 +145,7 @@ fn log_start(settings: &NodeSettings, configuration: Option<&Path>) {
         pid = std::process::id(),
         name = %settings.name,
         dir = %settings.dir.display(),
-        workers = crate::node::workers(settings),
+        workers = crate::workers(settings),
         configuration = configuration.map(|path| tracing::field::display(path.display())),
         "quorate starts"
     );

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use sd_notify::NotifyState;
 use tokio::sync::watch;
 
-use crate::telemetry::health::{Facts, Verdict};
+use quorate_runtime::telemetry::health::{Facts, Verdict};
 
 pub(super) fn report_start() {
     notify(&[NotifyState::Status("starting: reads its log, or waits for other nodes")]);

@@ -14,9 +14,9 @@ use quorate_storage::Disk as _;
 use quorate_storage::disk::{RealDisk, is_full};
 
 use super::{ListenAddresses, NodeError, file_error};
-use crate::clock::Clock;
-use crate::supervisor::{Exit, ExitCode, Supervisor};
-use crate::telemetry::{event, metrics};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{Exit, ExitCode, Supervisor};
+use quorate_runtime::telemetry::{event, metrics};
 
 /// How long to wait for a directory that another process holds, and the interval of the attempts.
 const LOCK_PATIENCE: Duration = Duration::from_secs(3);

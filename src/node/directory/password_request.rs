@@ -18,16 +18,16 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::{Holder, LOCK};
-use crate::clock::Clock;
-use crate::domain::command::{ChangeSecurity, Command};
-use crate::domain::limits::PASSWORD_BYTES_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::script::{Password, Script, Statement};
-use crate::entropy::{self, NoRandomness};
-use crate::replication::{Replication, hash_password};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use quorate_domain::command::{ChangeSecurity, Command};
+use quorate_domain::limits::PASSWORD_BYTES_MAX;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::security::script::{Password, Script, Statement};
+use quorate_replication::{Replication, hash_password};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::entropy::{self, NoRandomness};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// A longer line is no request and no answer. Linux passes a program no argument of more than 128 KiB.
 const LINE_BYTES_MAX: u64 = 1 << 20;
@@ -115,7 +115,7 @@ pub async fn request_password(
 }
 
 /// Answers the requests for `dir` until the node stops. A node whose socket is taken runs without.
-pub(in crate::node) fn spawn_password_requests(
+pub(crate) fn spawn_password_requests(
     replication: &Replication,
     dir: &Path,
     supervisor: &Supervisor,

@@ -6,12 +6,12 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::client::ClientConfig;
-use crate::config::{ConfigError, read_password};
-use crate::domain::session::delivery_settings::CONFLATION;
-use crate::domain::topic::tree::remotes::RemoteDefinition;
-use crate::transport::TlsError;
-use crate::transport::tls::Authority;
+use quorate_client::ClientConfig;
+use quorate_domain::session::delivery_settings::CONFLATION;
+use quorate_domain::topic::tree::remotes::RemoteDefinition;
+use quorate_runtime::config::{ConfigError, read_password};
+use quorate_transport::TlsError;
+use quorate_transport::tls::Authority;
 
 /// The folder in the node's directory.
 const FOLDER: &str = "remotes";
@@ -85,10 +85,10 @@ mod tests {
     use std::fs::{self, Permissions};
 
     use super::*;
-    use crate::domain::topic::path::TopicPath;
-    use crate::node::files::with_causes;
-    use crate::protocol::handshake::Credentials;
-    use crate::transport::certificate::make_ca;
+    use crate::files::with_causes;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_protocol::handshake::Credentials;
+    use quorate_transport::certificate::make_ca;
 
     #[test]
     fn the_files_of_a_remote_server_are_read_and_only_its_node_may_read_its_password() {

@@ -12,23 +12,23 @@ use tokio::sync::Semaphore;
 use super::PATIENCE;
 use super::copier::{Copier, IGNORED_MAX, StartOver, Step, Taken};
 use super::credentials;
-use crate::client::{
+use crate::files::with_causes;
+use quorate_client::{
     Client, ConnectFailed, ConnectionState, Event, EventStream, Fetch, PathBound, ReadLevel,
     RequestError, StartFrom,
 };
-use crate::clock::Clock;
-use crate::domain::command::{ApplyRemote, Command};
-use crate::domain::id::{Index, Position};
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::remotes::{Remote, RemoteDefinition};
-use crate::domain::topic::value::ValueError;
-use crate::node::files::with_causes;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::remotes::{Link, LinkState};
-use crate::replication::Replication;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use quorate_domain::command::{ApplyRemote, Command};
+use quorate_domain::id::{Index, Position};
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::tree::remotes::{Remote, RemoteDefinition};
+use quorate_domain::topic::value::ValueError;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::remotes::{Link, LinkState};
+use quorate_replication::Replication;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// How long a link waits before it connects again, doubled with each attempt that leads to nothing.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -256,6 +256,7 @@ impl RemoteLink {
     }
 
     /// Records that a node of the other cluster serves the session, or that none does.
+    #[warn(clippy::wildcard_enum_match_arm)]
     fn connected(&self, state: &ConnectionState) {
         match state {
             ConnectionState::Connected { .. } | ConnectionState::Suspended { .. } => {
@@ -266,6 +267,7 @@ impl RemoteLink {
                 self.note(LinkState::Retrying, Some(error.to_owned()));
             }
             ConnectionState::Ended(_) => {}
+            _ => {}
         }
     }
 

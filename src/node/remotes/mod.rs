@@ -25,13 +25,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use self::link::RemoteLink;
-use crate::clock::Clock;
-use crate::domain::command::{Command, RemoveRemote};
-use crate::domain::id::Index;
-use crate::domain::outcome::Outcome;
-use crate::domain::topic::tree::remotes::Remote;
-use crate::replication::{RemoteLinks, Replication};
-use crate::supervisor::{OwnedTask, Supervisor};
+use quorate_domain::command::{Command, RemoveRemote};
+use quorate_domain::id::Index;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::topic::tree::remotes::Remote;
+use quorate_replication::{RemoteLinks, Replication};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{OwnedTask, Supervisor};
 
 /// Interval at which the links are compared with the definitions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,16 +6,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::end;
-use crate::client::{Authority, Client, ClientConfig, Pending, RemoteServer, Value};
-use crate::config::{NodeSettings, RunFlags};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::node::{Environment, Node};
-use crate::protocol::read::remotes::{Link, LinkState};
-use crate::protocol::record::Target;
-use crate::replica::{HistoryFrom, HistoryRequest};
-use crate::replication::RemoteLinks;
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::{Environment, Node};
+use quorate_client::{Authority, Client, ClientConfig, Pending, RemoteServer, Value};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_protocol::read::remotes::{Link, LinkState};
+use quorate_protocol::record::Target;
+use quorate_replication::RemoteLinks;
+use quorate_replication::replica::{HistoryFrom, HistoryRequest};
+use quorate_runtime::config::{NodeSettings, RunFlags};
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -32,7 +32,7 @@ async fn start(dir: &Path, port: u16) -> Node {
     let settings = NodeSettings::parse(&text, &dir.join("node.toml"), &RunFlags::default());
     let settings = settings.unwrap();
     let environment = Environment::system(&settings, None);
-    soon(Box::pin(Node::start(settings, environment))).await.unwrap()
+    soon(Node::start(settings, environment)).await.unwrap()
 }
 
 async fn stop(node: Node) {

@@ -8,11 +8,11 @@ use minicbor::decode::Error as ReadError;
 use minicbor::encode::{Error as WriteError, Write};
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use crate::protocol::codec::definite::definite;
-use crate::protocol::{CborFault, DecodeError};
+use crate::codec::definite::definite;
+use crate::{CborFault, DecodeError};
 
 /// Appends the CBOR of `value`.
-pub(in crate::protocol) fn put<T: Encode<()>>(buffer: &mut BytesMut, value: &T) {
+pub(crate) fn put<T: Encode<()>>(buffer: &mut BytesMut, value: &T) {
     struct Sink<'a>(&'a mut BytesMut);
 
     impl Write for Sink<'_> {
@@ -29,14 +29,14 @@ pub(in crate::protocol) fn put<T: Encode<()>>(buffer: &mut BytesMut, value: &T) 
 }
 
 /// The CBOR of `value`.
-pub(in crate::protocol) fn encode(value: &impl Encode<()>) -> Bytes {
+pub(crate) fn encode(value: &impl Encode<()>) -> Bytes {
     let mut buffer = BytesMut::new();
     put(&mut buffer, value);
     buffer.freeze()
 }
 
 /// Reads one CBOR item that must fill `bytes`, in any form that RFC 8949 allows.
-pub(in crate::protocol) fn take<T: for<'b> Decode<'b, ()>>(bytes: &[u8]) -> Result<T, DecodeError> {
+pub(crate) fn take<T: for<'b> Decode<'b, ()>>(bytes: &[u8]) -> Result<T, DecodeError> {
     match take_definite(bytes) {
         // The library reads lists and texts of indefinite length in some places only.
         Err(error) => definite(bytes).and_then(|bytes| take_definite(&bytes).ok()).ok_or(error),
@@ -69,7 +69,7 @@ fn fault(error: &ReadError) -> DecodeError {
 }
 
 /// A list of at most `MAX` items; a longer one is refused before its items are read.
-pub(in crate::protocol) fn list<'b, Ctx, T: Decode<'b, Ctx>, const MAX: usize>(
+pub(crate) fn list<'b, Ctx, T: Decode<'b, Ctx>, const MAX: usize>(
     decoder: &mut Decoder<'b>,
     context: &mut Ctx,
 ) -> Result<Vec<T>, ReadError> {
@@ -85,7 +85,7 @@ pub(in crate::protocol) fn list<'b, Ctx, T: Decode<'b, Ctx>, const MAX: usize>(
 }
 
 /// A map of texts with at most `MAX` entries.
-pub(in crate::protocol) fn texts<Ctx, const MAX: usize>(
+pub(crate) fn texts<Ctx, const MAX: usize>(
     decoder: &mut Decoder<'_>,
     _: &mut Ctx,
 ) -> Result<BTreeMap<String, String>, ReadError> {
@@ -102,10 +102,10 @@ pub(in crate::protocol) fn texts<Ctx, const MAX: usize>(
 }
 
 /// A byte string as `Bytes`, in its own allocation.
-pub(in crate::protocol) mod blob {
+pub(crate) mod blob {
     use super::{Bytes, Decoder, Encoder, ReadError, Write, WriteError};
 
-    pub(in crate::protocol) fn encode<Ctx, W: Write>(
+    pub(crate) fn encode<Ctx, W: Write>(
         bytes: &Bytes,
         encoder: &mut Encoder<W>,
         _: &mut Ctx,
@@ -113,19 +113,16 @@ pub(in crate::protocol) mod blob {
         encoder.bytes(bytes)?.ok()
     }
 
-    pub(in crate::protocol) fn decode<Ctx>(
-        decoder: &mut Decoder<'_>,
-        _: &mut Ctx,
-    ) -> Result<Bytes, ReadError> {
+    pub(crate) fn decode<Ctx>(decoder: &mut Decoder<'_>, _: &mut Ctx) -> Result<Bytes, ReadError> {
         Ok(Bytes::copy_from_slice(decoder.bytes()?))
     }
 }
 
 /// A byte string or nothing: absent, or CBOR null.
-pub(in crate::protocol) mod blob_option {
+pub(crate) mod blob_option {
     use super::{Bytes, Decoder, Encoder, ReadError, Write, WriteError};
 
-    pub(in crate::protocol) fn encode<Ctx, W: Write>(
+    pub(crate) fn encode<Ctx, W: Write>(
         bytes: &Option<Bytes>,
         encoder: &mut Encoder<W>,
         _: &mut Ctx,
@@ -136,7 +133,7 @@ pub(in crate::protocol) mod blob_option {
         }
     }
 
-    pub(in crate::protocol) fn decode<Ctx>(
+    pub(crate) fn decode<Ctx>(
         decoder: &mut Decoder<'_>,
         _: &mut Ctx,
     ) -> Result<Option<Bytes>, ReadError> {
@@ -148,11 +145,11 @@ pub(in crate::protocol) mod blob_option {
     }
 
     #[expect(clippy::option_option, reason = "the shape that the derive asks for: a nil option")]
-    pub(in crate::protocol) fn nil() -> Option<Option<Bytes>> {
+    pub(crate) fn nil() -> Option<Option<Bytes>> {
         Some(None)
     }
 
-    pub(in crate::protocol) fn is_nil(bytes: &Option<Bytes>) -> bool {
+    pub(crate) fn is_nil(bytes: &Option<Bytes>) -> bool {
         bytes.is_none()
     }
 }

@@ -2,18 +2,18 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::domain::id::{Index, Position};
-use crate::protocol::DecodeError;
+use crate::DecodeError;
+use quorate_model::id::{Index, Position};
 
 /// Reads a body from its front; returned slices share the frame's memory.
 #[derive(Debug)]
-pub(in crate::protocol) struct FixedReader {
+pub(crate) struct FixedReader {
     bytes: Bytes,
     whole: usize,
 }
 
 impl FixedReader {
-    pub(in crate::protocol) fn new(bytes: Bytes) -> Self {
+    pub(crate) fn new(bytes: Bytes) -> Self {
         let whole = bytes.len();
         Self { bytes, whole }
     }
@@ -25,38 +25,38 @@ impl FixedReader {
         Ok(())
     }
 
-    pub(in crate::protocol) fn u8(&mut self) -> Result<u8, DecodeError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
         self.need(1)?;
         Ok(self.bytes.get_u8())
     }
 
-    pub(in crate::protocol) fn u16(&mut self) -> Result<u16, DecodeError> {
+    pub(crate) fn u16(&mut self) -> Result<u16, DecodeError> {
         self.need(2)?;
         Ok(self.bytes.get_u16_le())
     }
 
-    pub(in crate::protocol) fn u32(&mut self) -> Result<u32, DecodeError> {
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
         self.need(4)?;
         Ok(self.bytes.get_u32_le())
     }
 
-    pub(in crate::protocol) fn u64(&mut self) -> Result<u64, DecodeError> {
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
         self.need(8)?;
         Ok(self.bytes.get_u64_le())
     }
 
-    pub(in crate::protocol) fn position(&mut self) -> Result<Position, DecodeError> {
+    pub(crate) fn position(&mut self) -> Result<Position, DecodeError> {
         Ok(Position { index: Index(self.u64()?), ordinal: self.u32()? })
     }
 
     /// The next `count` bytes.
-    pub(in crate::protocol) fn slice(&mut self, count: usize) -> Result<Bytes, DecodeError> {
+    pub(crate) fn slice(&mut self, count: usize) -> Result<Bytes, DecodeError> {
         self.need(count)?;
         Ok(self.bytes.split_to(count))
     }
 
     /// UTF-8 text behind a 16-bit length.
-    pub(in crate::protocol) fn text(&mut self, field: &'static str) -> Result<String, DecodeError> {
+    pub(crate) fn text(&mut self, field: &'static str) -> Result<String, DecodeError> {
         let count = usize::from(self.u16()?);
         let bytes = self.slice(count)?;
         match std::str::from_utf8(&bytes) {
@@ -65,17 +65,17 @@ impl FixedReader {
         }
     }
 
-    pub(in crate::protocol) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
     /// All remaining bytes.
-    pub(in crate::protocol) fn rest(self) -> Bytes {
+    pub(crate) fn rest(self) -> Bytes {
         self.bytes
     }
 
     /// Checks that no bytes remain.
-    pub(in crate::protocol) fn end(self) -> Result<(), DecodeError> {
+    pub(crate) fn end(self) -> Result<(), DecodeError> {
         match self.bytes.len() {
             0 => Ok(()),
             bytes => Err(DecodeError::Trailing { bytes }),
@@ -84,14 +84,14 @@ impl FixedReader {
 }
 
 /// Writes a position as [`FixedReader::position`] reads it.
-pub(in crate::protocol) fn put_position(buffer: &mut BytesMut, position: Position) {
+pub(crate) fn put_position(buffer: &mut BytesMut, position: Position) {
     buffer.put_u64_le(position.index.0);
     buffer.put_u32_le(position.ordinal);
 }
 
 /// Writes text behind a 16-bit length. Text over 65,535 bytes is cut at a character boundary; no legal
 /// path, key or value is that long.
-pub(in crate::protocol) fn put_text(buffer: &mut BytesMut, text: &str) {
+pub(crate) fn put_text(buffer: &mut BytesMut, text: &str) {
     let mut end = text.len().min(usize::from(u16::MAX));
     while !text.is_char_boundary(end) {
         end -= 1;

@@ -1,20 +1,20 @@
 //! Enum values that later versions may add to an answer. A client of this version still reads the rest
 //! of the answer.
 //!
-//! Nodes send such a value only to clients that ask for it by [`LATER_VALUES`](crate::protocol::handshake::LATER_VALUES).
+//! Nodes send such a value only to clients that ask for it by [`LATER_VALUES`](crate::handshake::LATER_VALUES).
 //! What a client sends is read strictly: a command that is not understood is refused.
 
 use minicbor::decode::Error as ReadError;
 use minicbor::{Decode, Decoder};
 
 /// An enum to which later versions may add variants.
-pub(in crate::protocol) trait Growing: Sized {
+pub(crate) trait Growing: Sized {
     /// The value that replaces every variant that this version does not know.
     const LATER: Self;
 }
 
 /// Decodes a value; an unknown variant becomes [`Growing::LATER`].
-pub(in crate::protocol) fn growing<'b, Ctx, T: Decode<'b, Ctx> + Growing>(
+pub(crate) fn growing<'b, Ctx, T: Decode<'b, Ctx> + Growing>(
     decoder: &mut Decoder<'b>,
     context: &mut Ctx,
 ) -> Result<T, ReadError> {
@@ -22,7 +22,7 @@ pub(in crate::protocol) fn growing<'b, Ctx, T: Decode<'b, Ctx> + Growing>(
 }
 
 /// Decodes an option; `None` if its value contains an unknown variant.
-pub(in crate::protocol) fn known_option<'b, Ctx, T: Decode<'b, Ctx>>(
+pub(crate) fn known_option<'b, Ctx, T: Decode<'b, Ctx>>(
     decoder: &mut Decoder<'b>,
     context: &mut Ctx,
 ) -> Result<Option<T>, ReadError> {
@@ -30,7 +30,7 @@ pub(in crate::protocol) fn known_option<'b, Ctx, T: Decode<'b, Ctx>>(
 }
 
 /// Decodes a list of at most `MAX` items, and skips those that contain an unknown variant.
-pub(in crate::protocol) fn known_items<'b, Ctx, T: Decode<'b, Ctx>, const MAX: usize>(
+pub(crate) fn known_items<'b, Ctx, T: Decode<'b, Ctx>, const MAX: usize>(
     decoder: &mut Decoder<'b>,
     context: &mut Ctx,
 ) -> Result<Vec<T>, ReadError> {

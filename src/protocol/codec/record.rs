@@ -8,14 +8,14 @@
 //! with headers: length u16 · CBOR map, before the value
 //! ```
 //!
-//! The layout belongs to [`domain::command`](crate::domain::command). This file writes it without
+//! The layout belongs to [`domain::command`](quorate_model::command). This file writes it without
 //! building a command first, for the client's hot path.
 
 use bytes::{BufMut, BytesMut};
 
-use crate::domain::id::{StreamId, TopicId};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::update_options::UpdateOptions;
+use quorate_model::id::{StreamId, TopicId};
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::update_options::UpdateOptions;
 
 const UPDATE: u8 = 1;
 const STREAM_UPDATE: u8 = 2;
@@ -61,7 +61,7 @@ pub fn put_record(buffer: &mut BytesMut, target: &Target, value_type: u8, value:
 }
 
 /// Appends a record. `value_type` is the number of a
-/// [`TopicType`](crate::domain::topic::specification::TopicType); `value` none is the null value.
+/// [`TopicType`](quorate_model::topic::specification::TopicType); `value` none is the null value.
 pub fn put_record_with(
     buffer: &mut BytesMut,
     target: &Target,

@@ -4,15 +4,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use minicbor::{Decode, Encode};
 
 use super::{put_headers, put_topic, take_headers, take_topic};
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::codec::cbor;
-use crate::protocol::codec::fixed::FixedReader;
-use crate::protocol::frame::put_frame;
-use crate::protocol::read::Row;
-use crate::protocol::topic::WireSpecification;
-use crate::protocol::{DecodeError, kind};
+use crate::codec::cbor;
+use crate::codec::fixed::FixedReader;
+use crate::frame::put_frame;
+use crate::read::Row;
+use crate::topic::WireSpecification;
+use crate::{DecodeError, kind};
+use quorate_model::id::{Index, Position, TopicId};
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
 
 const HAS_VALUE: u8 = 1;
 const HAS_HEADERS: u8 = 1 << 1;

@@ -28,9 +28,9 @@ use super::frame::put_frame;
 use super::handshake::ResetReason;
 use super::topic::{WireSpecification, put_specification, take_specification};
 use super::{DecodeError, kind};
-use crate::domain::id::{Index, Lineage, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
+use quorate_model::id::{Index, Lineage, Position, TopicId};
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
 
 const LAST: u8 = 1;
 const NULL: u8 = 1 << 1;

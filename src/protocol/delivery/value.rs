@@ -3,11 +3,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{HEADERS, LAST, NULL, TRANSIENT, put_headers};
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::protocol::codec::fixed::put_position;
-use crate::protocol::frame::put_frame;
-use crate::protocol::{kind, value_delta};
+use crate::codec::fixed::put_position;
+use crate::frame::put_frame;
+use crate::{kind, value_delta};
+use quorate_model::id::{Index, Position, TopicId};
+use quorate_model::topic::headers::Headers;
 
 /// A value that was published.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Frame kinds. A number belongs to one message on one kind of stream and is never reused.
 
 use super::PAYLOAD_BYTES_MAX;
-use crate::protocol::DecodeError;
+use crate::DecodeError;
 
 /// Client to node: the first frame of a connection.
 pub const HELLO: u8 = 1;
@@ -96,7 +96,7 @@ pub fn is_of_client(kind: u8) -> bool {
 }
 
 /// Refuses a body that is too long for its kind.
-pub(in crate::protocol) fn check(kind: u8, bytes: usize) -> Result<(), DecodeError> {
+pub(crate) fn check(kind: u8, bytes: usize) -> Result<(), DecodeError> {
     match body_bytes_max(kind) {
         bytes_max if bytes > bytes_max => Err(DecodeError::TooLong { kind, bytes, bytes_max }),
         _ => Ok(()),

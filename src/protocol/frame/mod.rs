@@ -12,7 +12,7 @@ pub mod kind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::DecodeError;
-use crate::domain::limits;
+use quorate_model::limits;
 
 /// The length prefix.
 pub const LENGTH_BYTES: usize = 4;

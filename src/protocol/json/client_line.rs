@@ -7,13 +7,13 @@ use minicbor::{Decode, Encode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::domain::id::Position;
-use crate::protocol::codec::cbor;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::{Credentials, Hello, Resume, StartFrom};
-use crate::protocol::read::Read;
-use crate::protocol::read::requests::CallAnswer;
-use crate::protocol::{DecodeError, kind};
+use crate::codec::cbor;
+use crate::command::ClientCommand;
+use crate::handshake::{Credentials, Hello, Resume, StartFrom};
+use crate::read::Read;
+use crate::read::requests::CallAnswer;
+use crate::{DecodeError, kind};
+use quorate_model::id::Position;
 
 /// Limit of characters of an error text, which may repeat a name that the client has sent and is kept
 /// until the client has its answer.
@@ -246,7 +246,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::limits;
+    use quorate_model::limits;
 
     fn error(line: &str) -> String {
         match decode(line.as_bytes()) {

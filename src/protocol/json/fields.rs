@@ -3,18 +3,18 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::domain::encoding::json::NumberOrText;
-pub(in crate::protocol) use crate::domain::encoding::json::digits;
+use quorate_model::encoding::json::NumberOrText;
+pub(crate) use quorate_model::encoding::json::digits;
 
 /// Names of the topic types, by their numbers from 1 on.
 const TYPE_NAMES: [&str; 5] = ["string", "json", "binary", "int64", "double"];
 
 /// The secret of a session as hexadecimal digits.
-pub(in crate::protocol) mod secret {
+pub(crate) mod secret {
     use std::fmt;
 
     use super::{Deserialize, Deserializer, Serializer};
-    use crate::protocol::handshake::SECRET_BYTES;
+    use crate::handshake::SECRET_BYTES;
 
     struct Hex<'a>(&'a [u8]);
 
@@ -24,14 +24,14 @@ pub(in crate::protocol) mod secret {
         }
     }
 
-    pub(in crate::protocol) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         secret: &[u8; SECRET_BYTES],
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(&Hex(secret))
     }
 
-    pub(in crate::protocol) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<[u8; SECRET_BYTES], D::Error> {
         let text = String::deserialize(deserializer)?;
@@ -88,28 +88,24 @@ impl<'de> Deserialize<'de> for TypeName {
 }
 
 /// Reads a type by its name.
-pub(in crate::protocol) fn topic_type<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<u8, D::Error> {
+pub(crate) fn topic_type<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
     TypeName::deserialize(deserializer).map(|name| name.0)
 }
 
 /// Reads a type by its name, or none.
-pub(in crate::protocol) fn optional_topic_type<'de, D: Deserializer<'de>>(
+pub(crate) fn optional_topic_type<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<u8>, D::Error> {
     Ok(Option::<TypeName>::deserialize(deserializer)?.map(|name| name.0))
 }
 
 /// Reads types by their names.
-pub(in crate::protocol) fn topic_types<'de, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Vec<u8>, D::Error> {
+pub(crate) fn topic_types<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
     let names = Vec::<TypeName>::deserialize(deserializer)?;
     Ok(names.into_iter().map(|name| name.0).collect())
 }
 
 /// Whether a field has the value that it has when it is left out.
-pub(in crate::protocol) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -3,15 +3,13 @@
 //!
 //! `tests/fixtures/protocol/messages.json.txt` has a line `name json` for each line of a sample.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
+use super::samples::{JSON, lines_of, native_messages};
 use super::{ClientLine, decode, put, put_message};
-use crate::protocol::command::ClientCommand;
-use crate::protocol::delivery::BulkMessage;
-use crate::protocol::{ClientMessage, ServerMessage, frame, kind};
-
-const NATIVE: &str = include_str!("../../../tests/fixtures/protocol/messages.txt");
-const JSON: &str = include_str!("../../../tests/fixtures/protocol/messages.json.txt");
+use crate::command::ClientCommand;
+use crate::delivery::BulkMessage;
+use crate::{ClientMessage, ServerMessage, frame, kind};
 
 /// Samples without a line: records of updates, for which JSON clients have commands; a read without a session; a delta;
 /// heads of bulk streams.
@@ -26,24 +24,6 @@ const NATIVE_ONLY: [&str; 9] = [
     "bulk-initial",
     "bulk-fetch",
 ];
-
-/// The native samples: name, kind, body.
-pub(crate) fn native_messages() -> impl Iterator<Item = (&'static str, u8, Bytes)> {
-    NATIVE.lines().map(|line| {
-        let (name, hex) = line.split_once(' ').unwrap();
-        let digits = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
-        let bytes: Vec<u8> = digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
-        let payload = Bytes::from(bytes).slice(frame::LENGTH_BYTES..);
-        let (kind, body) = frame::kind_and_body(payload).unwrap();
-        (name, kind, body)
-    })
-}
-
-/// The lines of a sample, each with its line end.
-pub(crate) fn lines_of(name: &str) -> String {
-    let lines = JSON.lines().filter_map(|line| line.split_once(' '));
-    lines.filter(|(of, _)| *of == name).map(|(_, json)| format!("{json}\n")).collect()
-}
 
 /// A client's line as the native message that means the same.
 fn native_of(line: &str) -> ClientMessage {
@@ -120,7 +100,7 @@ fn changed_lines_never_panic() {
             for change in [1, 0x80] {
                 let mut changed = json.as_bytes().to_vec();
                 changed[at] ^= change;
-                crate::protocol::fuzzing::json_lines(&changed, drop);
+                crate::fuzzing::json_lines(&changed, drop);
             }
         }
     }

@@ -18,8 +18,11 @@
 mod client_line;
 pub(super) mod fields;
 #[cfg(test)]
-pub(crate) mod golden;
+mod golden;
 mod rows;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod samples;
 mod server_line;
 pub(super) mod values;
 

@@ -6,10 +6,10 @@ use serde::{Serialize, Serializer};
 
 use super::fields::TypeName;
 use super::values::BareValue;
-use crate::domain::id::{Index, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::protocol::read::series::TimeSeriesPage;
-use crate::protocol::read::{Row, UpdatePage};
+use crate::read::series::TimeSeriesPage;
+use crate::read::{Row, UpdatePage};
+use quorate_model::id::{Index, TopicId};
+use quorate_model::topic::headers::Headers;
 
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

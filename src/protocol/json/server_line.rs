@@ -5,13 +5,13 @@ use bytes::{BufMut, BytesMut};
 use serde::Serialize;
 
 use super::put;
-use crate::domain::id::Index;
+use quorate_model::id::Index;
 
-use crate::protocol::handshake::{Refused, Welcome};
-use crate::protocol::read::requests::SessionCall;
-use crate::protocol::read::{Answer, ReadReply};
-use crate::protocol::server_message::{Acknowledged, Acknowledgement, Reply};
-use crate::protocol::{ErrorCode, ServerMessage};
+use crate::handshake::{Refused, Welcome};
+use crate::read::requests::SessionCall;
+use crate::read::{Answer, ReadReply};
+use crate::server_message::{Acknowledged, Acknowledgement, Reply};
+use crate::{ErrorCode, ServerMessage};
 
 /// A message by its name.
 #[derive(Serialize)]

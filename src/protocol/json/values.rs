@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use super::fields::TypeName;
 use super::put_text;
-use crate::protocol::topic::WireValue;
+use crate::topic::WireValue;
 
 /// Numbers of the topic types, as [`TypeName`] names them.
 const STRING: u8 = 1;
@@ -153,20 +153,17 @@ impl Serialize for BareValue<'_> {
 }
 
 /// A field that holds JSON text, which is embedded as JSON and not as a string.
-pub(in crate::protocol) mod inline {
+pub(crate) mod inline {
     use super::{
         BareValue, Bytes, Deserialize, Deserializer, JSON, RawValue, Serialize, Serializer,
         json_bytes,
     };
 
-    pub(in crate::protocol) fn serialize<S: Serializer>(
-        text: &Bytes,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(text: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
         BareValue(JSON, Some(text)).serialize(serializer)
     }
 
-    pub(in crate::protocol) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Bytes, D::Error> {
         <&RawValue>::deserialize(deserializer).map(json_bytes)

@@ -6,9 +6,9 @@ use std::fmt;
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::SessionId;
-use crate::domain::limits::{PROPERTIES_MAX, ROLES_MAX};
-use crate::protocol::codec::cbor;
+use crate::codec::cbor;
+use quorate_model::id::SessionId;
+use quorate_model::limits::{PROPERTIES_MAX, ROLES_MAX};
 
 /// Which handler asks for credentials, and how long it waits.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -31,7 +31,7 @@ pub struct CredentialsWait {
 pub struct ShownCredentials {
     /// Random; the verdict names it.
     #[n(0)]
-    #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::fields::digits"))]
+    #[cfg_attr(feature = "server", serde(with = "crate::json::fields::digits"))]
     pub id: u64,
     /// Empty: the client is anonymous.
     #[cbor(n(1), default)]
@@ -62,7 +62,7 @@ pub struct CredentialsDecision {
     pub handler: String,
     /// The `id` of the credentials that were checked.
     #[n(1)]
-    #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::fields::digits"))]
+    #[cfg_attr(feature = "server", serde(with = "crate::json::fields::digits"))]
     pub id: u64,
     /// The handler's verdict.
     #[n(2)]

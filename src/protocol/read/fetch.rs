@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Index, TopicId};
-use crate::protocol::codec::cbor::{self, blob_option};
-use crate::protocol::topic::WireSpecification;
+use crate::codec::cbor::{self, blob_option};
+use crate::topic::WireSpecification;
+use quorate_model::id::{Index, TopicId};
 
 /// Topic types that a fetch may list.
 const TYPES_MAX: usize = 32;
@@ -30,7 +30,7 @@ pub struct Fetch {
     #[cbor(n(3), default, decode_with = "cbor::list::<_, _, TYPES_MAX>")]
     #[cfg_attr(
         feature = "server",
-        serde(default, deserialize_with = "crate::protocol::json::fields::topic_types")
+        serde(default, deserialize_with = "crate::json::fields::topic_types")
     )]
     pub topic_types: Vec<u8>,
     /// `None` fetches no values, and `Some(0)` values of any type. The number of a type fetches values,
@@ -38,7 +38,7 @@ pub struct Fetch {
     #[n(4)]
     #[cfg_attr(
         feature = "server",
-        serde(default, deserialize_with = "crate::protocol::json::fields::optional_topic_type")
+        serde(default, deserialize_with = "crate::json::fields::optional_topic_type")
     )]
     pub values: Option<u8>,
     /// Whether to fetch the topics' properties.

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Index, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::protocol::codec::cbor::{self, blob_option};
+use crate::codec::cbor::{self, blob_option};
+use quorate_model::id::{Index, TopicId};
+use quorate_model::topic::headers::Headers;
 
 /// Values that one page of a history may have.
 pub const HISTORY_VALUES_MAX: usize = 1_000;
@@ -65,6 +65,15 @@ pub struct UpdatePage {
     pub purged_before: Option<Index>,
 }
 
+impl UpdatePage {
+    /// For nodes: a last page of a complete history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(topic: TopicId, topic_type: u8, values: Vec<PastUpdate>) -> Self {
+        Self { topic, topic_type, values, next: None, purged_before: None }
+    }
+}
+
 /// A value that a topic has had, and its headers.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
@@ -81,11 +90,24 @@ pub struct PastUpdate {
     pub value: Option<Bytes>,
     /// A CBOR map, if the value has headers.
     #[cbor(n(3), with = "blob_option", has_nil)]
-    pub(crate) headers: Option<Bytes>,
+    #[doc(hidden)]
+    pub headers: Option<Bytes>,
 }
 
 impl PastUpdate {
-    /// The headers that the publisher sent with the value. Nodes of release 504c78ec report none.
+    /// For nodes. `headers` is a CBOR map.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(
+        index: Index,
+        wall_time_ms: u64,
+        value: Option<Bytes>,
+        headers: Option<Bytes>,
+    ) -> Self {
+        Self { index, wall_time_ms, value, headers }
+    }
+
+    /// The headers that the publisher sent with the value. Nodes of feature level 5 report none.
     #[must_use]
     pub fn headers(&self) -> Headers {
         self.headers.as_deref().and_then(|map| Headers::from_bytes(map).ok()).unwrap_or_default()

@@ -2,9 +2,9 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Index, SessionId};
-use crate::protocol::codec::later_values::growing;
-use crate::protocol::command::LockScope;
+use crate::codec::later_values::growing;
+use crate::command::LockScope;
+use quorate_model::id::{Index, SessionId};
 
 /// Which lock, and how long to wait for it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

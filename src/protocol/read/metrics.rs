@@ -2,9 +2,9 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::Index;
-use crate::domain::limits::COLLECTOR_PROPERTIES_MAX;
-use crate::protocol::codec::cbor;
+use crate::codec::cbor;
+use quorate_model::id::Index;
+use quorate_model::limits::COLLECTOR_PROPERTIES_MAX;
 
 /// The definition of a metric collector.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -15,7 +15,7 @@ pub struct MetricCollector {
     #[n(0)]
     pub counted: Counted,
     /// Limit of groups; sessions or topics of further groups are not counted. `None` means
-    /// [`COLLECTOR_GROUPS`](crate::domain::limits::COLLECTOR_GROUPS).
+    /// [`COLLECTOR_GROUPS`](quorate_model::limits::COLLECTOR_GROUPS).
     #[n(1)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub groups_max: Option<u32>,
@@ -166,7 +166,7 @@ pub struct NodeMetrics {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct MissingMetrics {
-    /// An [`ErrorCode`](crate::protocol::ErrorCode)'s number.
+    /// An [`ErrorCode`](crate::ErrorCode)'s number.
     #[n(0)]
     pub code: u16,
     /// Explanation for people.

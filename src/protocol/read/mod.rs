@@ -47,8 +47,8 @@ use super::codec::cbor::{self, blob};
 use super::codec::later_values::{known_items, known_option};
 use super::handshake::Credentials;
 use super::topic::WireValue;
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::limits::{COLLECTORS_MAX, MEMBERS_MAX};
+use quorate_model::id::{Index, Position, SessionId};
+use quorate_model::limits::{COLLECTORS_MAX, MEMBERS_MAX};
 
 /// One read.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -234,17 +234,11 @@ pub struct ReadReply {
     pub index: Index,
     /// Milliseconds since the node last confirmed that it was current; 0 for `linearizable`.
     #[cbor(n(1), default)]
-    #[cfg_attr(
-        feature = "server",
-        serde(skip_serializing_if = "crate::protocol::json::fields::is_default")
-    )]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "crate::json::fields::is_default"))]
     pub age_ms: u64,
     /// The node had no quorum when it answered.
     #[cbor(n(2), default)]
-    #[cfg_attr(
-        feature = "server",
-        serde(skip_serializing_if = "crate::protocol::json::fields::is_default")
-    )]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "crate::json::fields::is_default"))]
     pub stale: bool,
     /// The result of the query.
     #[n(3)]
@@ -286,7 +280,7 @@ pub enum Answer {
     ClusterStatus {
         /// UTF-8.
         #[cbor(n(0), with = "blob")]
-        #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::values::inline"))]
+        #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]
         json: Bytes,
     },
     /// The read was refused.

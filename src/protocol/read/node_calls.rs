@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::authentication::{CredentialsVerdict, HandlerCall};
 use super::metrics::{MetricsCall, NodeMetrics};
 use super::requests::{CallOutcome, ForwardedCall};
-use crate::protocol::DecodeError;
-use crate::protocol::codec::cbor;
+use crate::DecodeError;
+use crate::codec::cbor;
 
 macro_rules! as_cbor {
     ($($name:ident),+) => {

@@ -2,10 +2,10 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Lineage, Position};
-use crate::domain::limits::REMOTE_ADDRESSES_MAX;
-use crate::protocol::codec::cbor;
-use crate::protocol::codec::later_values::{Growing, growing};
+use crate::codec::cbor;
+use crate::codec::later_values::{Growing, growing};
+use quorate_model::id::{Lineage, Position};
+use quorate_model::limits::REMOTE_ADDRESSES_MAX;
 
 /// Limit of remote servers in one answer.
 pub const REMOTES_LISTED_MAX: usize = 16;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Index, SessionId};
-use crate::domain::limits::{PROPERTIES_MAX, RECIPIENTS_MAX};
-use crate::protocol::codec::cbor;
-use crate::protocol::topic::WireValue;
+use crate::codec::cbor;
+use crate::topic::WireValue;
+use quorate_model::id::{Index, SessionId};
+use quorate_model::limits::{PROPERTIES_MAX, RECIPIENTS_MAX};
 
 /// Limit of handlers in one answer.
 pub const HANDLERS_LISTED_MAX: usize = 256;

@@ -2,8 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::Index;
-use crate::protocol::codec::cbor;
+use crate::codec::cbor;
+use quorate_model::id::Index;
 
 /// Limit of records of the audit trail in one answer.
 pub const AUDIT_EVENTS_MAX: usize = 256;
@@ -17,7 +17,7 @@ pub const REVISIONS_LISTED_MAX: usize = 100;
 pub struct SecurityChange {
     /// A random identifier, so that a change that is sent again is applied only once.
     #[n(0)]
-    #[cfg_attr(feature = "server", serde(with = "crate::protocol::json::fields::digits"))]
+    #[cfg_attr(feature = "server", serde(with = "crate::json::fields::digits"))]
     pub id: u64,
     /// In the language of `docs/security.md`.
     #[n(1)]

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
-use crate::domain::limits::SERIES_PAGE_EVENTS_MAX;
-use crate::domain::topic::series::range::SeriesQuery;
-use crate::protocol::codec::cbor::{self, blob_option};
+use crate::codec::cbor::{self, blob_option};
+use quorate_model::limits::SERIES_PAGE_EVENTS_MAX;
+use quorate_model::topic::series::range::SeriesQuery;
 
 /// Which events of a time series to read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]

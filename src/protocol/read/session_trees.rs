@@ -2,8 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::limits;
-use crate::protocol::codec::cbor;
+use crate::codec::cbor;
+use quorate_model::limits;
 
 /// Limit of mappings in one answer.
 pub const MAPPINGS_LISTED_MAX: usize = limits::BRANCH_MAPPINGS_MAX;

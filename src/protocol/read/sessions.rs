@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::{Index, Position, SessionId};
-use crate::protocol::codec::cbor;
-use crate::protocol::codec::later_values::{Growing, growing};
+use crate::codec::cbor;
+use crate::codec::later_values::{Growing, growing};
+use quorate_model::id::{Index, Position, SessionId};
 
 /// Limit of sessions in one answer.
 pub const SESSIONS_MAX: usize = 256;
@@ -69,7 +69,7 @@ pub struct SessionInfo {
     #[cbor(
         n(4),
         default,
-        decode_with = "cbor::texts::<_, { 2 * crate::domain::limits::PROPERTIES_MAX }>"
+        decode_with = "cbor::texts::<_, { 2 * quorate_model::limits::PROPERTIES_MAX }>"
     )]
     pub properties: BTreeMap<String, String>,
     /// The node that serves it.
@@ -161,7 +161,7 @@ pub enum SessionChanged {
     /// Its roles or properties were changed.
     #[n(4)]
     Changed(#[n(0)] FormerProperties),
-    /// It has ended, with the [`ErrorCode`](crate::protocol::ErrorCode) of this number; 0: its client closed it.
+    /// It has ended, with the [`ErrorCode`](crate::ErrorCode) of this number; 0: its client closed it.
     #[n(5)]
     Closed(#[n(0)] u16),
 }
@@ -184,14 +184,14 @@ pub struct FormerProperties {
     #[cbor(
         n(0),
         default,
-        decode_with = "cbor::texts::<_, { 2 * crate::domain::limits::PROPERTIES_MAX }>"
+        decode_with = "cbor::texts::<_, { 2 * quorate_model::limits::PROPERTIES_MAX }>"
     )]
     pub values: BTreeMap<String, String>,
     /// Keys of the properties that are new.
     #[cbor(
         n(1),
         default,
-        decode_with = "cbor::list::<_, _, { crate::domain::limits::PROPERTIES_MAX }>"
+        decode_with = "cbor::list::<_, _, { quorate_model::limits::PROPERTIES_MAX }>"
     )]
     pub new: Vec<String>,
     /// The former roles, changed or not.

@@ -2,9 +2,9 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::domain::id::Index;
-use crate::protocol::codec::cbor;
-use crate::protocol::codec::later_values::{Growing, growing};
+use crate::codec::cbor;
+use crate::codec::later_values::{Growing, growing};
+use quorate_model::id::Index;
 
 /// Limit of views in one answer.
 pub const VIEWS_LISTED_MAX: usize = 64;

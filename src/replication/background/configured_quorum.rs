@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster::Peers;
-use crate::domain::id::NodeId;
+use quorate_domain::id::NodeId;
 
 /// The gate as one node has it.
 #[derive(Debug)]
-pub(in crate::replication) struct QuorumGate {
+pub(crate) struct QuorumGate {
     peers: Peers,
     /// Live voters without which this node serves nothing as a leader.
     wanted: Option<usize>,
@@ -20,7 +20,7 @@ pub(in crate::replication) struct QuorumGate {
 
 impl QuorumGate {
     /// Publishes what the settings want.
-    pub(in crate::replication) fn new(peers: Peers, wanted: Option<usize>) -> Self {
+    pub(crate) fn new(peers: Peers, wanted: Option<usize>) -> Self {
         peers.mesh().change_hello(|hello| hello.quorum = wanted.map(|wanted| wanted as u64));
         Self { peers, wanted, is_closed: AtomicBool::new(false) }
     }

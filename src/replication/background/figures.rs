@@ -3,14 +3,14 @@
 use openraft::async_runtime::WatchReceiver;
 
 use crate::cluster::RosterEntry;
+use crate::core::Core;
 use crate::replica::LogHealth;
-use crate::replication::core::Core;
-use crate::replication::status::{NodeState, Role};
-use crate::telemetry::metrics::{self, Figures};
+use crate::status::{NodeState, Role};
+use quorate_runtime::telemetry::metrics::{self, Figures};
 
 impl Core {
     /// Publishes the current values.
-    pub(in crate::replication) fn publish_figures(&self) {
+    pub(crate) fn publish_figures(&self) {
         let report = self.rpc_server.report();
         let term = self.raft.metrics().borrow_watched().current_term;
         let (unanswered, unanswered_bytes) = self.replica.pending.in_flight();

@@ -5,18 +5,18 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::cluster::{Peers, RosterEntry};
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::state_store::Raft;
-use crate::supervisor::StopSignal;
+use crate::consensus::pace::Pace;
+use crate::consensus::state_store::Raft;
+use quorate_runtime::supervisor::StopSignal;
 
 /// The task.
 #[derive(Debug)]
-pub(in crate::replication) struct PaceKeeper {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) pace: Pace,
+pub(crate) struct PaceKeeper {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Peers,
+    pub(crate) pace: Pace,
     /// Between two heartbeats by the settings.
-    pub(in crate::replication) heartbeat: Duration,
+    pub(crate) heartbeat: Duration,
 }
 
 /// What the engine knows of the present term.
@@ -44,7 +44,7 @@ impl Led {
 
 impl PaceKeeper {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         let mut tick = tokio::time::interval(self.heartbeat);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut led = Led::default();

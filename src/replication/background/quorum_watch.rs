@@ -14,22 +14,22 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::{Clock, milliseconds};
+use crate::background::configured_quorum::QuorumGate;
 use crate::cluster::Peers;
-use crate::replication::background::configured_quorum::QuorumGate;
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::members::contacts::silences;
-use crate::replication::status::Quorum;
-use crate::supervisor::StopSignal;
-use crate::telemetry::event;
+use crate::consensus::pace::Pace;
+use crate::consensus::state_store::Raft;
+use crate::members::contacts::silences;
+use crate::status::Quorum;
+use quorate_runtime::clock::{Clock, milliseconds};
+use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::telemetry::event;
 
 /// Interval at which the signs are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// When a leader's message was last accepted, as recorded by the lanes; clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct LeaderContact {
+pub(crate) struct LeaderContact {
     clock: Clock,
     started: Instant,
     /// Milliseconds from the start to the newest contact, plus one; zero before the first.
@@ -37,12 +37,12 @@ pub(in crate::replication) struct LeaderContact {
 }
 
 impl LeaderContact {
-    pub(in crate::replication) fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         Self { clock, started: clock.now(), last_seen_ms: Arc::default() }
     }
 
     /// Records that a leader's message was accepted just now.
-    pub(in crate::replication) fn record(&self) {
+    pub(crate) fn record(&self) {
         let now_ms = milliseconds(self.clock.since(self.started));
         self.last_seen_ms.fetch_max(now_ms + 1, Ordering::Relaxed);
     }
@@ -55,7 +55,7 @@ impl LeaderContact {
 
 /// Whether the node is quorate; clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct QuorumView {
+pub(crate) struct QuorumView {
     quorum: Arc<watch::Sender<Quorum>>,
     sight: Arc<Mutex<Sight>>,
 }
@@ -93,23 +93,23 @@ impl Sight {
 }
 
 impl QuorumView {
-    pub(in crate::replication) fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         Self {
             quorum: Arc::new(watch::Sender::new(Quorum::NotYet)),
             sight: Arc::new(Mutex::new(Sight::new(clock.now()))),
         }
     }
 
-    pub(in crate::replication) fn subscribe(&self) -> watch::Receiver<Quorum> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Quorum> {
         self.quorum.subscribe()
     }
 
-    pub(in crate::replication) fn is_quorate(&self) -> bool {
+    pub(crate) fn is_quorate(&self) -> bool {
         self.quorum.borrow().is_quorate()
     }
 
     /// How long this node has been quorate since it started, up to `now`: the source of log time.
-    pub(in crate::replication) fn quorate(&self, now: Instant) -> Duration {
+    pub(crate) fn quorate(&self, now: Instant) -> Duration {
         self.sight().quorate(now)
     }
 
@@ -120,24 +120,24 @@ impl QuorumView {
 
 /// The task that checks for a quorum.
 #[derive(Debug)]
-pub(in crate::replication) struct QuorumWatch {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) contact: LeaderContact,
-    pub(in crate::replication) view: QuorumView,
-    pub(in crate::replication) clock: Clock,
+pub(crate) struct QuorumWatch {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Peers,
+    pub(crate) contact: LeaderContact,
+    pub(crate) view: QuorumView,
+    pub(crate) clock: Clock,
     /// The leader's lease: the longest election timeout.
-    pub(in crate::replication) lease: Duration,
+    pub(crate) lease: Duration,
     /// Without a sign for this long the quorum is lost.
-    pub(in crate::replication) patience: Duration,
-    pub(in crate::replication) gate: QuorumGate,
+    pub(crate) patience: Duration,
+    pub(crate) gate: QuorumGate,
     /// How much longer both take on this network.
-    pub(in crate::replication) pace: Pace,
+    pub(crate) pace: Pace,
 }
 
 impl QuorumWatch {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A node that stops leading has not had contact with the next leader yet: its last sign

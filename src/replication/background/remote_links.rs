@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::protocol::read::remotes::Link;
+use quorate_protocol::read::remotes::Link;
 
 /// The links to remote servers that this node runs, by name; clones share them. The leader runs them all.
 #[derive(Debug, Clone, Default)]

@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 
-use crate::clock::Clock;
+use crate::repair::online_repair::LogRepairer;
 use crate::replica::snapshots::log_quarantined;
-use crate::replication::repair::online_repair::LogRepairer;
-use crate::supervisor::{StopSignal, Supervisor};
-use crate::telemetry::{event, metrics};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Bytes read in a second, on average: little beside what a disk can do.
 const BYTES_PER_S: u64 = 32 << 20;
@@ -20,18 +20,18 @@ const FIRST_AFTER: Duration = Duration::from_secs(600);
 
 /// The task that searches.
 #[derive(Debug)]
-pub(in crate::replication) struct Scrubber {
-    pub(in crate::replication) log: Log,
-    pub(in crate::replication) catalogue: Arc<Catalogue>,
-    pub(in crate::replication) repairer: LogRepairer,
-    pub(in crate::replication) interval: Duration,
-    pub(in crate::replication) clock: Clock,
-    pub(in crate::replication) supervisor: Supervisor,
+pub(crate) struct Scrubber {
+    pub(crate) log: Log,
+    pub(crate) catalogue: Arc<Catalogue>,
+    pub(crate) repairer: LogRepairer,
+    pub(crate) interval: Duration,
+    pub(crate) clock: Clock,
+    pub(crate) supervisor: Supervisor,
 }
 
 impl Scrubber {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         metrics::scrubbed(0);
         let searching = async {
             tokio::time::sleep(self.interval.min(FIRST_AFTER)).await;

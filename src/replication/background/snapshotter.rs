@@ -17,17 +17,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::cluster::Peers;
-use crate::domain::id::NodeId;
+use crate::consensus::raft_types::{LogId, Types};
+use crate::consensus::state_store::Raft;
 use crate::replica::Replica;
 use crate::replica::replay::journal_reader::History;
 use crate::replica::retention::log_bytes_after;
 use crate::replica::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
-use crate::replication::consensus::raft_types::{LogId, Types};
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::status::NodeState;
-use crate::supervisor::{StopSignal, Supervisor};
-use crate::telemetry::repeated::Repeated;
-use crate::telemetry::{event, metrics};
+use crate::status::NodeState;
+use quorate_domain::id::NodeId;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::telemetry::repeated::Repeated;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Interval at which the size of the quarantine is checked.
 const QUARANTINE_EVERY: Duration = Duration::from_secs(60);
@@ -59,16 +59,16 @@ struct Unreported {
 
 /// The task that takes snapshots and purges.
 #[derive(Debug)]
-pub(in crate::replication) struct Snapshotter {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) disk: Arc<dyn Disk>,
-    pub(in crate::replication) dir: PathBuf,
-    pub(in crate::replication) upkeep: Upkeep,
-    pub(in crate::replication) history: History,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) supervisor: Supervisor,
-    pub(in crate::replication) state: watch::Receiver<NodeState>,
+pub(crate) struct Snapshotter {
+    pub(crate) raft: Raft,
+    pub(crate) replica: Replica,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+    pub(crate) upkeep: Upkeep,
+    pub(crate) history: History,
+    pub(crate) peers: Peers,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) state: watch::Receiver<NodeState>,
 }
 
 impl Requested {
@@ -81,7 +81,7 @@ impl Requested {
 
 impl Snapshotter {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         let mut requested = Requested::default();
         let mut unreported = Unreported::default();
         let mut newest_before = None;
@@ -267,7 +267,7 @@ mod tests {
     use quorate_storage::snapshot::SnapshotId;
 
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[test]
     fn a_member_that_receives_a_snapshot_needs_the_log_after_it_until_it_has_caught_up() {

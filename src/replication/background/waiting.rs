@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::telemetry::event;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 
 /// A shorter wait is not logged.
 const LOGGED_AFTER: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ impl Waiting {
 
     /// Records what is being waited for, or that nothing is. Each reason is logged once, at most
     /// one a second.
-    pub(in crate::replication) fn set(&self, clock: Clock, reason: Option<String>) {
+    pub(crate) fn set(&self, clock: Clock, reason: Option<String>) {
         let now = clock.now();
         let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(reason) = reason else {

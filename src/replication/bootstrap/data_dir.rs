@@ -29,35 +29,35 @@ use quorate_storage::identity::IdentityFile;
 use quorate_storage::snapshot::Owner;
 use quorate_storage::{Disk, Identity};
 
-use crate::domain::id::NodeId;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::EARLIER_MAX;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::error::StartError;
 use crate::replica::Retention;
 use crate::replica::storage::{StorageOptions, Vote};
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::error::StartError;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::EARLIER_MAX;
 
 /// Random bits at the end of an incarnation.
 const RANDOM_BITS: u32 = 24;
 
 /// Draws random bytes from the operating system.
-pub(in crate::replication) fn random<const N: usize>() -> Result<[u8; N], StartError> {
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], StartError> {
     let mut bytes = [0; N];
-    crate::entropy::fill(&mut bytes)?;
+    quorate_runtime::entropy::fill(&mut bytes)?;
     Ok(bytes)
 }
 
 /// A random number.
-pub(in crate::replication) fn random_number() -> Result<u64, StartError> {
+pub(crate) fn random_number() -> Result<u64, StartError> {
     random::<8>().map(u64::from_le_bytes)
 }
 
 /// The open directory.
 #[derive(Debug)]
-pub(in crate::replication) struct Directory {
-    pub(in crate::replication) disk: Arc<dyn Disk>,
-    pub(in crate::replication) dir: PathBuf,
+pub(crate) struct Directory {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
     file: IdentityFile,
     identity: Identity,
     phase: BootstrapPhase,
@@ -69,10 +69,7 @@ pub(in crate::replication) struct Directory {
 
 impl Directory {
     /// Opens or creates the directory, and counts a start.
-    pub(in crate::replication) fn open(
-        disk: Arc<dyn Disk>,
-        dir: PathBuf,
-    ) -> Result<Self, StartError> {
+    pub(crate) fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> Result<Self, StartError> {
         let (file, found) = IdentityFile::open(Arc::clone(&disk), &dir)?;
         let mut directory = if let Some(identity) = found {
             let mut extra = identity.extra.clone();
@@ -123,7 +120,7 @@ impl Directory {
     }
 
     /// Stores a phase; durable when this returns. `own` is this node's name.
-    pub(in crate::replication) fn store_phase(
+    pub(crate) fn store_phase(
         &mut self,
         phase: BootstrapPhase,
         own: &NodeName,
@@ -143,7 +140,7 @@ impl Directory {
     }
 
     /// How the log and the snapshots of a member are opened.
-    pub(in crate::replication) fn storage_options(
+    pub(crate) fn storage_options(
         &self,
         retention: &Retention,
     ) -> Result<StorageOptions, StartError> {
@@ -160,7 +157,7 @@ impl Directory {
     }
 
     /// Whether another voter relies on this member's newest vote.
-    pub(in crate::replication) fn vote(&self) -> Vote {
+    pub(crate) fn vote(&self) -> Vote {
         let BootstrapPhase::Formed { roster, .. } = &self.phase else { return Vote::Counts };
         let own = NodeId(self.identity.node_id);
         let never_votes =
@@ -174,7 +171,7 @@ impl Directory {
     /// Stores that this run has been part of a quorum; durable when this returns. Must happen
     /// before the peers are informed: a run that they remember and the directory does not would be
     /// refused at the next start.
-    pub(in crate::replication) fn count(&mut self) -> Result<(), StartError> {
+    pub(crate) fn count(&mut self) -> Result<(), StartError> {
         self.store(self.phase.clone(), true)
     }
 
@@ -190,35 +187,35 @@ impl Directory {
     }
 
     /// Whether this run counts.
-    pub(in crate::replication) fn counts(&self) -> bool {
+    pub(crate) fn counts(&self) -> bool {
         self.counts
     }
 
-    pub(in crate::replication) fn phase(&self) -> &BootstrapPhase {
+    pub(crate) fn phase(&self) -> &BootstrapPhase {
         &self.phase
     }
 
     /// Whether a formed cluster knows this directory as that node's.
-    pub(in crate::replication) fn is_of(&self, name: &NodeName) -> bool {
+    pub(crate) fn is_of(&self, name: &NodeName) -> bool {
         let BootstrapPhase::Formed { roster, .. } = &self.phase else { return false };
         roster.member(name).is_some_and(|member| member.nonce == self.nonce())
     }
 
-    pub(in crate::replication) fn nonce(&self) -> u64 {
+    pub(crate) fn nonce(&self) -> u64 {
         self.identity.nonce
     }
 
-    pub(in crate::replication) fn incarnation(&self) -> u64 {
+    pub(crate) fn incarnation(&self) -> u64 {
         self.identity.incarnation
     }
 
     /// The incarnations before this one that count, oldest first, as far as they are kept.
-    pub(in crate::replication) fn earlier(&self) -> &[u64] {
+    pub(crate) fn earlier(&self) -> &[u64] {
         &self.earlier
     }
 
     /// The stateless-reset keys of the peer port and of the client port.
-    pub(in crate::replication) fn reset_keys(&self) -> ([u8; 32], [u8; 32]) {
+    pub(crate) fn reset_keys(&self) -> ([u8; 32], [u8; 32]) {
         let (mut peer, mut client) = ([0; 32], [0; 32]);
         let (first, second) = self.identity.stateless_reset_key.split_at(32);
         peer.copy_from_slice(first);
@@ -246,9 +243,9 @@ mod tests {
 
     use super::*;
     use crate::cluster::{Roster, RosterEntry};
-    use crate::domain::id::{ClusterId, Lineage};
-    use crate::protocol::peer_message::Hello;
-    use crate::replication::repair::accept_loss::members;
+    use crate::repair::accept_loss::members;
+    use quorate_domain::id::{ClusterId, Lineage};
+    use quorate_protocol::peer_message::Hello;
 
     #[test]
     fn identity_and_phase_survive_and_incarnations_rise() {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use quorate_storage::Log;
 use tokio::sync::watch;
 
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::run::change_extension;
 use crate::cluster::{Roster, RosterView};
-use crate::domain::node::name::NodeName;
+use crate::error::StartError;
 use crate::peer::Mesh;
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::run::change_extension;
-use crate::replication::error::StartError;
-use crate::replication::status::Quorum;
-use crate::supervisor::{StopSignal, Supervisor};
+use crate::status::Quorum;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
 
 /// Interval at which the progress of the run is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -28,13 +28,13 @@ const ROSTER_INTERVAL: Duration = Duration::from_millis(500);
 /// of a quorum. From then on, and not before, it is the run that the peers know of this directory.
 /// The members are stored whenever they change: the next start finds the cluster by them.
 #[derive(Debug)]
-pub(in crate::replication) struct DirectoryNotes {
-    pub(in crate::replication) directory: Directory,
-    pub(in crate::replication) own: NodeName,
-    pub(in crate::replication) log: Log,
-    pub(in crate::replication) quorum: watch::Receiver<Quorum>,
-    pub(in crate::replication) roster: RosterView,
-    pub(in crate::replication) supervisor: Supervisor,
+pub(crate) struct DirectoryNotes {
+    pub(crate) directory: Directory,
+    pub(crate) own: NodeName,
+    pub(crate) log: Log,
+    pub(crate) quorum: watch::Receiver<Quorum>,
+    pub(crate) roster: RosterView,
+    pub(crate) supervisor: Supervisor,
 }
 
 /// What is to be stored.
@@ -46,11 +46,7 @@ struct Due {
 
 impl DirectoryNotes {
     /// Runs until `stop`. `changed` is called after each change of what is stored.
-    pub(in crate::replication) async fn run(
-        mut self,
-        changed: impl Fn(&Directory),
-        mut stop: StopSignal,
-    ) {
+    pub(crate) async fn run(mut self, changed: impl Fn(&Directory), mut stop: StopSignal) {
         loop {
             let interval = if self.is_complete() { ROSTER_INTERVAL } else { POLL_INTERVAL };
             // Checked once more at the end: what was acknowledged in this run counts.
@@ -107,7 +103,7 @@ fn store(directory: &mut Directory, due: Due, own: &NodeName) -> Result<(), Star
 }
 
 /// Informs the peers of what is stored.
-pub(in crate::replication) fn publish(mesh: &Mesh, directory: &Directory) {
+pub(crate) fn publish(mesh: &Mesh, directory: &Directory) {
     let counts = directory.counts();
     mesh.change_hello(|hello| hello.provisional &= !counts);
     change_extension(mesh, |extension| extension.phase = directory.phase().clone());
@@ -120,8 +116,8 @@ mod tests {
 
     use super::*;
     use crate::cluster::RosterEntry;
-    use crate::domain::id::{ClusterId, Lineage, NodeId};
-    use crate::domain::node::members::MemberRole;
+    use quorate_domain::id::{ClusterId, Lineage, NodeId};
+    use quorate_domain::node::members::MemberRole;
 
     /// A founder that has voted for another and is killed before it receives that leader's first
     /// entry.

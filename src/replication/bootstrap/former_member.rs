@@ -20,17 +20,17 @@ use quorate_storage::Disk;
 use quorate_storage::disk::{Folder, OpenMode};
 use tokio::sync::mpsc;
 
-use crate::clock::Clock;
-use crate::domain::id::NodeId;
-use crate::domain::node::name::NodeName;
+use crate::background::waiting::Waiting;
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::error::StartError;
+use crate::members::peer_rpc;
 use crate::peer::IncomingStream;
-use crate::replication::background::waiting::Waiting;
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::error::StartError;
-use crate::replication::members::peer_rpc;
-use crate::replication::repair::log_repair::Repair;
-use crate::replication::status::NodeState;
+use crate::repair::log_repair::Repair;
+use crate::status::NodeState;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
 
 const FILE: &str = "former";
 /// How long a member may take to say whether it serves, and the pause before all are asked again.
@@ -39,18 +39,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// With fewer voters the others are no quorum without this one.
 const VOTERS_MIN: usize = 3;
 /// Bytes of the file, and of the same in a request.
-pub(in crate::replication) const BYTES: usize = 16;
+pub(crate) const BYTES: usize = 16;
 
 /// The member that a node was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) struct FormerMember {
-    pub(in crate::replication) node: NodeId,
+pub(crate) struct FormerMember {
+    pub(crate) node: NodeId,
     /// Identifies its directory.
-    pub(in crate::replication) nonce: u64,
+    pub(crate) nonce: u64,
 }
 
 impl FormerMember {
-    pub(in crate::replication) fn encode(self) -> [u8; BYTES] {
+    pub(crate) fn encode(self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         let (node, nonce) = bytes.split_at_mut(BYTES / 2);
         node.copy_from_slice(&self.node.0.to_le_bytes());
@@ -59,13 +59,13 @@ impl FormerMember {
     }
 
     /// `None` unless it has the right length. A wrong content proves nothing to the members.
-    pub(in crate::replication) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         (bytes.len() == BYTES)
             .then(|| Self { node: NodeId(bytes.get_u64_le()), nonce: bytes.get_u64_le() })
     }
 
     /// What an earlier start has stored.
-    pub(in crate::replication) fn read(disk: &Arc<dyn Disk>, dir: &Path) -> Option<Self> {
+    pub(crate) fn read(disk: &Arc<dyn Disk>, dir: &Path) -> Option<Self> {
         let folder = Folder::existing(Arc::clone(disk), dir);
         let file = folder.file_if_there(FILE, OpenMode::Read).ok()??;
         Self::decode(&file.read_up_to(BYTES + 1).ok()?)
@@ -73,7 +73,7 @@ impl FormerMember {
 
     /// Stores which member the directory belongs to. `None` if it does not say so, or if there are no other
     /// members that the node could join.
-    pub(in crate::replication) fn store(
+    pub(crate) fn store(
         disk: &Arc<dyn Disk>,
         dir: &Path,
         name: &NodeName,
@@ -95,7 +95,7 @@ impl FormerMember {
 /// Waits until the other members serve without this node, whose storage cannot be used for this reason; false at
 /// once if they cannot be a quorum. `lease`: for how long a member may still claim a quorum that it has lost.
 /// Meanwhile this node gives them what is intact of its log.
-pub(in crate::replication) async fn others_serve(
+pub(crate) async fn others_serve(
     repair: &Repair,
     streams: &mut mpsc::Receiver<IncomingStream>,
     reason: &StartError,

@@ -3,7 +3,7 @@
 use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 
-use crate::replication::bootstrap::data_dir::random;
+use crate::bootstrap::data_dir::random;
 
 /// The argon2id hash of a password as a PHC string; `None` without random bytes.
 #[must_use]
@@ -11,14 +11,14 @@ pub fn hash_password(password: &str) -> Option<String> {
     hash_at(password, Params::default())
 }
 
-pub(in crate::replication) fn hash_at(password: &str, cost: Params) -> Option<String> {
+pub(crate) fn hash_at(password: &str, cost: Params) -> Option<String> {
     let salt = SaltString::encode_b64(&random::<16>().ok()?).ok()?;
     let argon2 = Argon2::new(Algorithm::default(), Version::default(), cost);
     argon2.hash_password(password.as_bytes(), &salt).ok().map(|hash| hash.to_string())
 }
 
 /// 128 random bits as text, usable as a password.
-pub(in crate::replication) fn random_text() -> Option<String> {
+pub(crate) fn random_text() -> Option<String> {
     let bits = random::<16>().ok()?;
     Some(SaltString::encode_b64(&bits).ok()?.as_str().to_owned())
 }

@@ -13,18 +13,18 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::cluster::{Roster, RosterEntry};
-use crate::domain::id::{ClusterId, Lineage, NodeId};
-use crate::domain::limits::MEMBERS_MAX;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
-use crate::replication::consensus::raft_codec::{CodecError, need, take_flag};
+use crate::consensus::raft_codec::{CodecError, need, take_flag};
+use quorate_domain::id::{ClusterId, Lineage, NodeId};
+use quorate_domain::limits::MEMBERS_MAX;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
 
 const VERSION: u8 = 2;
 const WITHOUT_ROLES: u8 = 1;
 
 /// Progress of a node in the bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) enum BootstrapPhase {
+pub(crate) enum BootstrapPhase {
     /// It belongs to no cluster.
     Empty,
     /// It requests pledges.
@@ -46,7 +46,7 @@ pub(in crate::replication) enum BootstrapPhase {
 }
 
 impl BootstrapPhase {
-    pub(in crate::replication) fn put(&self, buffer: &mut BytesMut) {
+    pub(crate) fn put(&self, buffer: &mut BytesMut) {
         buffer.put_u8(VERSION);
         match self {
             Self::Empty => buffer.put_u8(0),
@@ -67,7 +67,7 @@ impl BootstrapPhase {
         }
     }
 
-    pub(in crate::replication) fn take(buffer: &mut Bytes) -> Result<Self, CodecError> {
+    pub(crate) fn take(buffer: &mut Bytes) -> Result<Self, CodecError> {
         need(buffer, 2, "bootstrap phase")?;
         let version = buffer.get_u8();
         if !(WITHOUT_ROLES..=VERSION).contains(&version) {
@@ -90,7 +90,7 @@ impl BootstrapPhase {
     }
 
     /// Encodes the phase.
-    pub(in crate::replication) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut buffer = BytesMut::with_capacity(64);
         self.put(&mut buffer);
         buffer.freeze()

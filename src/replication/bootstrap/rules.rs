@@ -9,26 +9,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::{Roster, RosterEntry};
-use crate::domain::id::{ClusterId, Lineage, NodeId};
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
-use crate::replication::bootstrap::phase::BootstrapPhase;
+use quorate_domain::id::{ClusterId, Lineage, NodeId};
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
 
 /// Founders of one cluster.
 pub const FOUNDERS_MAX: usize = 7;
 
 /// What this node sees of a connected peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) struct Seen {
-    pub(in crate::replication) nonce: u64,
+pub(crate) struct Seen {
+    pub(crate) nonce: u64,
     /// The cluster that its hello names.
-    pub(in crate::replication) cluster: Option<ClusterId>,
-    pub(in crate::replication) phase: BootstrapPhase,
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) phase: BootstrapPhase,
     /// It waits for a cluster that it can join, and forms none.
-    pub(in crate::replication) joins: bool,
+    pub(crate) joins: bool,
     /// The nodes that it is connected to; `None` if it does not say.
-    pub(in crate::replication) links: Option<BTreeSet<NodeName>>,
+    pub(crate) links: Option<BTreeSet<NodeName>>,
 }
 
 impl Seen {
@@ -38,14 +38,14 @@ impl Seen {
 }
 
 /// The connected nodes that may form a cluster with this one.
-pub(in crate::replication) fn founders(
+pub(crate) fn founders(
     seen: &BTreeMap<NodeName, Seen>,
 ) -> impl Iterator<Item = (&NodeName, &Seen)> {
     seen.iter().filter(|(_, shown)| !shown.joins)
 }
 
 /// Connected founders without a connection to each other.
-pub(in crate::replication) fn missing_links(
+pub(crate) fn missing_links(
     seen: &BTreeMap<NodeName, Seen>,
 ) -> impl Iterator<Item = (&NodeName, &NodeName)> {
     founders(seen).flat_map(move |(one, shown)| {
@@ -58,7 +58,7 @@ pub(in crate::replication) fn missing_links(
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) enum Next {
+pub(crate) enum Next {
     /// Nothing, until the peers show something new.
     Wait,
     /// Store this phase, then publish it.
@@ -94,15 +94,15 @@ pub enum BootstrapFault {
 
 /// This node, as far as the rules need it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Own {
-    pub(in crate::replication) name: NodeName,
-    pub(in crate::replication) nonce: u64,
+pub(crate) struct Own {
+    pub(crate) name: NodeName,
+    pub(crate) nonce: u64,
     /// Number of founders; `None` for a node that only joins.
-    pub(in crate::replication) expect: Option<usize>,
+    pub(crate) expect: Option<usize>,
 }
 
 /// Decides the next step of a node that is not in a formed cluster. `draw` returns random numbers.
-pub(in crate::replication) fn decide(
+pub(crate) fn decide(
     own: &Own,
     phase: &BootstrapPhase,
     seen: &BTreeMap<NodeName, Seen>,

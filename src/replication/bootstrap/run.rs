@@ -9,23 +9,23 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::clock::Clock;
+use crate::background::waiting::Waiting;
+use crate::bootstrap::data_dir::{Directory, random};
+use crate::bootstrap::former_member::FormerMember;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::rules::{Next, Own, Seen, decide, founders, missing_links};
 use crate::cluster::list;
-use crate::domain::id::{ClusterId, NodeId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::name::NodeName;
+use crate::consensus::raft_codec::{CodecError, need, take_flag};
+use crate::error::StartError;
+use crate::members::join::{Applicant, ask_to_join};
 use crate::peer::{Mesh, MeshEvent, Peers, Refusal};
-use crate::protocol::peer_message::Hello;
-use crate::replication::background::waiting::Waiting;
-use crate::replication::bootstrap::data_dir::{Directory, random};
-use crate::replication::bootstrap::former_member::FormerMember;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::rules::{Next, Own, Seen, decide, founders, missing_links};
-use crate::replication::consensus::raft_codec::{CodecError, need, take_flag};
-use crate::replication::error::StartError;
-use crate::replication::members::join::{Applicant, ask_to_join};
-use crate::replication::settings::{Formation, Switches};
-use crate::telemetry::event;
+use crate::settings::{Formation, Switches};
+use quorate_domain::id::{ClusterId, NodeId};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 
 /// A name counts as taken when it has been refused for this long: a node whose directory was wiped
 /// is refused until the connections of its predecessor have timed out.
@@ -43,16 +43,16 @@ const VERSION_THAT_JOINS: u8 = 2;
 
 /// Replication's part of a hello: `version u8 · cut u8 · phase`. The version says whether it `joins`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) struct HelloExtension {
+pub(crate) struct HelloExtension {
     /// The end of this node's log was cut, and the missing entries have not been replaced.
-    pub(in crate::replication) cut: bool,
+    pub(crate) cut: bool,
     /// It forms no cluster, and waits for one that it can join: no peer counts it as a founder.
-    pub(in crate::replication) joins: bool,
-    pub(in crate::replication) phase: BootstrapPhase,
+    pub(crate) joins: bool,
+    pub(crate) phase: BootstrapPhase,
 }
 
 impl HelloExtension {
-    pub(in crate::replication) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut buffer = BytesMut::with_capacity(128);
         buffer.put_u8(if self.joins { VERSION_THAT_JOINS } else { VERSION });
         buffer.put_u8(u8::from(self.cut));
@@ -60,7 +60,7 @@ impl HelloExtension {
         buffer.freeze()
     }
 
-    pub(in crate::replication) fn decode(mut bytes: Bytes) -> Result<Self, CodecError> {
+    pub(crate) fn decode(mut bytes: Bytes) -> Result<Self, CodecError> {
         need(&bytes, 2, "introduction")?;
         let version = bytes.get_u8();
         if ![VERSION, VERSION_THAT_JOINS].contains(&version) {
@@ -74,10 +74,7 @@ impl HelloExtension {
 }
 
 /// Changes what replication adds to this node's hello.
-pub(in crate::replication) fn change_extension(
-    mesh: &Mesh,
-    change: impl FnOnce(&mut HelloExtension),
-) {
+pub(crate) fn change_extension(mesh: &Mesh, change: impl FnOnce(&mut HelloExtension)) {
     mesh.change_hello(|hello| {
         if let Ok(mut extension) = HelloExtension::decode(hello.extra.clone()) {
             change(&mut extension);
@@ -87,7 +84,7 @@ pub(in crate::replication) fn change_extension(
 }
 
 /// Adds this node's phase to its hello.
-pub(in crate::replication) fn extend_hello(hello: &mut Hello, extension: &HelloExtension) {
+pub(crate) fn extend_hello(hello: &mut Hello, extension: &HelloExtension) {
     hello.extra = extension.encode();
     if let BootstrapPhase::Formed { roster, .. } = &extension.phase {
         hello.cluster = Some(roster.cluster);
@@ -96,7 +93,7 @@ pub(in crate::replication) fn extend_hello(hello: &mut Hello, extension: &HelloE
 }
 
 /// Waits until this node belongs to a formed cluster, without a time limit.
-pub(in crate::replication) async fn form_cluster(
+pub(crate) async fn form_cluster(
     directory: &mut Directory,
     mesh: &Mesh,
     formation: Formation,
@@ -269,10 +266,7 @@ fn phase_name(phase: &BootstrapPhase) -> &'static str {
 }
 
 /// The cluster and this node's id in it, once formed.
-pub(in crate::replication) fn membership(
-    phase: &BootstrapPhase,
-    name: &NodeName,
-) -> Option<(ClusterId, NodeId)> {
+pub(crate) fn membership(phase: &BootstrapPhase, name: &NodeName) -> Option<(ClusterId, NodeId)> {
     let BootstrapPhase::Formed { roster, .. } = phase else { return None };
     Some((roster.cluster, roster.id(name)?))
 }

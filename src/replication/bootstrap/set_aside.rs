@@ -11,8 +11,8 @@ use std::sync::Arc;
 use quorate_storage::disk::Folder;
 use quorate_storage::{Disk, layout};
 
-use crate::replication::error::StartError;
-use crate::telemetry::event;
+use crate::error::StartError;
+use quorate_runtime::telemetry::event;
 
 /// The marker, in the node's directory.
 const MARKER: &str = "removed";
@@ -24,10 +24,7 @@ const OF_A_MEMBER: [&str; 7] =
     ["committed.", "identity.", "index", "lineage-over", "log", "quarantined", "snapshots"];
 
 /// Sets everything of the node's membership aside.
-pub(in crate::replication) fn set_aside(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-) -> Result<(), StartError> {
+pub(crate) fn set_aside(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), StartError> {
     let folder = Folder::existing(Arc::clone(disk), dir);
     folder.replace(MARKER, &[])?;
     folder.sync()?;
@@ -35,7 +32,7 @@ pub(in crate::replication) fn set_aside(
 }
 
 /// Continues where an earlier start was interrupted, if one was.
-pub(in crate::replication) fn finish(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), StartError> {
+pub(crate) fn finish(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), StartError> {
     let fault = |source: io::Error| StartError::State { dir: dir.to_owned(), source };
     let names = match disk.list(dir) {
         Ok(names) if names.iter().any(|name| name == MARKER) => names,

@@ -12,23 +12,20 @@ use std::sync::Arc;
 
 use quorate_storage::disk::{Folder, OpenMode};
 
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::error::StartError;
-use crate::replication::settings::Switches;
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::error::StartError;
+use crate::settings::Switches;
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::replicated::ReplicatedTopics;
 
 const FILE: &str = "switches";
 /// More than any setting has.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// Refuses a setting that has changed since the node joined; remembers it before.
-pub(in crate::replication) fn check(
-    directory: &Directory,
-    switches: &Switches,
-) -> Result<(), StartError> {
+pub(crate) fn check(directory: &Directory, switches: &Switches) -> Result<(), StartError> {
     let folder = Folder::existing(Arc::clone(&directory.disk), &directory.dir);
     let joined = match folder.file_if_there(FILE, OpenMode::Read)? {
         Some(file) => String::from_utf8_lossy(&file.read_up_to(BYTES_MAX)?).into_owned(),
@@ -53,7 +50,7 @@ fn remember(folder: &Folder, switches: &str) -> Result<(), StartError> {
 }
 
 /// Remembers the settings at the first start after a restore. Refuses them if they leave out what was restored.
-pub(in crate::replication) fn accept(
+pub(crate) fn accept(
     directory: &Directory,
     switches: &Switches,
     restored: &Machine,
@@ -91,7 +88,7 @@ fn left_out<'a>(
 }
 
 /// A directory that was restored from a backup takes the settings of its first start.
-pub(in crate::replication) fn accept_any(directory: &Directory) -> Result<(), StartError> {
+pub(crate) fn accept_any(directory: &Directory) -> Result<(), StartError> {
     let folder = Folder::existing(Arc::clone(&directory.disk), &directory.dir);
     folder.replace(FILE, &[])?;
     folder.sync()?;

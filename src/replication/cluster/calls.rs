@@ -13,12 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::lanes::{Lane, Lanes};
 use super::peers::{PeerFault, Peers};
-use crate::domain::id::NodeId;
 use crate::peer::IncomingStream;
+use quorate_domain::id::NodeId;
 
 /// What a call is about; the numbers are on the wire and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum CallPurpose {
+pub enum CallPurpose {
     /// A client of the other member decides on credentials.
     Authenticate = 1,
     /// A client of the other member answers a request or takes a notification.
@@ -55,7 +55,7 @@ const SHARES: u64 = 4;
 
 /// Calls to other members, and the handlers of theirs; clones share them.
 #[derive(Clone)]
-pub(crate) struct Calls {
+pub struct Calls {
     peers: Peers,
     /// By the number of the purpose.
     handlers: Arc<RwLock<BTreeMap<u8, Handler>>>,
@@ -75,7 +75,7 @@ impl Calls {
     }
 
     /// Registers the handler of a purpose, in place of an earlier one. It may have no answer.
-    pub(crate) fn handle<F>(
+    pub fn handle<F>(
         &self,
         purpose: CallPurpose,
         handler: impl Fn(Bytes) -> F + Send + Sync + 'static,
@@ -88,7 +88,7 @@ impl Calls {
     }
 
     /// Waits for a place for one more call to a member, to be held during the call. `client`: on whose behalf.
-    pub(crate) async fn place(
+    pub async fn place(
         &self,
         member: NodeId,
         purpose: CallPurpose,
@@ -110,7 +110,7 @@ impl Calls {
     }
 
     /// Calls a member and waits for its answer; an error if it has none, or not within `patience`.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         member: NodeId,
         purpose: CallPurpose,

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::cluster::peers::Peers;
 use crate::peer::{IncomingStream, Priority};
-use crate::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
 
 /// Purpose of a stream between members; the numbers are on the wire and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,8 @@ mod lanes;
 mod peers;
 mod roster;
 
-pub(crate) use calls::{CallPurpose, Calls};
+pub use calls::{CallPurpose, Calls};
 pub(crate) use lanes::{Lane, Lanes};
-pub(crate) use peers::{PeerFault, Peers};
+pub use peers::PeerFault;
+pub(crate) use peers::Peers;
 pub(crate) use roster::{Roster, RosterEntry, RosterView, list};

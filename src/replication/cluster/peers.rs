@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::clock::Clock;
 use crate::cluster::lanes::Lane;
 use crate::cluster::roster::{Roster, RosterView, list};
-use crate::domain::id::NodeId;
 use crate::peer::{self, FrameReceiver, FrameSender, Mesh, PeerInfo};
-use crate::protocol::peer_message::Hello;
+use quorate_domain::id::NodeId;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
 
 /// The kind of the single frame that a call sends each way.
 const CALL: u8 = 1;
 
 /// Why a peer could not be called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PeerFault {
+pub enum PeerFault {
     /// It is no member.
     #[error("no such member")]
     Unknown,

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::domain::id::{ClusterId, Lineage, NodeId};
-use crate::domain::node::members::{Member, MemberRole, Members};
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::Hello;
+use quorate_domain::id::{ClusterId, Lineage, NodeId};
+use quorate_domain::node::members::{Member, MemberRole, Members};
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
 
 /// The members of a cluster after one entry of its log, or as they are to form it.
 #[derive(Debug, Clone, PartialEq, Eq)]

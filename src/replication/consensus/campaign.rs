@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 
 /// This node's newest campaign; clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Campaign {
+pub(crate) struct Campaign {
     own: u64,
     clock: Clock,
     begun: Arc<Mutex<Option<Instant>>>,
@@ -21,13 +21,13 @@ pub(in crate::replication) struct Campaign {
 
 /// A node that asks for votes, and the term and index of its last entry.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::replication) struct Rival {
-    pub(in crate::replication) id: u64,
-    pub(in crate::replication) last: Option<(u64, u64)>,
+pub(crate) struct Rival {
+    pub(crate) id: u64,
+    pub(crate) last: Option<(u64, u64)>,
 }
 
 impl Campaign {
-    pub(in crate::replication) fn new(own: u64, clock: Clock) -> Self {
+    pub(crate) fn new(own: u64, clock: Clock) -> Self {
         Self { own, clock, begun: Arc::default() }
     }
 
@@ -37,7 +37,7 @@ impl Campaign {
     }
 
     /// Whether this node, whose log ends at `last`, has asked within `recent` and goes before the rival.
-    pub(in crate::replication) fn goes_before(
+    pub(crate) fn goes_before(
         &self,
         rival: Rival,
         last: Option<(u64, u64)>,

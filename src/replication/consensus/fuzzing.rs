@@ -5,18 +5,16 @@ use std::fmt::Debug;
 
 use bytes::{Buf, Bytes};
 
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::run::HelloExtension;
-use crate::replication::consensus::append_frame::{
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::run::HelloExtension;
+use crate::consensus::append_frame::{
     AppendHead, accepted_bytes, answer_bytes, append_head_bytes, ballot_bytes, take_accepted,
     take_answer, take_ballot, take_transfer, take_verdict, transfer_bytes, verdict_bytes,
 };
-use crate::replication::consensus::raft_codec::{
-    membership_bytes, take_membership, take_vote, vote_bytes,
-};
-use crate::replication::consensus::snapshot_transfer::{offer_bytes, take_offer};
-use crate::replication::members::peer_rpc::{report_bytes, take_report};
-use crate::replication::proposing::proposer::{commands_bytes, take_commands};
+use crate::consensus::raft_codec::{membership_bytes, take_membership, take_vote, vote_bytes};
+use crate::consensus::snapshot_transfer::{offer_bytes, take_offer};
+use crate::members::peer_rpc::{report_bytes, take_report};
+use crate::proposing::proposer::{commands_bytes, take_commands};
 
 /// Decodes the input as the message that its first byte selects.
 ///

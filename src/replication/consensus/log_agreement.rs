@@ -8,7 +8,7 @@
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use quorate_storage::Log;
 
-use crate::replication::consensus::raft_types::{LogId, Types, log_id};
+use crate::consensus::raft_types::{LogId, Types, log_id};
 
 /// Consecutive requests without entries, for a follower that lacks purged ones, after which its stream is ended.
 const EMPTY_REQUESTS_MAX: u32 = 8;
@@ -129,7 +129,7 @@ mod tests {
     use quorate_storage::{LogOptions, Record, RecordKind};
 
     use super::*;
-    use crate::replication::consensus::raft_types::{Entry, Leader, Vote};
+    use crate::consensus::raft_types::{Entry, Leader, Vote};
 
     /// A request of the leader of `term` for one entry.
     fn request(term: u64, index: u64) -> AppendEntriesRequest<Types> {

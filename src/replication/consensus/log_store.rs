@@ -17,19 +17,19 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use quorate_storage::snapshot::Catalogue;
 use quorate_storage::{Completion, Log, LogError, Poisoned, ReadError, Record, RecordKind};
 
-use crate::clock::Clock;
-use crate::replica::state::ReplicaState;
-use crate::replica::storage::{QUEUE_FULL_PAUSE, durably};
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::raft_codec::{take_vote, vote_bytes};
-use crate::replication::consensus::raft_types::{
+use crate::consensus::pace::Pace;
+use crate::consensus::raft_codec::{take_vote, vote_bytes};
+use crate::consensus::raft_types::{
     Entry, Kind, Leader, LogId, Payload, Types, Vote, log_id, parts,
 };
-use crate::replication::members::committed;
-use crate::replication::repair::online_repair::LogRepairer;
-use crate::supervisor::Supervisor;
-use crate::telemetry::repeated::Repeated;
-use crate::telemetry::{event, metrics};
+use crate::members::committed;
+use crate::repair::online_repair::LogRepairer;
+use crate::replica::state::ReplicaState;
+use crate::replica::storage::{QUEUE_FULL_PAUSE, durably};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::repeated::Repeated;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Bytes of entries in one append request; a longer entry is sent alone.
 const REQUEST_BYTES: usize = 1024 * 1024;
@@ -42,7 +42,7 @@ const LACKING_PAUSE: Duration = Duration::from_millis(100);
 
 /// The log as the Raft library sees it; clones read and write the same log.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct LogStore {
+pub(crate) struct LogStore {
     log: Log,
     catalogue: Arc<Catalogue>,
     supervisor: Supervisor,
@@ -59,11 +59,7 @@ pub(in crate::replication) struct LogStore {
 }
 
 impl LogStore {
-    pub(in crate::replication) fn new(
-        log: Log,
-        catalogue: Arc<Catalogue>,
-        supervisor: Supervisor,
-    ) -> Self {
+    pub(crate) fn new(log: Log, catalogue: Arc<Catalogue>, supervisor: Supervisor) -> Self {
         let unpurged = Arc::default();
         let (log_repairer, committed, pace, purging) = (None, None, None, None);
         Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace, purging }
@@ -71,21 +67,17 @@ impl LogStore {
 
     /// Does not let the library wait for purges. It sends and answers no heartbeat meanwhile, and on a slow disk the flushes
     /// of a purge take longer than an election timeout.
-    pub(in crate::replication) fn purging_in_background(self) -> Self {
+    pub(crate) fn purging_in_background(self) -> Self {
         Self { purging: Some(Arc::default()), ..self }
     }
 
     /// Tells `pace` how long flushes take.
-    pub(in crate::replication) fn with_pace(self, pace: Pace) -> Self {
+    pub(crate) fn with_pace(self, pace: Pace) -> Self {
         Self { pace: Some(pace), ..self }
     }
 
     /// Never cuts what has been applied, nor what is at `known` or before it.
-    pub(in crate::replication) fn with_committed(
-        self,
-        applied: ReplicaState,
-        known: Option<u64>,
-    ) -> Self {
+    pub(crate) fn with_committed(self, applied: ReplicaState, known: Option<u64>) -> Self {
         Self { committed: Some((applied, known)), ..self }
     }
 
@@ -100,7 +92,7 @@ impl LogStore {
     }
 
     /// Repairs damaged entries from the other members.
-    pub(in crate::replication) fn with_repairer(self, log_repairer: LogRepairer) -> Self {
+    pub(crate) fn with_repairer(self, log_repairer: LogRepairer) -> Self {
         Self { log_repairer: Some(log_repairer), ..self }
     }
 
@@ -267,7 +259,10 @@ impl RaftLogStorage<Types> for LogStore {
         let records: Vec<Record> = entries.into_iter().map(record_of).collect();
         let given = Clock::system().now();
         #[cfg(feature = "otlp")]
-        crate::telemetry::traces::appending(records.iter().map(|record| record.index), given);
+        quorate_runtime::telemetry::traces::appending(
+            records.iter().map(|record| record.index),
+            given,
+        );
         let pace = self.pace.clone();
         let mut waiting = Some((records, callback));
         while let Some((records, callback)) = waiting.take() {
@@ -280,7 +275,7 @@ impl RaftLogStorage<Types> for LogStore {
                 let took = Clock::system().since(given);
                 metrics::log_flushed(took);
                 #[cfg(feature = "otlp")]
-                crate::telemetry::traces::flushed(given);
+                quorate_runtime::telemetry::traces::flushed(given);
                 if let Some(pace) = pace {
                     pace.flushed(given, took);
                 }
@@ -347,7 +342,7 @@ impl RaftLogStorage<Types> for LogStore {
 
 /// Stores a vote for `own` in a term above every one that this node has voted in. In the discarded
 /// history another member may have led the same term, and that member would follow neither leader.
-pub(in crate::replication) async fn raise_term(log: &Log, own: u64) -> io::Result<()> {
+pub(crate) async fn raise_term(log: &Log, own: u64) -> io::Result<()> {
     let Some(mut bytes) = log.hard_state() else { return Ok(()) };
     let former = take_vote(&mut bytes).map_err(io::Error::other)?;
     let bytes = vote_for(own, former.leader_id.term + 1);
@@ -359,14 +354,14 @@ pub(in crate::replication) async fn raise_term(log: &Log, own: u64) -> io::Resul
 const LOST_TERMS_MAX: u64 = 1_000;
 
 /// As [`raise_term`], for a node whose newest votes are lost.
-pub(in crate::replication) async fn leave_lost_terms(log: &Log, own: u64) -> io::Result<()> {
+pub(crate) async fn leave_lost_terms(log: &Log, own: u64) -> io::Result<()> {
     let bytes = vote_after_lost_terms(log, own)?;
     durably(|done| log.save_hard_state(bytes.clone(), done)).await
 }
 
 /// A vote for `own` above every term whose vote may be lost: replicas may have received entries of such terms, and
 /// would take others of the same terms for them.
-pub(in crate::replication) fn vote_after_lost_terms(log: &Log, own: u64) -> io::Result<Bytes> {
+pub(crate) fn vote_after_lost_terms(log: &Log, own: u64) -> io::Result<Bytes> {
     let vote = log.hard_state().map(|mut bytes| take_vote(&mut bytes)).transpose();
     let voted = vote.map_err(io::Error::other)?.map_or(0, |vote| vote.leader_id.term);
     let written = log.last().map_or(0, |(_, term)| term);
@@ -388,7 +383,7 @@ fn record_of(entry: Entry) -> Record {
     Record { kind, index, term, payload: entry.payload().bytes().clone() }
 }
 
-pub(in crate::replication) fn entry_of(record: Record) -> io::Result<Entry> {
+pub(crate) fn entry_of(record: Record) -> io::Result<Entry> {
     let kind = match record.kind {
         RecordKind::Blank => Kind::Blank,
         RecordKind::Commands => Kind::Commands,

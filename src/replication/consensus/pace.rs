@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::replication::settings::Timing;
+use crate::settings::Timing;
 
 tokio::task_local! {
     /// The pace of the node that the library's task belongs to.
@@ -38,7 +38,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// The pace of one node; clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Pace {
+pub(crate) struct Pace {
     inner: Arc<Inner>,
 }
 
@@ -63,13 +63,13 @@ struct Measured {
 
 /// What an election waits for at present.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::replication) struct Delays {
+pub(crate) struct Delays {
     /// To the farthest member that a quorum may need.
-    pub(in crate::replication) round_trip: Duration,
+    pub(crate) round_trip: Duration,
     /// From the request to flush something to its end.
-    pub(in crate::replication) flush: Duration,
+    pub(crate) flush: Duration,
     /// Elections since the last leader that nobody has won.
-    pub(in crate::replication) failures: u32,
+    pub(crate) failures: u32,
 }
 
 impl Delays {
@@ -95,16 +95,13 @@ fn share(part: Duration, whole: Duration) -> u32 {
 
 impl Pace {
     /// The pace for these timers, on a quick network at first.
-    pub(in crate::replication) fn new(timing: Timing) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         let measured = Mutex::default();
         Self { inner: Arc::new(Inner { timing, factor: AtomicU32::new(ONE), measured }) }
     }
 
     /// Runs the library's own code at this pace, and every task that it spawns.
-    pub(in crate::replication) fn scope<F: Future>(
-        &self,
-        library: F,
-    ) -> impl Future<Output = F::Output> {
+    pub(crate) fn scope<F: Future>(&self, library: F) -> impl Future<Output = F::Output> {
         PACE.scope(Some(self.clone()), library)
     }
 
@@ -132,17 +129,17 @@ impl Pace {
     }
 
     /// Whether the timers are longer than in the settings.
-    pub(in crate::replication) fn is_slow(&self) -> bool {
+    pub(crate) fn is_slow(&self) -> bool {
         self.factor() > ONE
     }
 
     /// How long a timer of the settings really takes now.
-    pub(in crate::replication) fn stretched(&self, timer: Duration) -> Duration {
+    pub(crate) fn stretched(&self, timer: Duration) -> Duration {
         stretched(timer, self.factor())
     }
 
     /// The shortest election timeout now.
-    pub(in crate::replication) fn election_min(&self) -> Duration {
+    pub(crate) fn election_min(&self) -> Duration {
         self.stretched(self.inner.timing.election_min)
     }
 
@@ -190,12 +187,12 @@ impl Pace {
 
     /// Leadership is transferred to a member at this distance. Closer ones must not campaign while it receives the rest of
     /// the log, asks for votes, and sends its first heartbeat.
-    pub(in crate::replication) fn await_successor(&self, round_trip: Duration, now: Instant) {
+    pub(crate) fn await_successor(&self, round_trip: Duration, now: Instant) {
         self.measured().successor = Some((round_trip * 2, now + round_trip * 5));
     }
 
     /// The round trip that a transfer of leadership needs now; zero without one.
-    pub(in crate::replication) fn successor_way(&self, now: Instant) -> Duration {
+    pub(crate) fn successor_way(&self, now: Instant) -> Duration {
         self.measured()
             .successor
             .filter(|(_, until)| now < *until)
@@ -203,7 +200,7 @@ impl Pace {
     }
 
     /// Adapts the clock to the network and the disk as they are now.
-    pub(in crate::replication) fn adapt(&self, round_trip: Duration, failures: u32) {
+    pub(crate) fn adapt(&self, round_trip: Duration, failures: u32) {
         let mut measured = self.measured();
         let mut flushes: Vec<Duration> = measured.flushes.iter().copied().collect();
         flushes.sort_unstable();
@@ -216,7 +213,7 @@ impl Pace {
     }
 
     /// Why an election takes long, and the setting that is about it; `None` if it should not.
-    pub(in crate::replication) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn obstacle(&self) -> Option<String> {
         let Measured { vote, delays, .. } = &*self.measured();
         let expected = delays.round_trip + delays.flush;
         let vote = vote.map_or(expected, |vote| vote.max(expected));
@@ -267,7 +264,7 @@ pub(super) fn call_limit(timer: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::replication::consensus::raft_types::{Leader, LogId, Membership, Vote, log_id, parts};
+use crate::consensus::raft_types::{Leader, LogId, Membership, Vote, log_id, parts};
 
 const VERSION: u8 = 1;
 /// Configurations of a joint membership; Raft needs two.
@@ -24,7 +24,7 @@ const NODES_MAX: usize = 64;
 
 /// Bytes that this module would not have written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::replication) enum CodecError {
+pub(crate) enum CodecError {
     /// The input ends too early.
     #[error("the {what} is cut short")]
     Short {
@@ -41,22 +41,18 @@ pub(in crate::replication) enum CodecError {
 }
 
 /// Fails if fewer than `bytes` are left.
-pub(in crate::replication) fn need(
-    buffer: &Bytes,
-    bytes: usize,
-    what: &'static str,
-) -> Result<(), CodecError> {
+pub(crate) fn need(buffer: &Bytes, bytes: usize, what: &'static str) -> Result<(), CodecError> {
     if buffer.len() < bytes { Err(CodecError::Short { what }) } else { Ok(()) }
 }
 
-pub(in crate::replication) fn put_vote(buffer: &mut BytesMut, vote: &Vote) {
+pub(crate) fn put_vote(buffer: &mut BytesMut, vote: &Vote) {
     buffer.put_u8(VERSION);
     buffer.put_u64_le(vote.leader_id.term);
     buffer.put_u64_le(vote.leader_id.voted_for);
     buffer.put_u8(u8::from(vote.committed));
 }
 
-pub(in crate::replication) fn take_vote(buffer: &mut Bytes) -> Result<Vote, CodecError> {
+pub(crate) fn take_vote(buffer: &mut Bytes) -> Result<Vote, CodecError> {
     need(buffer, 18, "vote")?;
     take_version(buffer, "vote version")?;
     let leader_id = Leader { term: buffer.get_u64_le(), voted_for: buffer.get_u64_le() };
@@ -65,13 +61,13 @@ pub(in crate::replication) fn take_vote(buffer: &mut Bytes) -> Result<Vote, Code
 }
 
 /// A vote as it is stored.
-pub(in crate::replication) fn vote_bytes(vote: &Vote) -> Bytes {
+pub(crate) fn vote_bytes(vote: &Vote) -> Bytes {
     let mut buffer = BytesMut::with_capacity(18);
     put_vote(&mut buffer, vote);
     buffer.freeze()
 }
 
-pub(in crate::replication) fn put_log_id(buffer: &mut BytesMut, id: Option<&LogId>) {
+pub(crate) fn put_log_id(buffer: &mut BytesMut, id: Option<&LogId>) {
     match id {
         None => buffer.put_u8(0),
         Some(id) => {
@@ -83,7 +79,7 @@ pub(in crate::replication) fn put_log_id(buffer: &mut BytesMut, id: Option<&LogI
     }
 }
 
-pub(in crate::replication) fn take_log_id(buffer: &mut Bytes) -> Result<Option<LogId>, CodecError> {
+pub(crate) fn take_log_id(buffer: &mut Bytes) -> Result<Option<LogId>, CodecError> {
     need(buffer, 1, "log id")?;
     if !take_flag(buffer, "log id flag")? {
         return Ok(None);
@@ -93,7 +89,7 @@ pub(in crate::replication) fn take_log_id(buffer: &mut Bytes) -> Result<Option<L
     Ok(Some(log_id(term, buffer.get_u64_le())))
 }
 
-pub(in crate::replication) fn put_membership(buffer: &mut BytesMut, membership: &Membership) {
+pub(crate) fn put_membership(buffer: &mut BytesMut, membership: &Membership) {
     buffer.put_u8(VERSION);
     let configurations = membership.get_joint_config();
     buffer.put_u8(configurations.len() as u8);
@@ -106,9 +102,7 @@ pub(in crate::replication) fn put_membership(buffer: &mut BytesMut, membership: 
     nodes.iter().for_each(|node| buffer.put_u64_le(*node));
 }
 
-pub(in crate::replication) fn take_membership(
-    buffer: &mut Bytes,
-) -> Result<Membership, CodecError> {
+pub(crate) fn take_membership(buffer: &mut Bytes) -> Result<Membership, CodecError> {
     const WHAT: &str = "membership";
     need(buffer, 2, WHAT)?;
     take_version(buffer, "membership version")?;
@@ -130,7 +124,7 @@ pub(in crate::replication) fn take_membership(
 }
 
 /// A membership as it is stored.
-pub(in crate::replication) fn membership_bytes(membership: &Membership) -> Bytes {
+pub(crate) fn membership_bytes(membership: &Membership) -> Bytes {
     let mut buffer = BytesMut::with_capacity(64);
     put_membership(&mut buffer, membership);
     buffer.freeze()
@@ -154,10 +148,7 @@ fn take_version(buffer: &mut Bytes, what: &'static str) -> Result<(), CodecError
     }
 }
 
-pub(in crate::replication) fn take_flag(
-    buffer: &mut Bytes,
-    what: &'static str,
-) -> Result<bool, CodecError> {
+pub(crate) fn take_flag(buffer: &mut Bytes, what: &'static str) -> Result<bool, CodecError> {
     need(buffer, 1, what)?;
     match buffer.get_u8() {
         0 => Ok(false),

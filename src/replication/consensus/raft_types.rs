@@ -13,27 +13,27 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{OptionalSend, RaftTypeConfig};
 
-use crate::replication::consensus::raft_codec;
-use crate::replication::consensus::runtime::Runtime;
+use crate::consensus::raft_codec;
+use crate::consensus::runtime::Runtime;
 
 /// The configuration of types.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::replication) struct Types;
+pub(crate) struct Types;
 
 /// A leader: one per term.
-pub(in crate::replication) type Leader = LeaderId<u64, u64>;
+pub(crate) type Leader = LeaderId<u64, u64>;
 /// Place of an entry: its term and index.
-pub(in crate::replication) type LogId = LogIdOf<Types>;
+pub(crate) type LogId = LogIdOf<Types>;
 /// What a node has promised.
-pub(in crate::replication) type Vote = VoteOf<Types>;
+pub(crate) type Vote = VoteOf<Types>;
 /// The voters (and learners) of the cluster.
-pub(in crate::replication) type Membership = openraft::Membership<u64, ()>;
+pub(crate) type Membership = openraft::Membership<u64, ()>;
 /// A membership and the entry that contains it.
-pub(in crate::replication) type StoredMembership = StoredMembershipOf<Types>;
+pub(crate) type StoredMembership = StoredMembershipOf<Types>;
 /// What a snapshot covers.
-pub(in crate::replication) type SnapshotMeta = SnapshotMetaOf<Types>;
+pub(crate) type SnapshotMeta = SnapshotMetaOf<Types>;
 /// A snapshot of this data.
-pub(in crate::replication) type Snapshot<D> = SnapshotOf<Types, D>;
+pub(crate) type Snapshot<D> = SnapshotOf<Types, D>;
 
 impl RaftTypeConfig for Types {
     type D = Commands;
@@ -57,9 +57,9 @@ impl RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// The encoded payload of an entry of commands, see [`crate::domain::command::entry`].
+/// The encoded payload of an entry of commands, see [`quorate_domain::command::entry`].
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::replication) struct Commands(pub(in crate::replication) Bytes);
+pub(crate) struct Commands(pub(crate) Bytes);
 
 impl fmt::Debug for Commands {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,7 +75,7 @@ impl fmt::Display for Commands {
 
 /// What kind of entry it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) enum Kind {
+pub(crate) enum Kind {
     /// Nothing: a new leader's first entry.
     Blank,
     /// Commands for the machine.
@@ -86,7 +86,7 @@ pub(in crate::replication) enum Kind {
 
 /// The content of an entry, without its place.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::replication) struct Payload {
+pub(crate) struct Payload {
     kind: Kind,
     /// Empty for a blank entry. A membership has been decoded once before.
     bytes: Bytes,
@@ -94,21 +94,18 @@ pub(in crate::replication) struct Payload {
 
 impl Payload {
     /// A payload from disk or from a peer.
-    pub(in crate::replication) fn checked(
-        kind: Kind,
-        bytes: Bytes,
-    ) -> Result<Self, raft_codec::CodecError> {
+    pub(crate) fn checked(kind: Kind, bytes: Bytes) -> Result<Self, raft_codec::CodecError> {
         if kind == Kind::Membership {
             raft_codec::take_membership(&mut bytes.clone())?;
         }
         Ok(Self { kind, bytes })
     }
 
-    pub(in crate::replication) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> Kind {
         self.kind
     }
 
-    pub(in crate::replication) fn bytes(&self) -> &Bytes {
+    pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 }
@@ -153,21 +150,21 @@ impl RaftPayload for Payload {
 
 /// An entry of the log.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::replication) struct Entry {
+pub(crate) struct Entry {
     id: LogId,
     payload: Payload,
 }
 
 impl Entry {
-    pub(in crate::replication) fn payload(&self) -> &Payload {
+    pub(crate) fn payload(&self) -> &Payload {
         &self.payload
     }
 
-    pub(in crate::replication) fn id(&self) -> LogId {
+    pub(crate) fn id(&self) -> LogId {
         self.id
     }
 
-    pub(in crate::replication) fn term(&self) -> u64 {
+    pub(crate) fn term(&self) -> u64 {
         self.id.committed_leader_id().term
     }
 }
@@ -206,11 +203,11 @@ impl RaftEntry for Entry {
 }
 
 /// The log id of `term` and `index`.
-pub(in crate::replication) fn log_id(term: u64, index: u64) -> LogId {
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId { term }, index)
 }
 
 /// The term and index of a log id.
-pub(in crate::replication) fn parts(id: &LogId) -> (u64, u64) {
+pub(crate) fn parts(id: &LogId) -> (u64, u64) {
     (id.committed_leader_id().term, id.index())
 }

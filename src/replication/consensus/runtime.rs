@@ -2,7 +2,7 @@
 //!
 //! Tokio, with a clock that runs as slowly as the network and the disk need it, see [`pace`]; and with two changes for
 //! simulated runs: a task that the library spawns runs on the host of the task that caused it, and its random numbers,
-//! which only spread elections, come from [`crate::entropy`].
+//! which only spread elections, come from [`quorate_runtime::entropy`].
 
 use std::future::Future;
 use std::io;
@@ -15,17 +15,17 @@ use openraft_rt_tokio::TokioRuntime;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use crate::clock::Clock;
-use crate::entropy;
-use crate::replication::consensus::pace::{self, Pace};
-use crate::simulated_host::{self, Host};
+use crate::consensus::pace::{self, Pace};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::entropy;
+use quorate_runtime::simulated_host::{self, Host};
 
 /// Upper bound for the time between two ticks of the library, which are shorter than an election timeout.
 const TICK_MAX: Duration = Duration::from_secs(1);
 
 /// A point in real time. Only the durations between two of them are the library's: they depend on its [`Pace`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::replication) struct Instant(tokio::time::Instant);
+pub(crate) struct Instant(tokio::time::Instant);
 
 impl openraft_rt::Instant for Instant {
     fn now() -> Self {
@@ -71,7 +71,7 @@ impl Sub for Instant {
 
 /// The runtime of the Raft library.
 #[derive(Debug)]
-pub(in crate::replication) struct Runtime {
+pub(crate) struct Runtime {
     tokio: TokioRuntime,
 }
 

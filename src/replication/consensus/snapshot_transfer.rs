@@ -27,13 +27,13 @@ use openraft::raft::SnapshotResponse;
 use quorate_storage::snapshot::{Catalogue, Kept, RANGE_BYTES_MAX, SnapshotId, SnapshotReceiver};
 
 use crate::cluster::{Lane, PeerFault, Peers};
+use crate::consensus::raft_codec::{CodecError, need, put_vote, take_vote};
+use crate::consensus::raft_types::{Snapshot, Types, Vote};
+use crate::consensus::state_store::{Raft, snapshot_of};
 use crate::peer::{FrameReceiver, FrameSender};
 use crate::replica::Replica;
 use crate::replica::snapshots::{SnapshotFile, log_quarantined};
-use crate::replication::consensus::raft_codec::{CodecError, need, put_vote, take_vote};
-use crate::replication::consensus::raft_types::{Snapshot, Types, Vote};
-use crate::replication::consensus::state_store::{Raft, snapshot_of};
-use crate::supervisor::Supervisor;
+use quorate_runtime::supervisor::Supervisor;
 
 const FRAME_OFFER: u8 = 1;
 const FRAME_RESUME: u8 = 2;
@@ -51,7 +51,7 @@ const POLLS_PER_REQUEST: u32 = 50;
 const FRAME_PATIENCE: Duration = Duration::from_secs(75);
 
 /// Sends a snapshot to a follower and waits until it has installed it.
-pub(in crate::replication) async fn send_snapshot(
+pub(crate) async fn send_snapshot(
     peers: &Peers,
     catalogue: &Arc<Catalogue>,
     supervisor: &Supervisor,
@@ -80,7 +80,7 @@ pub(in crate::replication) async fn send_snapshot(
 
 /// Receives a snapshot and passes it to consensus. Any error ends the stream; the leader tries
 /// again and continues at the offset reached.
-pub(in crate::replication) async fn receive_snapshot(
+pub(crate) async fn receive_snapshot(
     raft: &Raft,
     replica: &Replica,
     mut sender: FrameSender,
@@ -102,7 +102,7 @@ pub(in crate::replication) async fn receive_snapshot(
 
 /// A snapshot that is completely received.
 #[derive(Debug)]
-pub(in crate::replication) enum Received {
+pub(crate) enum Received {
     /// Already in the catalogue.
     Listed(Kept),
     /// Not in the catalogue.
@@ -111,7 +111,7 @@ pub(in crate::replication) enum Received {
 
 impl Received {
     /// Its identifier.
-    pub(in crate::replication) fn id(&self) -> SnapshotId {
+    pub(crate) fn id(&self) -> SnapshotId {
         match self {
             Self::Listed(kept) => kept.id,
             Self::Unlisted(partial) => partial.status().id,
@@ -119,7 +119,7 @@ impl Received {
     }
 
     /// Verifies it and adds it to the catalogue.
-    pub(in crate::replication) async fn accept(
+    pub(crate) async fn accept(
         self,
         catalogue: &Arc<Catalogue>,
         supervisor: &Supervisor,
@@ -198,7 +198,7 @@ async fn is_whole(catalogue: &Arc<Catalogue>, id: SnapshotId, supervisor: &Super
 
 /// Requests a snapshot that ends at or after `entry` from a member. It is not loaded before it is
 /// [accepted](Received::accept).
-pub(in crate::replication) async fn fetch_snapshot(
+pub(crate) async fn fetch_snapshot(
     peers: &Peers,
     catalogue: &Catalogue,
     member: u64,
@@ -219,7 +219,7 @@ pub(in crate::replication) async fn fetch_snapshot(
 }
 
 /// Serves a member that requests a snapshot: the newest, or one that is taken now.
-pub(in crate::replication) async fn serve_snapshot(
+pub(crate) async fn serve_snapshot(
     raft: &Raft,
     replica: &Replica,
     mut sender: FrameSender,
@@ -272,7 +272,7 @@ pub(in crate::replication) async fn serve_snapshot(
 
 /// Why a snapshot was not received.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::replication) enum SnapshotRefused {
+pub(crate) enum SnapshotRefused {
     /// The stream or this node ended.
     #[error("the transfer was interrupted")]
     Broken,
@@ -290,7 +290,7 @@ async fn expect_frame(receiver: &mut FrameReceiver, kind: u8) -> Option<Bytes> {
     (frame.kind == kind).then_some(frame.body)
 }
 
-pub(in crate::replication) fn offer_bytes(vote: &Vote, file: &SnapshotFile) -> Bytes {
+pub(crate) fn offer_bytes(vote: &Vote, file: &SnapshotFile) -> Bytes {
     let mut buffer = BytesMut::with_capacity(50);
     put_vote(&mut buffer, vote);
     put_file(&mut buffer, file);
@@ -312,9 +312,7 @@ fn take_file(buffer: &mut Bytes) -> Result<SnapshotFile, CodecError> {
     Ok(SnapshotFile { id, file_bytes: buffer.get_u64_le() })
 }
 
-pub(in crate::replication) fn take_offer(
-    mut buffer: Bytes,
-) -> Result<(Vote, SnapshotFile), CodecError> {
+pub(crate) fn take_offer(mut buffer: Bytes) -> Result<(Vote, SnapshotFile), CodecError> {
     let vote = take_vote(&mut buffer)?;
     Ok((vote, take_file(&mut buffer)?))
 }
@@ -322,7 +320,7 @@ pub(in crate::replication) fn take_offer(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::consensus::raft_types::Leader;
+    use crate::consensus::raft_types::Leader;
 
     #[test]
     fn offers_come_back_and_cuts_are_errors() {

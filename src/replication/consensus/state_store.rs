@@ -8,18 +8,18 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_storage::snapshot::Kept;
 
+use crate::consensus::raft_codec::{
+    CodecError, put_log_id, put_membership, take_log_id, take_membership,
+};
+use crate::consensus::raft_types::{
+    Entry, Kind, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, log_id, parts,
+};
 use crate::replica::snapshots::SnapshotFile;
 use crate::replica::state::EntryId;
 use crate::replica::{Content, Ordered, Replica};
-use crate::replication::consensus::raft_codec::{
-    CodecError, put_log_id, put_membership, take_log_id, take_membership,
-};
-use crate::replication::consensus::raft_types::{
-    Entry, Kind, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, log_id, parts,
-};
 
 /// The consensus engine of this node.
-pub(in crate::replication) type Raft = openraft::Raft<Types, StateStore>;
+pub(crate) type Raft = openraft::Raft<Types, StateStore>;
 
 /// Commands, or events of few commands, that are applied before the thread yields to other tasks,
 /// such as elections, which a long replay would delay otherwise.
@@ -27,13 +27,13 @@ const APPLIED_PER_TURN: usize = 1_024;
 
 /// The adapter; clones share the replica.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct StateStore {
-    pub(in crate::replication) replica: Replica,
+pub(crate) struct StateStore {
+    pub(crate) replica: Replica,
 }
 
 impl StateStore {
     /// A replica that keeps the membership with its state.
-    pub(in crate::replication) fn new(replica: Replica) -> Self {
+    pub(crate) fn new(replica: Replica) -> Self {
         {
             let mut state = replica.state.lock();
             if state.meta.is_empty() {
@@ -127,23 +127,21 @@ impl RaftSnapshotBuilder<Types> for StateStore {
 }
 
 /// The membership as a replica keeps it: its entry and its voters.
-pub(in crate::replication) fn membership_bytes(membership: &StoredMembership) -> Bytes {
+pub(crate) fn membership_bytes(membership: &StoredMembership) -> Bytes {
     let mut buffer = BytesMut::with_capacity(96);
     put_log_id(&mut buffer, membership.log_id().as_ref());
     put_membership(&mut buffer, membership.membership());
     buffer.freeze()
 }
 
-pub(in crate::replication) fn membership_of(meta: &Bytes) -> Result<StoredMembership, CodecError> {
+pub(crate) fn membership_of(meta: &Bytes) -> Result<StoredMembership, CodecError> {
     let mut buffer = meta.clone();
     let id = take_log_id(&mut buffer)?;
     Ok(StoredMembership::new(id, take_membership(&mut buffer)?))
 }
 
 /// A snapshot of the catalogue as the Raft library knows it.
-pub(in crate::replication) fn snapshot_of(
-    kept: &Kept,
-) -> Result<Snapshot<SnapshotFile>, io::Error> {
+pub(crate) fn snapshot_of(kept: &Kept) -> Result<Snapshot<SnapshotFile>, io::Error> {
     let meta = SnapshotMeta {
         last_log_id: Some(log_id(kept.id.term, kept.id.index)),
         last_membership: membership_of(&kept.head.meta).map_err(io::Error::other)?,

@@ -24,24 +24,24 @@ use quorate_storage::disk::{RealDisk, SimulatedDisk};
 use quorate_storage::snapshot::{Catalogue, Owner, RANGE_BYTES_MAX, SnapshotId};
 use quorate_storage::{Disk, Log, LogOptions};
 
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{AddTopic, Command, OpenSession, RemoveTopics};
-use crate::domain::id::{NodeId, Origin, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
+use crate::consensus::log_store::LogStore;
+use crate::consensus::raft_types::{
+    Commands, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Vote, log_id, parts,
+};
+use crate::consensus::state_store::StateStore;
 use crate::replica::pending::Pending;
 use crate::replica::replay::replayer::{ReplayError, Replayer};
 use crate::replica::snapshots::SnapshotFile;
 use crate::replica::state::ReplicaState;
 use crate::replica::storage::open::WriterDriver;
 use crate::replica::{Journal, Replica};
-use crate::replication::consensus::log_store::LogStore;
-use crate::replication::consensus::raft_types::{
-    Commands, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Vote, log_id, parts,
-};
-use crate::replication::consensus::state_store::StateStore;
-use crate::supervisor::{StopSignal, Supervisor};
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::{AddTopic, Command, OpenSession, RemoveTopics};
+use quorate_domain::id::{NodeId, Origin, SessionId};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
 
 /// Creates stores, each in a separate folder.
 struct Builder {

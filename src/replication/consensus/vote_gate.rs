@@ -20,12 +20,12 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteResponse;
 use tokio::sync::Notify;
 
-use crate::replication::consensus::raft_types::{LogId, Types, parts};
-use crate::replication::consensus::state_store::Raft;
+use crate::consensus::raft_types::{LogId, Types, parts};
+use crate::consensus::state_store::Raft;
 
 /// The gate; clones share it.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replication) struct VoteGate {
+pub(crate) struct VoteGate {
     inner: Arc<Inner>,
 }
 
@@ -56,31 +56,31 @@ struct Leader {
 
 impl VoteGate {
     /// A gate that begins closed when the log's end was cut.
-    pub(in crate::replication) fn new(closed: bool) -> Self {
+    pub(crate) fn new(closed: bool) -> Self {
         let gate = Self::default();
         gate.inner.closed.store(closed, Ordering::Release);
         gate.inner.lacks.store(closed, Ordering::Release);
         gate
     }
 
-    pub(in crate::replication) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.inner.closed.load(Ordering::Acquire)
     }
 
     /// Sets what the log of a candidate must reach to get this node's vote while the gate is closed; none
     /// gets it without that.
-    pub(in crate::replication) fn set_newest_other(&self, newest: Option<(u64, u64)>) {
+    pub(crate) fn set_newest_other(&self, newest: Option<(u64, u64)>) {
         *self.inner.newest_other.lock().unwrap_or_else(PoisonError::into_inner) = newest;
     }
 
     /// Whether this node may vote for a candidate whose log ends there.
-    pub(in crate::replication) fn may_vote_for(&self, candidates_last: Option<&LogId>) -> bool {
+    pub(crate) fn may_vote_for(&self, candidates_last: Option<&LogId>) -> bool {
         let newest = *self.inner.newest_other.lock().unwrap_or_else(PoisonError::into_inner);
         !self.is_closed() || newest.is_some_and(|newest| candidates_last.map(parts) >= Some(newest))
     }
 
     /// The leader of `term` named its commit index; one of an older term proves nothing.
-    pub(in crate::replication) fn leader_commits(&self, term: u64, commit: Option<&LogId>) {
+    pub(crate) fn leader_commits(&self, term: u64, commit: Option<&LogId>) {
         let mut leader = self.leader();
         if term > leader.term {
             *leader = Leader { term, ..Leader::default() };
@@ -91,7 +91,7 @@ impl VoteGate {
 
     /// This node's log is that of the leader of `term` up to and including `matched`, flushed. Call
     /// it after [`leader_commits`](Self::leader_commits) of the same request.
-    pub(in crate::replication) fn matches(&self, term: u64, matched: Option<&LogId>) {
+    pub(crate) fn matches(&self, term: u64, matched: Option<&LogId>) {
         if !self.lacks() {
             return;
         }
@@ -111,7 +111,7 @@ impl VoteGate {
     }
 
     /// Whether this node may lack what it had acknowledged.
-    pub(in crate::replication) fn lacks(&self) -> bool {
+    pub(crate) fn lacks(&self) -> bool {
         self.inner.lacks.load(Ordering::Acquire)
     }
 
@@ -120,20 +120,20 @@ impl VoteGate {
     }
 
     /// Allows this node to vote and campaign.
-    pub(in crate::replication) fn open(&self) {
+    pub(crate) fn open(&self) {
         self.inner.closed.store(false, Ordering::Release);
         self.inner.opened.notify_one();
     }
 
     /// Returns once the gate is open. For one waiter.
-    pub(in crate::replication) async fn opened(&self) {
+    pub(crate) async fn opened(&self) {
         while self.is_closed() {
             self.inner.opened.notified().await;
         }
     }
 
     /// The answer to a candidate while the gate is closed.
-    pub(in crate::replication) fn refuse(&self, raft: &Raft) -> VoteResponse<Types> {
+    pub(crate) fn refuse(&self, raft: &Raft) -> VoteResponse<Types> {
         let metrics = raft.server_metrics();
         let vote = metrics.borrow_watched().vote;
         VoteResponse::new(vote, None, false)
@@ -141,7 +141,7 @@ impl VoteGate {
 }
 
 /// Whether so many members have cut tails that the others are less than a quorum.
-pub(in crate::replication) fn cuts_outvote(voters: usize, cut: usize) -> bool {
+pub(crate) fn cuts_outvote(voters: usize, cut: usize) -> bool {
     let quorum = voters / 2 + 1;
     voters.saturating_sub(cut) < quorum
 }
@@ -149,7 +149,7 @@ pub(in crate::replication) fn cuts_outvote(voters: usize, cut: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::consensus::raft_types::log_id;
+    use crate::consensus::raft_types::log_id;
 
     #[test]
     fn it_opens_only_at_a_commit_index_of_the_leaders_own_term() {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_storage::{DiskFault, OpenError};
 
-use crate::entropy::NoRandomness;
 use crate::replica::error::StorageError;
-use crate::supervisor::{ExitCode, SpawnError};
+use quorate_runtime::entropy::NoRandomness;
+use quorate_runtime::supervisor::{ExitCode, SpawnError};
 
 /// The local log cannot be opened. Nobody else has its topics.
 #[derive(Debug, thiserror::Error)]

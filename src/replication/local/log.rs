@@ -18,16 +18,6 @@ use super::reserve::Reserve;
 use super::retention::Keeper;
 use super::start::{LocalStart, random};
 use super::writer::{SessionRights, Writer};
-use crate::clock::Clock;
-use crate::domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::{ClusterId, Index, LOCAL, Lineage, NodeId, Position, SessionId};
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::machine::{Answered, Machine};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::outcome::Outcome;
-use crate::domain::topic::replicated::ReplicatedTopics;
 use crate::replica::error::StorageError;
 use crate::replica::pending::{AdmissionState, Basis, Pending};
 use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
@@ -40,7 +30,17 @@ use crate::replica::{
     Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth, Ordered,
     ProposeError, Refusal, Replica, Retention, SessionProposer,
 };
-use crate::supervisor::Supervisor;
+use quorate_domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::{ClusterId, Index, LOCAL, Lineage, NodeId, Position, SessionId};
+use quorate_domain::limits::PAGE_ITEMS_MAX;
+use quorate_domain::machine::{Answered, Machine};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::{Member, MemberRole};
+use quorate_domain::outcome::Outcome;
+use quorate_domain::topic::replicated::ReplicatedTopics;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// The entry before the first one: all indices have the top bit set.
 const BEFORE_FIRST: u64 = Index(LOCAL).entry();

@@ -13,9 +13,9 @@ use crate::replica::Replica;
 use crate::replica::pending::AdmissionState;
 use crate::replica::replay::journal_reader::History;
 use crate::replica::snapshot_and_purge_plan::{PurgeLog, Upkeep};
-use crate::supervisor::StopSignal;
-use crate::telemetry::event;
-use crate::telemetry::repeated::Repeated;
+use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::repeated::Repeated;
 
 /// Interval at which the log's health is checked.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(50);

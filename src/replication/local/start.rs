@@ -11,12 +11,12 @@ use quorate_storage::{Disk, Identity};
 
 use super::error::LocalLogError;
 use super::log::OWN;
-use crate::domain::id::{Lineage, NodeId};
 use crate::replica::storage::StorageOptions;
+use quorate_domain::id::{Lineage, NodeId};
 
 pub(super) fn random() -> Result<u64, LocalLogError> {
     let mut bytes = [0; 8];
-    crate::entropy::fill(&mut bytes)?;
+    quorate_runtime::entropy::fill(&mut bytes)?;
     Ok(u64::from_le_bytes(bytes))
 }
 

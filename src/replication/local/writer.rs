@@ -9,18 +9,18 @@ use std::io;
 use quorate_storage::{Record, RecordKind};
 
 use super::log::TERM;
-use crate::clock::{Clock, milliseconds};
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{Command, Refused};
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
-use crate::domain::machine::Machine;
-use crate::domain::outcome::Rejection;
-use crate::domain::topic::tree::TopicTree;
 use crate::replica::state::EntryId;
 use crate::replica::storage::durably;
 use crate::replica::{Content, Ordered, Replica};
-use crate::supervisor::{Exit, ExitCode, StopSignal};
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::{Command, Refused};
+use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
+use quorate_domain::machine::Machine;
+use quorate_domain::outcome::Rejection;
+use quorate_domain::topic::tree::TopicTree;
+use quorate_runtime::clock::{Clock, milliseconds};
+use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal};
 
 type PermissionCheck = Box<dyn Fn(SessionId, &Command, &TopicTree) -> bool + Send + Sync>;
 

@@ -28,19 +28,19 @@ use quorate_storage::{Disk, Log, OpenError};
 use tokio::sync::mpsc;
 
 use crate::cluster::PeerFault;
-use crate::domain::id::NodeId;
+use crate::consensus::log_store::raise_term;
+use crate::consensus::raft_types::{Types, parts};
+use crate::consensus::state_store::Raft;
+use crate::error::StartError;
+use crate::members::note::Note;
 use crate::peer::IncomingStream;
+use crate::repair::log_repair::{ROUND_PAUSE, Repair, refuse};
+use crate::repair::records::{FetchedEntries, LogBounds, ask_for, fetch_log_bounds};
 use crate::replica::state::ReplicaState;
 use crate::replica::storage::restart_after;
-use crate::replication::consensus::log_store::raise_term;
-use crate::replication::consensus::raft_types::{Types, parts};
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::error::StartError;
-use crate::replication::members::note::Note;
-use crate::replication::repair::log_repair::{ROUND_PAUSE, Repair, refuse};
-use crate::replication::repair::records::{FetchedEntries, LogBounds, ask_for, fetch_log_bounds};
-use crate::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
-use crate::telemetry::{event, metrics};
+use quorate_domain::id::NodeId;
+use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
+use quorate_runtime::telemetry::{event, metrics};
 
 const NAME: &str = "committed";
 const VERSION: u8 = 1;
@@ -53,8 +53,8 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// An entry that was committed, and the chain after it: a log with the same chain there has the same
 /// entries up to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) struct Committed {
-    pub(in crate::replication) index: u64,
+pub(crate) struct Committed {
+    pub(crate) index: u64,
     chain: u64,
 }
 
@@ -82,13 +82,13 @@ impl Committed {
 
 /// The file. If it cannot be read or written, only this knowledge is lost; the node runs.
 #[derive(Debug)]
-pub(in crate::replication) struct CommittedFile {
+pub(crate) struct CommittedFile {
     file: Option<MirroredFile>,
     stored: Option<Committed>,
 }
 
 impl CommittedFile {
-    pub(in crate::replication) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Self {
+    pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Self {
         let open = || MirroredFile::open_in(Folder::existing(Arc::clone(disk), dir), NAME);
         match open() {
             Ok((file, content)) => {
@@ -106,17 +106,13 @@ impl CommittedFile {
     }
 
     /// The entry in the file.
-    pub(in crate::replication) fn stored_index(&self) -> Option<u64> {
+    pub(crate) fn stored_index(&self) -> Option<u64> {
         self.stored.map(|stored| stored.index)
     }
 
     /// The newest entry of the log that is known to be committed: by this file, by a snapshot, or
     /// because the log was purged up to it.
-    pub(in crate::replication) fn newest_in(
-        &self,
-        log: &Log,
-        catalogue: &Catalogue,
-    ) -> Option<Committed> {
+    pub(crate) fn newest_in(&self, log: &Log, catalogue: &Catalogue) -> Option<Committed> {
         let snapshots = catalogue.list().into_iter();
         let snapshots =
             snapshots.map(|kept| Committed { index: kept.id.index, chain: kept.head.chain });
@@ -128,7 +124,7 @@ impl CommittedFile {
     }
 
     /// Keeps the file up to date until `stop`, and stores it once more then.
-    pub(in crate::replication) async fn run(
+    pub(crate) async fn run(
         mut self,
         applied: ReplicaState,
         log: Log,
@@ -175,7 +171,7 @@ impl CommittedFile {
 
 /// Stops the node when a leader's request contradicts what this node knows to be committed. The
 /// engine does not compare; it takes such entries for the leader's.
-pub(in crate::replication) fn is_contradicted(
+pub(crate) fn is_contradicted(
     raft: &Raft,
     supervisor: &Supervisor,
     request: &AppendEntriesRequest<Types>,
@@ -196,7 +192,7 @@ pub(in crate::replication) fn is_contradicted(
 
 /// Stops the node, whose state cannot be rolled back; returns the reason. Its next start begins
 /// with the leader's state.
-pub(in crate::replication) fn end(supervisor: &Supervisor, first: u64, last: u64) -> String {
+pub(crate) fn end(supervisor: &Supervisor, first: u64, last: u64) -> String {
     let reason = format!(
         "a leader does not have entries {first} to {last}, which were committed; \
          start this node again: it quarantines them and continues with the cluster's state"
@@ -225,21 +221,21 @@ fn contradicted(
 
 /// The start of a node that knows entries to be committed, before it takes part in consensus.
 #[derive(Debug)]
-pub(in crate::replication) struct Rejoining {
-    pub(in crate::replication) repair: Repair,
-    pub(in crate::replication) log: Log,
-    pub(in crate::replication) catalogue: Arc<Catalogue>,
+pub(crate) struct Rejoining {
+    pub(crate) repair: Repair,
+    pub(crate) log: Log,
+    pub(crate) catalogue: Arc<Catalogue>,
     /// The newest of them.
-    pub(in crate::replication) known: Committed,
+    pub(crate) known: Committed,
     /// Created before the cluster's entries replace those that it lost.
-    pub(in crate::replication) lineage_over: Note,
+    pub(crate) lineage_over: Note,
 }
 
 impl Rejoining {
     /// Returns true when the cluster has continued without such entries: log and snapshots are then
     /// the leader's. Without a reachable leader nothing is known, and nothing changes. Streams that
     /// peers open while the leader's snapshot is fetched are closed unanswered.
-    pub(in crate::replication) async fn run(
+    pub(crate) async fn run(
         &self,
         streams: &mut mpsc::Receiver<IncomingStream>,
     ) -> Result<bool, StartError> {
@@ -386,7 +382,7 @@ mod tests {
     use quorate_storage::{LogOptions, Record, RecordKind};
 
     use super::*;
-    use crate::replication::consensus::raft_types::{Entry, Kind, Leader, Payload, Vote, log_id};
+    use crate::consensus::raft_types::{Entry, Kind, Leader, Payload, Vote, log_id};
 
     #[test]
     fn a_leader_contradicts_what_was_committed_by_a_newer_entry_in_its_place() {

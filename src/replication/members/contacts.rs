@@ -6,19 +6,16 @@ use std::time::Duration;
 use openraft::{Instant as _, RaftMetrics};
 
 use crate::cluster::Peers;
-use crate::replication::consensus::raft_types::Types;
+use crate::consensus::raft_types::Types;
 
 /// A member that has been silent for this long counts as away.
-pub(in crate::replication) const LIVE_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const LIVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// For how long each other member has been silent; [`Duration::MAX`] if it has never answered this leader.
 ///
 /// The engine dates a contact by its request, and sends the next heartbeat after the answer. So two round trips are no
 /// silence.
-pub(in crate::replication) fn silences(
-    metrics: &RaftMetrics<Types>,
-    peers: &Peers,
-) -> BTreeMap<u64, Duration> {
+pub(crate) fn silences(metrics: &RaftMetrics<Types>, peers: &Peers) -> BTreeMap<u64, Duration> {
     let others = metrics.heartbeat.iter().flatten().filter(|(id, _)| **id != metrics.id);
     others
         .map(|(id, at)| {

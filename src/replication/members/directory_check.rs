@@ -13,17 +13,17 @@ use std::time::Duration;
 use quorate_storage::Log;
 use tokio::sync::broadcast;
 
-use crate::clock::Clock;
+use crate::background::waiting::Waiting;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::run::HelloExtension;
 use crate::cluster::{Peers, Roster, RosterView};
-use crate::domain::node::name::NodeName;
+use crate::consensus::state_store::Raft;
+use crate::error::StartError;
+use crate::members::log_ends::{LogEnds, counted, ends_before};
 use crate::peer::{Mesh, MeshEvent, Refusal};
-use crate::protocol::peer_message::Hello;
-use crate::replication::background::waiting::Waiting;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::run::HelloExtension;
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::error::StartError;
-use crate::replication::members::log_ends::{LogEnds, counted, ends_before};
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
 
 /// A member that has not been reached after this long counts as absent.
 const REACH_PATIENCE: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const GREETING_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Waits until each of the other members has accepted this run, or is absent.
-pub(in crate::replication) async fn await_admission(
+pub(crate) async fn await_admission(
     mesh: &Mesh,
     roster: &Roster,
     dir: &Path,
@@ -99,7 +99,7 @@ fn at(remote: &Option<SocketAddr>) -> String {
 
 impl Dismissal {
     /// The removal of this node from the cluster, if one of the events that have come says so.
-    pub(in crate::replication) fn removal_in(
+    pub(crate) fn removal_in(
         events: &mut broadcast::Receiver<MeshEvent>,
         name: &NodeName,
     ) -> Option<Self> {
@@ -110,7 +110,7 @@ impl Dismissal {
 
     /// The dismissal in an event of the mesh, if it is one and comes from a member, or from the
     /// live node that this one is a copy of.
-    pub(in crate::replication) fn of(
+    pub(crate) fn of(
         event: &Result<MeshEvent, broadcast::error::RecvError>,
         name: &NodeName,
         is_member: impl Fn(&NodeName) -> bool,
@@ -133,7 +133,7 @@ impl Dismissal {
 }
 
 /// Adds the end of this node's log to its hello: the other members know how far it must reach.
-pub(in crate::replication) fn publish_log_end(hello: &mut Hello, log: &Log) {
+pub(crate) fn publish_log_end(hello: &mut Hello, log: &Log) {
     let last = log.last();
     hello.log_next = Some(last.map_or(0, |(index, _)| index.saturating_add(1)));
     hello.log_term = last.map(|(_, term)| term);
@@ -141,14 +141,14 @@ pub(in crate::replication) fn publish_log_end(hello: &mut Hello, log: &Log) {
 
 /// The members as the sender of a hello has them, if they have changed since `roster` and it is one
 /// of them.
-pub(in crate::replication) fn newer_roster(roster: &Roster, hello: &Hello) -> Option<Roster> {
+pub(crate) fn newer_roster(roster: &Roster, hello: &Hello) -> Option<Roster> {
     let extension = HelloExtension::decode(hello.extra.clone()).ok()?;
     let BootstrapPhase::Formed { roster: theirs, .. } = extension.phase else { return None };
     (theirs.is_newer_than(roster) && theirs.is_member(hello)).then_some(theirs)
 }
 
 /// Why a node that names this cluster is no member of it.
-pub(in crate::replication) fn refusal_of(view: &RosterView, hello: &Hello) -> Refusal {
+pub(crate) fn refusal_of(view: &RosterView, hello: &Hello) -> Refusal {
     // Identifiers are never used again.
     let was_removed = view
         .applied()
@@ -157,11 +157,7 @@ pub(in crate::replication) fn refusal_of(view: &RosterView, hello: &Hello) -> Re
 }
 
 /// Checks hellos against the roster, and against what their directories had acknowledged.
-pub(in crate::replication) fn judge_peers(
-    peers: &Peers,
-    raft: &Arc<OnceLock<Raft>>,
-    log_ends: &LogEnds,
-) {
+pub(crate) fn judge_peers(peers: &Peers, raft: &Arc<OnceLock<Raft>>, log_ends: &LogEnds) {
     let (view, raft, log_ends) = (peers.roster_view().clone(), Arc::clone(raft), log_ends.clone());
     peers.mesh().judge_by(move |hello, is_new_run| {
         let roster = view.newest();

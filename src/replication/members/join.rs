@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::clock::Clock;
+use crate::bootstrap::former_member::FormerMember;
+use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::{Lane, Lanes, Peers, Roster};
-use crate::domain::command::{AddMember, Command, SetMemberRole};
-use crate::domain::id::NodeId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{MemberRole, Members};
-use crate::domain::node::name::NodeName;
-use crate::domain::outcome::Outcome;
+use crate::consensus::raft_codec::{CodecError, need, take_flag};
 use crate::peer::{self, IncomingStream, Mesh};
 use crate::replica::{Outdated, Replica};
-use crate::replication::bootstrap::former_member::FormerMember;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::consensus::raft_codec::{CodecError, need, take_flag};
-use crate::telemetry::event;
+use quorate_domain::command::{AddMember, Command, SetMemberRole};
+use quorate_domain::id::NodeId;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::{MemberRole, Members};
+use quorate_domain::node::name::NodeName;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 
 const VERSION: u8 = 1;
 const JOINED: u8 = 0;
@@ -38,13 +38,13 @@ const REASON_BYTES_MAX: usize = 1_024;
 
 /// What a node that wants to join tells of itself, beside its hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) struct Applicant {
+pub(crate) struct Applicant {
     /// It serves clients and never votes.
-    pub(in crate::replication) replica: bool,
+    pub(crate) replica: bool,
     /// The newest that it can read.
-    pub(in crate::replication) feature_level: FeatureLevel,
+    pub(crate) feature_level: FeatureLevel,
     /// The member that it was.
-    pub(in crate::replication) former: Option<FormerMember>,
+    pub(crate) former: Option<FormerMember>,
 }
 
 impl Applicant {
@@ -66,7 +66,7 @@ impl Applicant {
 
 /// Asks a member to record this node. Returns the members with this node among them, or why it
 /// cannot join now.
-pub(in crate::replication) async fn ask_to_join(
+pub(crate) async fn ask_to_join(
     mesh: &Mesh,
     member: &NodeName,
     applicant: Applicant,
@@ -81,13 +81,13 @@ pub(in crate::replication) async fn ask_to_join(
 
 /// Serves the nodes that want to join.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct JoinServer {
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) peers: Peers,
+pub(crate) struct JoinServer {
+    pub(crate) replica: Replica,
+    pub(crate) peers: Peers,
 }
 
 impl JoinServer {
-    pub(in crate::replication) fn register(self, lanes: &mut Lanes) {
+    pub(crate) fn register(self, lanes: &mut Lanes) {
         let server = Arc::new(self);
         lanes.register(Lane::Join, move |stream| Arc::clone(&server).serve(stream));
     }
@@ -219,7 +219,7 @@ fn take_answer(mut answer: Bytes) -> Result<Result<Roster, String>, CodecError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::{ClusterId, Lineage};
+    use quorate_domain::id::{ClusterId, Lineage};
 
     #[test]
     fn answers_come_back() {

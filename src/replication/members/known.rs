@@ -20,17 +20,17 @@ use quorate_storage::MirroredFile;
 use quorate_storage::disk::Folder;
 use quorate_storage::{Disk, OpenError};
 
-use crate::clock::Clock;
 use crate::cluster::Peers;
-use crate::domain::id::NodeId;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
+use crate::consensus::raft_codec::{CodecError, need};
+use crate::members::log_ends::LogEnds;
 use crate::peer::{KnownPeer, PeerInfo};
-use crate::protocol::peer_message::LogEnd;
-use crate::replication::consensus::raft_codec::{CodecError, need};
-use crate::replication::members::log_ends::LogEnds;
-use crate::supervisor::{StopSignal, Supervisor};
-use crate::telemetry::event;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::LogEnd;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::telemetry::event;
 
 const NAME: &str = "peers";
 const VERSION: u8 = 2;
@@ -43,7 +43,7 @@ const LOG_ENDS_EVERY: Duration = Duration::from_secs(10);
 
 /// The file and its content.
 #[derive(Debug)]
-pub(in crate::replication) struct KnownPeers {
+pub(crate) struct KnownPeers {
     /// `None` when it could not be read: then nothing is stored in this run either.
     file: Option<MirroredFile>,
     known: Vec<KnownPeer>,
@@ -53,7 +53,7 @@ pub(in crate::replication) struct KnownPeers {
 impl KnownPeers {
     /// Reads the file in a node's directory. If it cannot be read, its content is lost, but the
     /// node starts.
-    pub(in crate::replication) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Self {
+    pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Self {
         let forgotten = |reason: &dyn std::fmt::Display| {
             tracing::warn!(event = event::PEERS_FORGOTTEN, %reason, "what was known of the peers cannot be read");
         };
@@ -79,16 +79,16 @@ impl KnownPeers {
         }
     }
 
-    pub(in crate::replication) fn all(&self) -> &[KnownPeer] {
+    pub(crate) fn all(&self) -> &[KnownPeer] {
         &self.known
     }
 
-    pub(in crate::replication) fn log_ends(&self) -> &[LogEnd] {
+    pub(crate) fn log_ends(&self) -> &[LogEnd] {
         &self.log_ends
     }
 
     /// Keeps the file up to date until `stop`, and stores it once more then.
-    pub(in crate::replication) async fn run(
+    pub(crate) async fn run(
         mut self,
         peers: Peers,
         log_ends: LogEnds,
@@ -254,7 +254,7 @@ mod tests {
     use quorate_storage::disk::SimulatedDisk;
 
     use super::*;
-    use crate::protocol::peer_message::Hello;
+    use quorate_protocol::peer_message::Hello;
 
     fn known(name: &str, incarnation: u64) -> KnownPeer {
         KnownPeer {

@@ -9,53 +9,53 @@ use openraft::raft::{
 };
 use tokio::sync::oneshot;
 
-use crate::clock::Clock;
+use crate::background::quorum_watch::LeaderContact;
 use crate::cluster::{Lane, Lanes};
-use crate::peer::{FrameReceiver, FrameSender, IncomingStream};
-use crate::replica::{LogHealth, Replica};
-use crate::replication::background::quorum_watch::LeaderContact;
-use crate::replication::consensus::append_frame::{
+use crate::consensus::append_frame::{
     AppendHead, accepted_bytes, answer_bytes, take_ballot, take_transfer, verdict_bytes,
 };
-use crate::replication::consensus::campaign::{Campaign, Rival};
-use crate::replication::consensus::network::commit_notice::NoticeReceiver;
-use crate::replication::consensus::network::{
+use crate::consensus::campaign::{Campaign, Rival};
+use crate::consensus::network::commit_notice::NoticeReceiver;
+use crate::consensus::network::{
     CALL_HEARTBEAT, CALL_PRE_VOTE, CALL_TRANSFER, CALL_VOTE, FRAME_ACCEPTED, FRAME_APPEND,
     FRAME_NOTICE, FRAME_PAYLOAD,
 };
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::raft_types::{Types, parts};
-use crate::replication::consensus::snapshot_transfer::{receive_snapshot, serve_snapshot};
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::consensus::vote_gate::VoteGate;
-use crate::replication::members::committed::is_contradicted;
-use crate::replication::members::peer_rpc::{self, RpcServer};
-use crate::replication::proposing::proposer::Forwarded;
-use crate::replication::status::quarantined;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use crate::consensus::pace::Pace;
+use crate::consensus::raft_types::{Types, parts};
+use crate::consensus::snapshot_transfer::{receive_snapshot, serve_snapshot};
+use crate::consensus::state_store::Raft;
+use crate::consensus::vote_gate::VoteGate;
+use crate::members::committed::is_contradicted;
+use crate::members::peer_rpc::{self, RpcServer};
+use crate::peer::{FrameReceiver, FrameSender, IncomingStream};
+use crate::proposing::proposer::Forwarded;
+use crate::replica::{LogHealth, Replica};
+use crate::status::quarantined;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// Answers that are combined into one write.
 const ANSWERS_PER_WRITE: usize = 64;
 
 /// What the handlers of the lanes need.
 #[derive(Debug)]
-pub(in crate::replication) struct ConsensusLanes {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) forwarded: Arc<Forwarded>,
-    pub(in crate::replication) contact: LeaderContact,
-    pub(in crate::replication) gate: VoteGate,
-    pub(in crate::replication) pace: Pace,
-    pub(in crate::replication) campaign: Campaign,
-    pub(in crate::replication) rpc_server: RpcServer,
-    pub(in crate::replication) health: LogHealth,
-    pub(in crate::replication) supervisor: Supervisor,
+pub(crate) struct ConsensusLanes {
+    pub(crate) raft: Raft,
+    pub(crate) replica: Replica,
+    pub(crate) forwarded: Arc<Forwarded>,
+    pub(crate) contact: LeaderContact,
+    pub(crate) gate: VoteGate,
+    pub(crate) pace: Pace,
+    pub(crate) campaign: Campaign,
+    pub(crate) rpc_server: RpcServer,
+    pub(crate) health: LogHealth,
+    pub(crate) supervisor: Supervisor,
 }
 
 impl ConsensusLanes {
     /// Registers the handlers of all lanes that consensus uses.
-    pub(in crate::replication) fn register(self, lanes: &mut Lanes) {
+    pub(crate) fn register(self, lanes: &mut Lanes) {
         let handlers = Arc::new(self);
         for lane in
             [Lane::Append, Lane::Control, Lane::Ask, Lane::Fetch, Lane::Forward, Lane::Snapshot]
@@ -266,7 +266,7 @@ fn accepted(result: &StreamAppendResult<Types>) -> bool {
 }
 
 /// The next append request, and whether it is a commit notice; `None` at the end of the lane or when it is malformed.
-pub(in crate::replication) async fn next_append(
+pub(crate) async fn next_append(
     receiver: &mut FrameReceiver,
 ) -> Option<(AppendEntriesRequest<Types>, bool)> {
     let frame = receiver.next().await.ok()??;

@@ -7,13 +7,13 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::peer_rpc;
 use crate::cluster::PeerFault;
-use crate::domain::id::NodeId;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
-use crate::replication::core::Core;
-use crate::replication::error::TransferError;
-use crate::replication::proposing::proposer::{LeaderRoute, leader_route};
-use crate::replication::status::NodeState;
+use crate::core::Core;
+use crate::error::TransferError;
+use crate::proposing::proposer::{LeaderRoute, leader_route};
+use crate::status::NodeState;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
 
 /// Interval at which the progress of a transfer is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -24,8 +24,8 @@ const STATE_PATIENCE: Duration = Duration::from_millis(200);
 const REFUSALS_MAX: u32 = 5;
 
 impl Core {
-    /// See [`Replication::transfer_leadership`](crate::replication::Replication::transfer_leadership).
-    pub(in crate::replication) async fn transfer_leadership(&self, patience: Duration) -> bool {
+    /// See [`Replication::transfer_leadership`](crate::Replication::transfer_leadership).
+    pub(crate) async fn transfer_leadership(&self, patience: Duration) -> bool {
         if !self.is_leader() {
             return true;
         }
@@ -41,8 +41,8 @@ impl Core {
         matches!(tokio::time::timeout(patience, moved).await, Ok(Some(())))
     }
 
-    /// See [`Replication::hand_over`](crate::replication::Replication::hand_over).
-    pub(in crate::replication) async fn hand_over(
+    /// See [`Replication::hand_over`](crate::Replication::hand_over).
+    pub(crate) async fn hand_over(
         &self,
         to: Option<NodeId>,
         patience: Duration,

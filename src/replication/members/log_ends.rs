@@ -17,40 +17,40 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_storage::Log;
 use tokio::sync::watch;
 
+use crate::bootstrap::run::HelloExtension;
 use crate::cluster::{Peers, Roster};
-use crate::domain::id::NodeId;
-use crate::protocol::peer_message::{Hello, LOG_ENDS_MAX, LogEnd};
-use crate::replication::bootstrap::run::HelloExtension;
-use crate::replication::consensus::raft_types::parts;
-use crate::replication::consensus::state_store::Raft;
+use crate::consensus::raft_types::parts;
+use crate::consensus::state_store::Raft;
+use quorate_domain::id::NodeId;
+use quorate_protocol::peer_message::{Hello, LOG_ENDS_MAX, LogEnd};
 
 /// Term and index of an entry.
 type Last = (u64, u64);
 
 /// The known ends of all members; clones share them.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct LogEnds {
+pub(crate) struct LogEnds {
     ends: Arc<watch::Sender<BTreeMap<NodeId, LogEnd>>>,
 }
 
 impl LogEnds {
     /// Starts with what an earlier run knew.
-    pub(in crate::replication) fn new(known: &[LogEnd]) -> Self {
+    pub(crate) fn new(known: &[LogEnd]) -> Self {
         let ends = Self { ends: Arc::new(watch::Sender::default()) };
         ends.learn(known.iter().copied());
         ends
     }
 
-    pub(in crate::replication) fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeId, LogEnd>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeId, LogEnd>> {
         self.ends.subscribe()
     }
 
-    pub(in crate::replication) fn all(&self) -> Vec<LogEnd> {
+    pub(crate) fn all(&self) -> Vec<LogEnd> {
         self.ends.borrow().values().copied().collect()
     }
 
     /// Forgets the ends of nodes that are no members any more.
-    pub(in crate::replication) fn keep_only(&self, roster: &Roster) {
+    pub(crate) fn keep_only(&self, roster: &Roster) {
         self.ends.send_if_modified(|ends| {
             let before = ends.len();
             ends.retain(|node, _| roster.name(*node).is_some());
@@ -59,7 +59,7 @@ impl LogEnds {
     }
 
     /// Adopts ends that are newer than the known ones; older ones change nothing.
-    pub(in crate::replication) fn learn(&self, received: impl IntoIterator<Item = LogEnd>) {
+    pub(crate) fn learn(&self, received: impl IntoIterator<Item = LogEnd>) {
         self.ends.send_if_modified(|ends| {
             let mut changed = false;
             for received in received {
@@ -75,7 +75,7 @@ impl LogEnds {
     }
 
     /// Adopts what this node knows as the leader; nothing if it does not lead.
-    pub(in crate::replication) fn count(&self, raft: &Raft, peers: &Peers) {
+    pub(crate) fn count(&self, raft: &Raft, peers: &Peers) {
         // First what was acknowledged, then by which run: it was this run or an earlier one.
         let counted: Vec<(NodeId, Last)> = counted(raft).collect();
         self.learn(counted.into_iter().filter_map(|(node, (term, index))| {
@@ -88,7 +88,7 @@ impl LogEnds {
     }
 
     /// Adopts the end of this node's log, whether or not it leads.
-    pub(in crate::replication) fn count_own(&self, raft: &Raft, log: &Log, peers: &Peers) {
+    pub(crate) fn count_own(&self, raft: &Raft, log: &Log, peers: &Peers) {
         let metrics = raft.metrics();
         let committed = metrics.borrow_watched().local_committed.as_ref().map(parts);
         let durable = log.durable().and_then(|index| Some((log.term_at(index)?, index)));
@@ -101,7 +101,7 @@ impl LogEnds {
     }
 
     /// Whether the log behind a hello lacks what an earlier run of the same directory had flushed.
-    pub(in crate::replication) fn is_outdated(&self, hello: &Hello) -> bool {
+    pub(crate) fn is_outdated(&self, hello: &Hello) -> bool {
         let ends = self.ends.borrow();
         let end = hello.node.and_then(|node| ends.get(&node));
         end.is_some_and(|end| {
@@ -143,8 +143,8 @@ pub(super) fn ends_before(hello: &Hello, last: Last) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::node::name::NodeName;
-    use crate::replication::bootstrap::phase::BootstrapPhase;
+    use crate::bootstrap::phase::BootstrapPhase;
+    use quorate_domain::node::name::NodeName;
 
     const OWN: NodeId = NodeId(2);
 

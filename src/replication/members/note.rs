@@ -7,24 +7,24 @@ use std::sync::Arc;
 use quorate_storage::disk::Folder;
 use quorate_storage::{Disk, DiskFault};
 
-use crate::supervisor::Supervisor;
+use quorate_runtime::supervisor::Supervisor;
 
 /// The state is known to be wrong. A start may load a snapshot of it: only a resync ends a
 /// quarantine.
-pub(in crate::replication) const QUARANTINED: &str = "quarantined";
+pub(crate) const QUARANTINED: &str = "quarantined";
 /// This node has quarantined entries that the cluster lost, and the cluster's lineage has not changed yet.
-pub(in crate::replication) const LINEAGE_OVER: &str = "lineage-over";
+pub(crate) const LINEAGE_OVER: &str = "lineage-over";
 
 /// The marker, present or not.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Note {
+pub(crate) struct Note {
     name: &'static str,
     folder: Folder,
     supervisor: Supervisor,
 }
 
 impl Note {
-    pub(in crate::replication) fn new(
+    pub(crate) fn new(
         name: &'static str,
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -38,7 +38,7 @@ impl Note {
     ///
     /// # Errors
     /// The directory cannot be listed.
-    pub(in crate::replication) async fn is_there(&self) -> io::Result<bool> {
+    pub(crate) async fn is_there(&self) -> io::Result<bool> {
         self.on_disk(|name, folder| Ok(folder.list()?.iter().any(|found| found == name))).await
     }
 
@@ -46,7 +46,7 @@ impl Note {
     ///
     /// # Errors
     /// An error of the disk.
-    pub(in crate::replication) async fn make(&self) -> io::Result<()> {
+    pub(crate) async fn make(&self) -> io::Result<()> {
         let making = |name: &str, folder: &Folder| {
             folder.replace(name, &[])?;
             folder.sync()
@@ -58,7 +58,7 @@ impl Note {
     ///
     /// # Errors
     /// An error of the disk.
-    pub(in crate::replication) async fn remove(&self) -> io::Result<()> {
+    pub(crate) async fn remove(&self) -> io::Result<()> {
         let removing = |name: &str, folder: &Folder| {
             folder.remove(name)?;
             folder.sync()

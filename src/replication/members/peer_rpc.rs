@@ -23,25 +23,25 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
+use crate::background::quorum_watch::QuorumView;
 use crate::cluster::{Lane, PeerFault, Peers};
-use crate::domain::id::NodeId;
+use crate::consensus::network::unanswered::WaitingReads;
+use crate::consensus::raft_codec::{CodecError, need};
+use crate::consensus::raft_types::LogId;
+use crate::consensus::state_store::Raft;
+use crate::members::contacts;
+use crate::repair::records::{self, LogBounds};
 use crate::replica::LogHealth;
 use crate::replica::state::ReplicaState;
-use crate::replication::background::quorum_watch::QuorumView;
-use crate::replication::consensus::network::unanswered::WaitingReads;
-use crate::replication::consensus::raft_codec::{CodecError, need};
-use crate::replication::consensus::raft_types::LogId;
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::members::contacts;
-use crate::replication::repair::records::{self, LogBounds};
-use crate::replication::status::{DrainPlans, NodeReport, NodeState, Role, Transfer};
-use crate::supervisor::Supervisor;
+use crate::status::{DrainPlans, NodeReport, NodeState, Role, Transfer};
+use quorate_domain::id::NodeId;
+use quorate_runtime::supervisor::Supervisor;
 
 const READ_INDEX: u8 = 1;
 const REPORT: u8 = 2;
 const HASH: u8 = 3;
-pub(in crate::replication) const RECORDS: u8 = 4;
-pub(in crate::replication) const EXTENT: u8 = 5;
+pub(crate) const RECORDS: u8 = 4;
+pub(crate) const EXTENT: u8 = 5;
 const HAND_OVER: u8 = 6;
 const REPORT_VERSION: u8 = 2;
 const REPORT_BYTES: usize = 59;
@@ -52,26 +52,26 @@ const ANSWER_PATIENCE: Duration = Duration::from_millis(150);
 
 /// What the answers are computed from.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct RpcServer {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) reads: WaitingReads,
-    pub(in crate::replication) applied: ReplicaState,
-    pub(in crate::replication) state: watch::Receiver<NodeState>,
-    pub(in crate::replication) drain_plans: DrainPlans,
-    pub(in crate::replication) quorum: QuorumView,
-    pub(in crate::replication) own: NodeId,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) log: Log,
-    pub(in crate::replication) catalogue: Arc<Catalogue>,
-    pub(in crate::replication) supervisor: Supervisor,
+pub(crate) struct RpcServer {
+    pub(crate) raft: Raft,
+    pub(crate) reads: WaitingReads,
+    pub(crate) applied: ReplicaState,
+    pub(crate) state: watch::Receiver<NodeState>,
+    pub(crate) drain_plans: DrainPlans,
+    pub(crate) quorum: QuorumView,
+    pub(crate) own: NodeId,
+    pub(crate) peers: Peers,
+    pub(crate) log: Log,
+    pub(crate) catalogue: Arc<Catalogue>,
+    pub(crate) supervisor: Supervisor,
     /// The health of the node's local log, if it has one.
-    pub(in crate::replication) local_log: Arc<OnceLock<LogHealth>>,
+    pub(crate) local_log: Arc<OnceLock<LogHealth>>,
 }
 
 impl RpcServer {
     /// The node's state as others are to see it: this node still serves what is replicated if only its
     /// local log lacks space, and whoever can choose uses another.
-    pub(in crate::replication) fn reported_state(&self) -> NodeState {
+    pub(crate) fn reported_state(&self) -> NodeState {
         let lacks = |health: &LogHealth| health.lacks().is_some();
         let state = *self.state.borrow();
         match self.drain_plans.reported(state) {
@@ -81,7 +81,7 @@ impl RpcServer {
     }
 
     /// This node's report on itself.
-    pub(in crate::replication) fn report(&self) -> NodeReport {
+    pub(crate) fn report(&self) -> NodeReport {
         let (machine, state) = (self.applied.view(), self.reported_state());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -116,7 +116,7 @@ impl RpcServer {
     /// Lets a voter lead in place of this node: `to`, or with 0 the one with the longest log. Returns
     /// which; `None` if there is none, it is behind or does not answer, or this node does not lead: from the request
     /// on nothing is written until somebody is elected.
-    pub(in crate::replication) async fn hand_over(&self, to: u64) -> Option<u64> {
+    pub(crate) async fn hand_over(&self, to: u64) -> Option<u64> {
         let successor = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -138,7 +138,7 @@ impl RpcServer {
     }
 
     /// The leader's read index, confirmed by a quorum; `None` if this node does not lead.
-    pub(in crate::replication) async fn read_index(&self) -> Option<u64> {
+    pub(crate) async fn read_index(&self) -> Option<u64> {
         let _waiting = self.reads.begin();
         let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         Some(confirmed.read_log_id().index())
@@ -146,11 +146,7 @@ impl RpcServer {
 }
 
 /// Answers a request; `None` where there is no answer.
-pub(in crate::replication) async fn answer(
-    rpc_server: &RpcServer,
-    ask: u8,
-    mut question: Bytes,
-) -> Option<Bytes> {
+pub(crate) async fn answer(rpc_server: &RpcServer, ask: u8, mut question: Bytes) -> Option<Bytes> {
     let number = |number: u64| Bytes::copy_from_slice(&number.to_le_bytes());
     match ask {
         READ_INDEX => rpc_server.read_index().await.map(number),
@@ -180,7 +176,7 @@ pub(in crate::replication) async fn answer(
 }
 
 /// Requests a read index from the leader.
-pub(in crate::replication) async fn read_index(
+pub(crate) async fn read_index(
     peers: &Peers,
     leader: u64,
     patience: Duration,
@@ -190,7 +186,7 @@ pub(in crate::replication) async fn read_index(
 }
 
 /// Requests a member's report.
-pub(in crate::replication) async fn report(
+pub(crate) async fn report(
     peers: &Peers,
     member: u64,
     patience: Duration,
@@ -200,7 +196,7 @@ pub(in crate::replication) async fn report(
 }
 
 /// Requests a member's state hash after `entry`.
-pub(in crate::replication) async fn hash_at(
+pub(crate) async fn hash_at(
     peers: &Peers,
     member: u64,
     entry: u64,
@@ -213,7 +209,7 @@ pub(in crate::replication) async fn hash_at(
 }
 
 /// Requests that the leader hands over; see [`RpcServer::hand_over`].
-pub(in crate::replication) async fn hand_over(
+pub(crate) async fn hand_over(
     peers: &Peers,
     leader: u64,
     to: u64,
@@ -246,7 +242,7 @@ const STATES: [NodeState; 12] = [
 ];
 const ROLES: [Role; 4] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner];
 
-pub(in crate::replication) fn report_bytes(report: &NodeReport) -> Bytes {
+pub(crate) fn report_bytes(report: &NodeReport) -> Bytes {
     let state = STATES.iter().position(|state| *state == report.state).unwrap_or(0);
     let role = ROLES.iter().position(|role| *role == report.role).unwrap_or(0);
     let mut buffer = BytesMut::with_capacity(REPORT_BYTES);
@@ -267,7 +263,7 @@ pub(in crate::replication) fn report_bytes(report: &NodeReport) -> Bytes {
     buffer.freeze()
 }
 
-pub(in crate::replication) fn take_report(mut buffer: Bytes) -> Result<NodeReport, CodecError> {
+pub(crate) fn take_report(mut buffer: Bytes) -> Result<NodeReport, CodecError> {
     need(&buffer, REPORT_BYTES, "report")?;
     let version = buffer.get_u8();
     if version != REPORT_VERSION {

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::replication::core::Core;
-use crate::replication::error::ReadError;
-use crate::replication::members::peer_rpc;
-use crate::replication::proposing::proposer::{LeaderRoute, leader_route};
+use crate::core::Core;
+use crate::error::ReadError;
+use crate::members::peer_rpc;
+use crate::proposing::proposer::{LeaderRoute, leader_route};
 
 /// Pause before another attempt, when no leader is known or it could not confirm.
 const RETRY: Duration = Duration::from_millis(10);
@@ -14,11 +14,8 @@ const RETRY: Duration = Duration::from_millis(10);
 const ASK_PATIENCE: Duration = Duration::from_millis(500);
 
 impl Core {
-    /// See [`Replication::read_index`](crate::replication::Replication::read_index).
-    pub(in crate::replication) async fn read_index(
-        &self,
-        patience: Duration,
-    ) -> Result<u64, ReadError> {
+    /// See [`Replication::read_index`](crate::Replication::read_index).
+    pub(crate) async fn read_index(&self, patience: Duration) -> Result<u64, ReadError> {
         if !self.quorum.is_quorate() {
             return Err(ReadError::Inquorate);
         }

@@ -9,14 +9,14 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::domain::command::{Command, NodeStarted, SetMemberRole};
-use crate::domain::id::NodeId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{MemberRole, Members};
-use crate::domain::outcome::Outcome;
-use crate::replication::core::Core;
-use crate::replication::members::contacts;
-use crate::telemetry::event;
+use crate::core::Core;
+use crate::members::contacts;
+use quorate_domain::command::{Command, NodeStarted, SetMemberRole};
+use quorate_domain::id::NodeId;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::{MemberRole, Members};
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::telemetry::event;
 
 /// A node has caught up, and may vote, when it lacks at most this many entries of the leader's log.
 const CAUGHT_UP_ENTRIES: u64 = 256;
@@ -27,7 +27,7 @@ const STEP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The next index of a leader's log at its last checks. Under load a distant node never confirms the present one.
 #[derive(Debug, Default)]
-pub(in crate::replication) struct LogGrowth(VecDeque<(Instant, u64)>);
+pub(crate) struct LogGrowth(VecDeque<(Instant, u64)>);
 
 impl LogGrowth {
     fn note(&mut self, now: Instant, next_index: u64) {
@@ -119,7 +119,7 @@ fn step_of(id: NodeId, role: MemberRole, consensus: &Consensus) -> Option<Step> 
 impl Core {
     /// Takes the next step, if there is one and this node leads. What fails is tried again at the
     /// next check.
-    pub(in crate::replication) async fn align_members(&self, growth: &mut LogGrowth) {
+    pub(crate) async fn align_members(&self, growth: &mut LogGrowth) {
         let members = self.replica.state.view().configuration().members().clone();
         let Some(step) = self.consensus(growth).and_then(|known| next_step(&members, &known))
         else {
@@ -216,7 +216,7 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::node::members::Member;
+    use quorate_domain::node::members::Member;
 
     fn members(roles: &[(u64, MemberRole)]) -> Members {
         let member = |(node, role): &(u64, MemberRole)| {

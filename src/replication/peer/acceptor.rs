@@ -6,9 +6,9 @@ use super::connection_table::Shared;
 use super::error::Refusal;
 use super::handshake::{Failure, certified_name, receive_hello};
 use super::link::{self, Link};
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::HELLO;
-use crate::transport::{AcceptError, Accepting, Closed, Connection};
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::HELLO;
+use quorate_transport::{AcceptError, Accepting, Closed, Connection};
 
 /// Accepts until the mesh stops; each handshake runs in a separate task.
 pub(super) async fn run(shared: Arc<Shared>) {

@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::error::Refusal;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::Hello;
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
 
 /// Peers that a node knows by name, connected or not. Each has presented a certificate of the
 /// cluster's authority.

@@ -14,13 +14,13 @@ use super::dialer;
 use super::error::Refusal;
 use super::handshake::responds;
 use super::mesh::{IncomingStream, KnownPeer, Lane};
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::{CONTROL_LANE, Hello, LINKS_MAX, PeerLink};
-use crate::supervisor::Supervisor;
-use crate::telemetry::{event, metrics};
-use crate::transport::tls::ClientTls;
-use crate::transport::{Closed, Connection, Endpoint};
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::{CONTROL_LANE, Hello, LINKS_MAX, PeerLink};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::tls::ClientTls;
+use quorate_transport::{Closed, Connection, Endpoint};
 
 /// The lane that the mesh itself uses.
 pub(super) const CONTROL: Lane = Lane(CONTROL_LANE);

@@ -12,11 +12,11 @@ use super::connection_table::Shared;
 use super::error::Refusal;
 use super::handshake::{Failure, certified_name, greet};
 use super::link::{self, Link};
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::telemetry::{event, metrics};
-use crate::transport::tls::ANY_NODE;
-use crate::transport::{Closed, ConnectError};
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::telemetry::{event, metrics};
+use quorate_transport::tls::ANY_NODE;
+use quorate_transport::{Closed, ConnectError};
 
 /// Minimum pause before an address is dialled again. Constant on purpose: a peer that returns after
 /// an hour is found as quickly as one that returns after a second.

@@ -1,7 +1,7 @@
 //! Reasons why peers are refused, and errors of streams and calls.
 
-use crate::domain::node::name::NodeName;
-use crate::transport::{
+use quorate_domain::node::name::NodeName;
+use quorate_transport::{
     BindError, CloseCode, Closed, Connection, ReceiveError, SendError, TlsError,
 };
 

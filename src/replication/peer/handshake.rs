@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::connection_rules::check_hello;
 use super::connection_table::{CONTROL, Shared, refusal_of};
 use super::error::Refusal;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::{HELLO, HELLO_BYTES_MAX, Hello};
-use crate::transport::tls::node_name_in;
-use crate::transport::{
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::{HELLO, HELLO_BYTES_MAX, Hello};
+use quorate_transport::tls::node_name_in;
+use quorate_transport::{
     Closed, Connection, FrameReceiver, FrameSender, Priority, ReceiveError, SendError,
 };
 

@@ -11,8 +11,8 @@ use super::connection_table::{CONTROL, Shared};
 use super::error::Refusal;
 use super::handshake::{Failure, Greeting, REASON_TIMEOUT, next_hello};
 use super::mesh::{IncomingStream, Lane};
-use crate::protocol::peer_message::{HELLO, Hello};
-use crate::transport::{Connection, FrameReceiver, FrameSender, SendError};
+use quorate_protocol::peer_message::{HELLO, Hello};
+use quorate_transport::{Connection, FrameReceiver, FrameSender, SendError};
 
 /// What the last hello to a peer may take, without the way there and back.
 pub(super) const LAST_HELLO_TIMEOUT: Duration = Duration::from_millis(250);

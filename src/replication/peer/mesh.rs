@@ -15,13 +15,13 @@ use super::error::{CallError, MeshError, OpenError, Refusal};
 use super::link::LAST_HELLO_TIMEOUT;
 use super::multicast;
 use super::peers_watch::PeersWatch;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::Hello;
-use crate::supervisor::Supervisor;
-use crate::telemetry::metrics;
-use crate::transport::tls::{Authority, ClientTls, Identity, ServerTls, node_server_name};
-use crate::transport::{
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::tls::{Authority, ClientTls, Identity, ServerTls, node_server_name};
+use quorate_transport::{
     Endpoint, EndpointLimits, FrameReceiver, FrameSender, Priority, ReceiveError, ResetKey,
     SendError,
 };

@@ -22,8 +22,8 @@ pub use error::{CallError, MeshError, OpenError, Refusal};
 pub use mesh::{IncomingStream, KnownPeer, Lane, Mesh, MeshSettings};
 pub use peers_watch::{MeshEnded, PeersWatch};
 
-pub use crate::transport::tls::{Authority, Identity};
-pub use crate::transport::{
+pub use quorate_transport::tls::{Authority, Identity};
+pub use quorate_transport::{
     ABANDONED, Frame, FrameReceiver, FrameSender, Priority, ReceiveError, ResetKey, SendError,
 };
 

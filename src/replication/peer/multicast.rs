@@ -10,8 +10,8 @@ use mdns_sd::{Receiver, ScopedIp, ServiceDaemon, ServiceEvent, ServiceInfo};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection_table::Shared;
-use crate::domain::node::address::NodeAddress;
-use crate::telemetry::event;
+use quorate_domain::node::address::NodeAddress;
+use quorate_runtime::telemetry::event;
 
 /// The service type of peer ports (RFC 6763).
 const SERVICE: &str = "_quorate._udp.local.";

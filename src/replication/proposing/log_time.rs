@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::clock::{Clock, milliseconds};
-use crate::replication::background::quorum_watch::QuorumView;
+use crate::background::quorum_watch::QuorumView;
+use quorate_runtime::clock::{Clock, milliseconds};
 
 /// Log time as this node assigns it while it leads; clones share it.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct LogTime {
+pub(crate) struct LogTime {
     term: Arc<Mutex<Term>>,
     quorum: QuorumView,
     clock: Clock,
@@ -23,12 +23,12 @@ struct Term {
 }
 
 impl LogTime {
-    pub(in crate::replication) fn new(quorum: QuorumView, clock: Clock) -> Self {
+    pub(crate) fn new(quorum: QuorumView, clock: Clock) -> Self {
         Self { term: Arc::default(), quorum, clock }
     }
 
     /// This node leads `term`, whose first entry has been applied; `base_ms` is the log time then.
-    pub(in crate::replication) fn begin(&self, term: u64, base_ms: u64) {
+    pub(crate) fn begin(&self, term: u64, base_ms: u64) {
         let mut current = self.lock();
         current.leads = true;
         if current.clock.as_ref().is_none_or(|(of, _)| *of != term) {
@@ -38,12 +38,12 @@ impl LogTime {
     }
 
     /// This node no longer leads.
-    pub(in crate::replication) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.lock().leads = false;
     }
 
     /// The current log time; `None` while this node does not lead.
-    pub(in crate::replication) fn now_ms(&self) -> Option<u64> {
+    pub(crate) fn now_ms(&self) -> Option<u64> {
         let current = self.lock();
         let (_, clock) = current.clock.as_ref().filter(|_| current.leads)?;
         Some(clock.stamp(self.quorum.quorate(self.clock.now())))

@@ -19,24 +19,24 @@ use openraft::impls::OneshotResponder;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use tokio::sync::{Notify, watch};
 
-use crate::clock::Clock;
+use crate::background::quorum_watch::QuorumView;
 use crate::cluster::{Lane, Peers};
-use crate::domain::command::entry::{ORIGIN_BYTES, Payload, PayloadError, Proposal};
-use crate::domain::command::entry::{put_proposal, take_proposal};
-use crate::domain::id::NodeId;
-use crate::domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
-use crate::domain::node::name::NodeName;
+use crate::consensus::raft_types::Commands;
+use crate::consensus::state_store::Raft;
 use crate::peer::{FrameReceiver, FrameSender};
+use crate::proposing::log_time::LogTime;
 use crate::replica::Journal;
 use crate::replica::pending::{Pending, take_proposals};
 use crate::replica::state::ReplicaState;
-use crate::replication::background::quorum_watch::QuorumView;
-use crate::replication::consensus::raft_types::Commands;
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::proposing::log_time::LogTime;
-use crate::replication::status::Quorum;
-use crate::supervisor::StopSignal;
-use crate::telemetry::{event, metrics};
+use crate::status::Quorum;
+use quorate_domain::command::entry::{ORIGIN_BYTES, Payload, PayloadError, Proposal};
+use quorate_domain::command::entry::{put_proposal, take_proposal};
+use quorate_domain::id::NodeId;
+use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Entries that a leader has proposed and not yet applied.
 const ENTRIES_IN_FLIGHT: usize = 3;
@@ -54,7 +54,7 @@ const FRAME_COMMANDS: u8 = 2;
 
 /// Where commands go at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) enum LeaderRoute {
+pub(crate) enum LeaderRoute {
     /// No leader is known; they wait.
     Unknown,
     /// Into this node's own entries.
@@ -67,7 +67,7 @@ pub(in crate::replication) enum LeaderRoute {
 }
 
 /// The current route, as the Raft library sees it.
-pub(in crate::replication) fn leader_route(raft: &Raft) -> LeaderRoute {
+pub(crate) fn leader_route(raft: &Raft) -> LeaderRoute {
     let metrics = raft.server_metrics();
     let server = metrics.borrow_watched();
     let term = server.vote.leader_id.term;
@@ -86,21 +86,21 @@ pub(in crate::replication) fn leader_route(raft: &Raft) -> LeaderRoute {
 
 /// The task that takes commands from [`Pending`] and [`Forwarded`] and brings them into the log.
 #[derive(Debug)]
-pub(in crate::replication) struct Proposer {
-    pub(in crate::replication) pending: Arc<Pending>,
-    pub(in crate::replication) forwarded: Arc<Forwarded>,
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) applied: ReplicaState,
-    pub(in crate::replication) journal: Journal,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) quorum: QuorumView,
-    pub(in crate::replication) log_time: LogTime,
-    pub(in crate::replication) clock: Clock,
+pub(crate) struct Proposer {
+    pub(crate) pending: Arc<Pending>,
+    pub(crate) forwarded: Arc<Forwarded>,
+    pub(crate) raft: Raft,
+    pub(crate) applied: ReplicaState,
+    pub(crate) journal: Journal,
+    pub(crate) peers: Peers,
+    pub(crate) quorum: QuorumView,
+    pub(crate) log_time: LogTime,
+    pub(crate) clock: Clock,
 }
 
 impl Proposer {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         tokio::select! {
             () = stop.stopped() => {}
             () = self.follow_leader() => {}
@@ -291,7 +291,7 @@ fn queue_commands(
 }
 
 /// `count u32 · command*`, each as in an entry's payload.
-pub(in crate::replication) fn commands_bytes(batch: &[Proposal]) -> Bytes {
+pub(crate) fn commands_bytes(batch: &[Proposal]) -> Bytes {
     let bytes: usize = batch.iter().map(|one| ORIGIN_BYTES + one.command.len()).sum();
     let mut buffer = BytesMut::with_capacity(4 + bytes);
     buffer.put_u32_le(batch.len() as u32);
@@ -301,9 +301,7 @@ pub(in crate::replication) fn commands_bytes(batch: &[Proposal]) -> Bytes {
     buffer.freeze()
 }
 
-pub(in crate::replication) fn take_commands(
-    mut bytes: Bytes,
-) -> Result<Vec<Proposal>, PayloadError> {
+pub(crate) fn take_commands(mut bytes: Bytes) -> Result<Vec<Proposal>, PayloadError> {
     if bytes.len() < 4 {
         return Err(PayloadError::Short { at: bytes.len() });
     }
@@ -321,7 +319,7 @@ pub(in crate::replication) fn take_commands(
 
 /// Commands that other nodes have forwarded to this one while it leads.
 #[derive(Debug)]
-pub(in crate::replication) struct Forwarded {
+pub(crate) struct Forwarded {
     queue: Mutex<Queue>,
     wake: Notify,
     room: Notify,
@@ -355,7 +353,7 @@ struct Source {
 }
 
 impl Forwarded {
-    pub(in crate::replication) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             queue: Mutex::default(),
             wake: Notify::new(),
@@ -365,7 +363,7 @@ impl Forwarded {
     }
 
     /// Serves the lane of one node until its end, or until what it has forwarded may be lost.
-    pub(in crate::replication) async fn serve(&self, node: NodeName, mut receiver: FrameReceiver) {
+    pub(crate) async fn serve(&self, node: NodeName, mut receiver: FrameReceiver) {
         let Ok(Some(first)) = receiver.next().await else { return };
         let Ok(term) = <[u8; 8]>::try_from(&first.body[..]).map(u64::from_le_bytes) else { return };
         if first.kind != FRAME_TERM || term == 0 {

@@ -16,12 +16,12 @@ use quorate_storage::{
     Diagnosis, Disk, LogOptions, Loss, LossError, OpenError, SnapshotEnd, layout, survey,
 };
 
+use crate::bootstrap::data_dir::{Directory, random_number};
+use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::Roster;
-use crate::domain::id::{ClusterId, Lineage};
-use crate::replication::bootstrap::data_dir::{Directory, random_number};
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::error::StartError;
-use crate::replication::members::note::LINEAGE_OVER;
+use crate::error::StartError;
+use crate::members::note::LINEAGE_OVER;
+use quorate_domain::id::{ClusterId, Lineage};
 
 /// Result of an accepted loss.
 #[derive(Debug)]

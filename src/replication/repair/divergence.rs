@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::Peers;
+use crate::members::peer_rpc;
+use crate::repair::state_resync::StateResync;
 use crate::replica::Journal;
 use crate::replica::state::ReplicaState;
-use crate::replication::members::peer_rpc;
-use crate::replication::repair::state_resync::StateResync;
-use crate::replication::status::NodeState;
-use crate::supervisor::StopSignal;
-use crate::telemetry::event;
+use crate::status::NodeState;
+use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::telemetry::event;
 
 /// Attempts to get a peer's hash: it may not have applied the entry yet.
 const TRIES: u32 = 20;
@@ -27,7 +27,7 @@ const ASK_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Result of comparing the hashes of one entry, for this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) enum Verdict {
+pub(crate) enum Verdict {
     /// No known hash differs.
     Agreed,
     /// A majority of all voters holds another hash: this node is wrong.
@@ -37,7 +37,7 @@ pub(in crate::replication) enum Verdict {
 }
 
 /// Judges this node's hash among those of `voters` nodes; `others` are the hashes that are known.
-pub(in crate::replication) fn judge(own: u64, others: &[u64], voters: usize) -> Verdict {
+pub(crate) fn judge(own: u64, others: &[u64], voters: usize) -> Verdict {
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     for hash in others {
         *counts.entry(*hash).or_default() += 1;
@@ -54,22 +54,22 @@ pub(in crate::replication) fn judge(own: u64, others: &[u64], voters: usize) -> 
 
 /// The comparing task.
 #[derive(Debug)]
-pub(in crate::replication) struct Comparison {
-    pub(in crate::replication) applied: ReplicaState,
-    pub(in crate::replication) journal: Journal,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) resync: StateResync,
+pub(crate) struct Comparison {
+    pub(crate) applied: ReplicaState,
+    pub(crate) journal: Journal,
+    pub(crate) peers: Peers,
+    pub(crate) resync: StateResync,
     /// Entries between two comparisons.
-    pub(in crate::replication) every: u64,
+    pub(crate) every: u64,
     /// Whether this node's state is known to be wrong.
-    pub(in crate::replication) diverged: watch::Sender<bool>,
+    pub(crate) diverged: watch::Sender<bool>,
     /// The node's state, which changes after `diverged`.
-    pub(in crate::replication) state: watch::Receiver<NodeState>,
+    pub(crate) state: watch::Receiver<NodeState>,
 }
 
 impl Comparison {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         tokio::select! {
             () = stop.stopped() => {}
             () = self.watch() => {}

@@ -8,11 +8,11 @@ use quorate_storage::identity::IdentityFile;
 use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::{Disk, Log, LogError, LogOptions, OpenError, Step, Tail, layout};
 
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::consensus::log_store::vote_after_lost_terms;
-use crate::replication::error::StartError;
-use crate::replication::repair::accept_loss::AcceptLossError;
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::consensus::log_store::vote_after_lost_terms;
+use crate::error::StartError;
+use crate::repair::accept_loss::AcceptLossError;
 
 /// Clears the doubts, and returns whether there were any. A log with a hole is left as it is, and so is the directory of
 /// a node with other voters. With `dry_run` nothing is written. The caller holds the directory's lock.

@@ -21,21 +21,19 @@ use quorate_storage::{
 };
 use tokio::sync::mpsc;
 
+use crate::bootstrap::data_dir::Directory;
 use crate::cluster::{Lane, Peers};
+use crate::consensus::snapshot_transfer::fetch_snapshot;
+use crate::error::StartError;
+use crate::members::directory_check::Dismissal;
 use crate::peer::IncomingStream;
+use crate::repair::records::{FetchedEntries, answer_from_files, ask_for, fetch_log_bounds};
 use crate::replica::Retention;
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::consensus::snapshot_transfer::fetch_snapshot;
-use crate::replication::error::StartError;
-use crate::replication::members::directory_check::Dismissal;
-use crate::replication::repair::records::{
-    FetchedEntries, answer_from_files, ask_for, fetch_log_bounds,
-};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// Pause between two rounds over all peers.
-pub(in crate::replication) const ROUND_PAUSE: Duration = Duration::from_millis(250);
+pub(crate) const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// How long a member may take to send its question.
 const QUESTION_PATIENCE: Duration = Duration::from_secs(1);
 /// Memory for the entries of one repair, bytes; a longer hole requires a snapshot.
@@ -43,17 +41,17 @@ const ENTRIES_BYTES_MAX: usize = 256 << 20;
 
 /// What a repair needs.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Repair {
-    pub(in crate::replication) disk: Arc<dyn Disk>,
-    pub(in crate::replication) dir: PathBuf,
-    pub(in crate::replication) options: LogOptions,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) supervisor: Supervisor,
+pub(crate) struct Repair {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) dir: PathBuf,
+    pub(crate) options: LogOptions,
+    pub(crate) peers: Peers,
+    pub(crate) supervisor: Supervisor,
 }
 
 /// Why a peer could not help.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) enum Refused {
+pub(crate) enum Refused {
     /// It has purged the entries, or they are not sufficient: a snapshot may be.
     NeedsSnapshot,
     /// Not now: it does not answer, or has not committed the needed entries.
@@ -66,7 +64,7 @@ pub(in crate::replication) enum Refused {
 
 impl Repair {
     /// The repair of a member from its peers; its work runs in the group `supervisor`.
-    pub(in crate::replication) fn new(
+    pub(crate) fn new(
         directory: &Directory,
         retention: &Retention,
         supervisor: &Supervisor,
@@ -85,7 +83,7 @@ impl Repair {
     /// Fills holes until there is none, without a time limit. Meanwhile other members get entries from what is
     /// intact here, since theirs may be damaged elsewhere; all other streams are closed unanswered.
     /// `removal` is asked after each round without success: no peer helps a node that was removed from the cluster.
-    pub(in crate::replication) async fn run(
+    pub(crate) async fn run(
         &self,
         streams: &mut mpsc::Receiver<IncomingStream>,
         removal: impl FnMut() -> Option<Dismissal>,
@@ -98,10 +96,7 @@ impl Repair {
 
     /// Answers members that lack entries, as far as they are intact here, and closes all other streams. Returns
     /// when the mesh ends.
-    pub(in crate::replication) async fn serve_intact(
-        &self,
-        streams: &mut mpsc::Receiver<IncomingStream>,
-    ) {
+    pub(crate) async fn serve_intact(&self, streams: &mut mpsc::Receiver<IncomingStream>) {
         while let Some(mut stream) = streams.recv().await {
             let is_member = self.peers.roster().id(&stream.peer).is_some();
             if !is_member || Lane::from_number(stream.lane.0) != Some(Lane::Ask) {
@@ -254,7 +249,7 @@ impl Repair {
     }
 
     /// One peer's entries for damage in an open log.
-    pub(in crate::replication) async fn entries_from(
+    pub(crate) async fn entries_from(
         &self,
         plan: &RepairPlan,
         peer: u64,
@@ -385,7 +380,7 @@ impl Repair {
     }
 
     /// A peer's snapshot that ends at or after `entry`.
-    pub(in crate::replication) async fn fetch(
+    pub(crate) async fn fetch(
         &self,
         catalogue: &Arc<Catalogue>,
         peer: u64,
@@ -403,7 +398,7 @@ impl Repair {
 
     /// Fetches a snapshot that ends at or after `entry` from any peer, without a time limit: this
     /// node has none left that its log continues from.
-    pub(in crate::replication) async fn fetch_missing_snapshot(
+    pub(crate) async fn fetch_missing_snapshot(
         &self,
         catalogue: &Arc<Catalogue>,
         entry: u64,
@@ -439,9 +434,9 @@ impl Repair {
         }
     }
 
-    pub(in crate::replication) fn name_of(&self, peer: u64) -> String {
+    pub(crate) fn name_of(&self, peer: u64) -> String {
         let roster = self.peers.roster();
-        let name = roster.name(crate::domain::id::NodeId(peer));
+        let name = roster.name(quorate_domain::id::NodeId(peer));
         name.map_or_else(|| peer.to_string(), ToString::to_string)
     }
 }
@@ -455,7 +450,7 @@ fn own_disk(error: OpenError) -> StartError {
 }
 
 /// Closes every stream; returns when the mesh ends.
-pub(in crate::replication) async fn refuse(streams: &mut mpsc::Receiver<IncomingStream>) {
+pub(crate) async fn refuse(streams: &mut mpsc::Receiver<IncomingStream>) {
     while let Some(stream) = streams.recv().await {
         drop(stream);
     }

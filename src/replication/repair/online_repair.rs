@@ -9,10 +9,10 @@ use std::sync::Arc;
 use quorate_storage::{Log, OnlineRepairError, ReadError, RepairEntries, RepairPlan};
 use tokio::sync::Mutex;
 
+use crate::repair::log_repair::Repair;
 use crate::replica::replay::damage_reports::DamageHandler;
-use crate::replication::repair::log_repair::Repair;
-use crate::supervisor::{Exit, ExitCode};
-use crate::telemetry::event;
+use quorate_runtime::supervisor::{Exit, ExitCode};
+use quorate_runtime::telemetry::event;
 
 /// Rounds over all peers before a damage that a read waits for counts as permanent.
 const ROUNDS: u32 = 20;
@@ -21,19 +21,19 @@ const DAMAGES_MAX: usize = 64;
 
 /// Repairs one segment at a time; clones share the lock.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct LogRepairer {
+pub(crate) struct LogRepairer {
     repair: Repair,
     log: Log,
     turn: Arc<Mutex<()>>,
 }
 
 impl LogRepairer {
-    pub(in crate::replication) fn new(repair: Repair, log: Log) -> Self {
+    pub(crate) fn new(repair: Repair, log: Log) -> Self {
         Self { repair, log, turn: Arc::default() }
     }
 
     /// For readers that do not know where the log comes from.
-    pub(in crate::replication) fn handler(&self) -> DamageHandler {
+    pub(crate) fn handler(&self) -> DamageHandler {
         let repairer = self.clone();
         DamageHandler::new(move |error| {
             let repairer = repairer.clone();
@@ -42,7 +42,7 @@ impl LogRepairer {
     }
 
     /// Whether `error` is damage that has been repaired, so that the read can be repeated.
-    pub(in crate::replication) async fn repaired(&self, error: &ReadError) -> bool {
+    pub(crate) async fn repaired(&self, error: &ReadError) -> bool {
         let ReadError::Damaged { segment, offset, damage } = error else { return false };
         tracing::error!(
             event = event::LOG_HOLE,
@@ -71,7 +71,7 @@ impl LogRepairer {
     }
 
     /// Searches a whole segment for damage and repairs it. Returns whether there was any.
-    pub(in crate::replication) async fn examine(&self, segment: u64) -> bool {
+    pub(crate) async fn examine(&self, segment: u64) -> bool {
         let log = self.log.clone();
         let looking = move || log.repair_plan(segment);
         let Ok(found) = self.repair.supervisor.blocking("log scrub", looking).await else {
@@ -103,7 +103,7 @@ impl LogRepairer {
 
     /// Like [`Self::repaired`]; stops the node if the repair fails: the damage is then repaired
     /// before the node takes part again.
-    pub(in crate::replication) async fn repaired_or_exit(&self, error: &ReadError) -> bool {
+    pub(crate) async fn repaired_or_exit(&self, error: &ReadError) -> bool {
         if self.repaired(error).await {
             return true;
         }
@@ -124,7 +124,7 @@ impl LogRepairer {
 
     async fn repair(&self, plan: &RepairPlan) -> bool {
         #[cfg(feature = "otlp")]
-        let _span = crate::telemetry::traces::operation("repair log");
+        let _span = quorate_runtime::telemetry::traces::operation("repair log");
         if let Some(chain_before) = plan.chain.filter(|_| plan.needed.is_empty()) {
             return self.put(plan, RepairEntries { chain_before, records: Vec::new() }).await;
         }

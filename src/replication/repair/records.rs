@@ -21,9 +21,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_storage::{Disk, Log, Record, RecordKind, salvage};
 
 use crate::cluster::{Lane, PeerFault, Peers};
+use crate::consensus::raft_codec::{CodecError, need, take_flag};
+use crate::members::peer_rpc;
 use crate::peer::transfer_time_max;
-use crate::replication::consensus::raft_codec::{CodecError, need, take_flag};
-use crate::replication::members::peer_rpc;
 
 /// Bytes of entries in one answer; a longer entry is sent alone.
 const ANSWER_BYTES: usize = 1024 * 1024;
@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Entries as received from a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) enum FetchedEntries {
+pub(crate) enum FetchedEntries {
     /// The first of the requested ones.
     Entries {
         /// The chain before the first.
@@ -56,19 +56,19 @@ pub(in crate::replication) enum FetchedEntries {
 
 /// The extent of a member's log, for a node that has lost the end of its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::replication) struct LogBounds {
+pub(crate) struct LogBounds {
     /// Entries below it are committed.
-    pub(in crate::replication) committed_next: u64,
+    pub(crate) committed_next: u64,
     /// A quorum has just confirmed that it leads.
-    pub(in crate::replication) leads: bool,
+    pub(crate) leads: bool,
     /// The index after its last entry.
-    pub(in crate::replication) next: u64,
+    pub(crate) next: u64,
     /// The term of its last entry.
-    pub(in crate::replication) last_term: u64,
+    pub(crate) last_term: u64,
 }
 
 /// Answers a request for entries. Reads the disk.
-pub(in crate::replication) fn answer(log: &Log, mut question: Bytes) -> Option<Bytes> {
+pub(crate) fn answer(log: &Log, mut question: Bytes) -> Option<Bytes> {
     if question.len() != 16 {
         return None;
     }
@@ -87,7 +87,7 @@ pub(in crate::replication) fn answer(log: &Log, mut question: Bytes) -> Option<B
 
 /// Answers a request for entries from the files of a log that cannot be opened; `None` for other requests, and
 /// where the first entry is not intact.
-pub(in crate::replication) fn answer_from_files(
+pub(crate) fn answer_from_files(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     mut question: Bytes,
@@ -101,7 +101,7 @@ pub(in crate::replication) fn answer_from_files(
 }
 
 /// Requests entries from a member; `range` is not empty.
-pub(in crate::replication) async fn ask_for(
+pub(crate) async fn ask_for(
     peers: &Peers,
     member: u64,
     range: Range<u64>,
@@ -116,10 +116,7 @@ pub(in crate::replication) async fn ask_for(
 }
 
 /// Requests the extent of a member's log.
-pub(in crate::replication) async fn fetch_log_bounds(
-    peers: &Peers,
-    member: u64,
-) -> Result<LogBounds, PeerFault> {
+pub(crate) async fn fetch_log_bounds(peers: &Peers, member: u64) -> Result<LogBounds, PeerFault> {
     let question = Bytes::from_static(&[peer_rpc::EXTENT]);
     let answer = peers.call(member, Lane::Ask, question, PATIENCE).await?;
     LogBounds::decode(answer).map_err(|_| PeerFault::Closed)
@@ -184,7 +181,7 @@ impl FetchedEntries {
 }
 
 impl LogBounds {
-    pub(in crate::replication) fn encode(self) -> Bytes {
+    pub(crate) fn encode(self) -> Bytes {
         let mut buffer = BytesMut::with_capacity(25);
         buffer.put_u64_le(self.committed_next);
         buffer.put_u8(u8::from(self.leads));

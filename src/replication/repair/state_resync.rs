@@ -17,15 +17,15 @@ use quorate_storage::snapshot::{CatalogueError, SnapshotId, TransferError};
 use tokio::sync::watch;
 
 use crate::cluster::Peers;
+use crate::consensus::snapshot_transfer::{Received, SnapshotRefused, fetch_snapshot};
+use crate::members::note::Note;
+use crate::repair::witnesses::{Majority, NoMajority, majority_after};
 use crate::replica::Replica;
 use crate::replica::replay::journal_reader::History;
 use crate::replica::replay::replayer::{ReplayError, Replayer};
 use crate::replica::state::LANDMARK_EVERY;
-use crate::replication::consensus::snapshot_transfer::{Received, SnapshotRefused, fetch_snapshot};
-use crate::replication::members::note::Note;
-use crate::replication::repair::witnesses::{Majority, NoMajority, majority_after};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// Pause between two attempts. It doubles with each that has fetched a snapshot, up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -35,15 +35,15 @@ const REACH_PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a resync needs.
 #[derive(Debug)]
-pub(in crate::replication) struct StateResync {
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) history: History,
-    pub(in crate::replication) index: Index,
-    pub(in crate::replication) supervisor: Supervisor,
-    pub(in crate::replication) note: Note,
+pub(crate) struct StateResync {
+    pub(crate) replica: Replica,
+    pub(crate) peers: Peers,
+    pub(crate) history: History,
+    pub(crate) index: Index,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) note: Note,
     /// Why the resync does not progress, while that is so.
-    pub(in crate::replication) obstacle: watch::Sender<Option<String>>,
+    pub(crate) obstacle: watch::Sender<Option<String>>,
 }
 
 /// Why an attempt has not resynced the state.
@@ -78,9 +78,9 @@ struct Rebuilt {
 impl StateResync {
     /// Replaces the state, which was found wrong at `entry` or earlier, without a time limit. When
     /// this returns a majority holds the same state.
-    pub(in crate::replication) async fn resync(&self, entry: u64) {
+    pub(crate) async fn resync(&self, entry: u64) {
         #[cfg(feature = "otlp")]
-        let _span = crate::telemetry::traces::operation("repair state");
+        let _span = quorate_runtime::telemetry::traces::operation("repair state");
         let (mut from, mut pause) = (entry, PAUSE_MIN);
         let (mut is_noted, mut logged) = (false, false);
         loop {

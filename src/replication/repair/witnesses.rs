@@ -8,8 +8,8 @@ use futures::future::join_all;
 
 use crate::cluster::Peers;
 use crate::cluster::list;
-use crate::domain::id::NodeId;
-use crate::replication::members::peer_rpc;
+use crate::members::peer_rpc;
+use quorate_domain::id::NodeId;
 
 /// Attempts to get a member's hash: it may not have applied the entry yet.
 const TRIES: u32 = 5;
@@ -20,15 +20,15 @@ const ASK_PATIENCE: Duration = Duration::from_millis(500);
 
 /// A state that more than half of all voters hold, this node not counted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) struct Majority {
-    pub(in crate::replication) hash: u64,
+pub(crate) struct Majority {
+    pub(crate) hash: u64,
     /// The members that hold it.
-    pub(in crate::replication) members: Vec<u64>,
+    pub(crate) members: Vec<u64>,
 }
 
 /// Why it is not known which state is correct.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(in crate::replication) enum NoMajority {
+pub(crate) enum NoMajority {
     /// These members have not answered.
     #[error("a majority has to say which state is correct, no answer from: {members}")]
     Silent {
@@ -41,10 +41,7 @@ pub(in crate::replication) enum NoMajority {
 }
 
 /// Asks all other members for their state hash after `entry`, repeatedly if need be.
-pub(in crate::replication) async fn majority_after(
-    peers: &Peers,
-    entry: u64,
-) -> Result<Majority, NoMajority> {
+pub(crate) async fn majority_after(peers: &Peers, entry: u64) -> Result<Majority, NoMajority> {
     let roster = peers.roster();
     let voters = roster.voters().count();
     let mut silent: Vec<u64> =

@@ -5,19 +5,19 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 
-use crate::domain::command::Command;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::NodeId;
-use crate::domain::machine::{Answered, Machine};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::MemberRole;
-use crate::domain::outcome::Outcome;
 use crate::replica::journal::Block;
 use crate::replica::replay::indexing::ineffective;
 use crate::replica::state::EntryId;
 use crate::replica::{Outdated, Replica};
-use crate::supervisor::{Exit, ExitCode};
+use quorate_domain::command::Command;
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::NodeId;
+use quorate_domain::machine::{Answered, Machine};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::supervisor::{Exit, ExitCode};
 
 /// One entry of the log.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Replica {
         let Ordered { id, content } = entry;
         let index = id.index;
         #[cfg(feature = "otlp")]
-        let trace = crate::telemetry::traces::EntryTrace::begin(index);
+        let trace = quorate_runtime::telemetry::traces::EntryTrace::begin(index);
         let applied = {
             let mut state = self.state.lock();
             let applied = match content {

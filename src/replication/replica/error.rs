@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use quorate_storage::OpenError;
 use quorate_storage::snapshot::CatalogueError;
 
-use crate::supervisor::SpawnError;
+use quorate_runtime::supervisor::SpawnError;
 
 /// A session's command was not accepted; nothing of it has reached the log.
 ///

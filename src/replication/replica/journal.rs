@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::watch;
 
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::Position;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::Position;
 
 /// Events of blocks that are kept in memory, in bytes.
 pub const RING_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
@@ -203,7 +203,7 @@ impl Journal {
     }
 
     /// How often that has happened. The events before may have been those of a wrong state.
-    pub(crate) fn resets(&self) -> u64 {
+    pub fn resets(&self) -> u64 {
         self.lock().resets
     }
 
@@ -215,12 +215,12 @@ impl Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{Command, OpenSession, Select};
-    use crate::domain::effect::Effect;
-    use crate::domain::id::{Index, NodeId, Origin, SessionId};
-    use crate::domain::machine::Machine;
-    use crate::domain::outcome::Outcome;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{Command, OpenSession, Select};
+    use quorate_domain::effect::Effect;
+    use quorate_domain::id::{Index, NodeId, Origin, SessionId};
+    use quorate_domain::machine::Machine;
+    use quorate_domain::outcome::Outcome;
 
     fn block(entry: u64, offsets: &[u16]) -> Arc<Block> {
         let events = offsets

@@ -10,8 +10,8 @@ use quorate_storage::{Lack, Log, LogState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
 use crate::replica::storage::measured_disk::Flushes;
+use quorate_runtime::clock::Clock;
 
 /// A longer flush counts as stalled: the node reports that it is not ready.
 const FLUSH_PATIENCE: Duration = Duration::from_secs(4);
@@ -117,7 +117,7 @@ impl LogHealth {
     }
 
     /// Declares that both logs are on one disk: each frees space for the other. Only the first call has an effect.
-    pub(crate) fn share_disk_with(&self, other: &Self) {
+    pub fn share_disk_with(&self, other: &Self) {
         self.other_space.get_or_init(|| Arc::clone(&other.space));
         other.other_space.get_or_init(|| Arc::clone(&self.space));
     }

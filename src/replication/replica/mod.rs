@@ -37,25 +37,25 @@ use quorate_storage::Log;
 use quorate_storage::index::Index as LogIndex;
 use quorate_storage::snapshot::{Catalogue, Owner};
 pub use replay::comparison::LogDifference;
-pub(crate) use replay::comparison::compare_logs;
+pub use replay::comparison::compare_logs;
 pub use replay::explain::{Explained, Subject, explain};
 pub use replay::journal_reader::JournalReader;
 pub use replay::offline::OfflineError;
-pub(crate) use replay::offline::state_after;
+pub use replay::offline::state_after;
 pub use replay::topic_history::{
     HistoryError, HistoryFrom, HistoryPage, HistoryRequest, PastValue,
 };
 pub use retention::Retention;
 
-use crate::domain::command::Command;
-use crate::domain::id::Index;
-use crate::domain::limits::COMMAND_BYTES_MAX;
-use crate::domain::machine::Machine;
-use crate::domain::machine::snapshot::RestoreError;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::supervisor::Supervisor;
 use pending::{Basis, Pending};
+use quorate_domain::command::Command;
+use quorate_domain::id::Index;
+use quorate_domain::limits::COMMAND_BYTES_MAX;
+use quorate_domain::machine::Machine;
+use quorate_domain::machine::snapshot::RestoreError;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_runtime::supervisor::Supervisor;
 use state::ReplicaState;
 
 /// Everything that follows one ordered log; clones share it.

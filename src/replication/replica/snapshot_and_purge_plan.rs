@@ -11,17 +11,17 @@ use std::time::Duration;
 use quorate_storage::snapshot::{Catalogue, CatalogueError};
 use quorate_storage::{Log, LogState, RecordKind, SegmentSummary, SnapshotRoom};
 
-use crate::clock::{Clock, milliseconds};
-use crate::domain::command::entry::wall_time_of;
 use crate::replica::log_health::SpaceCheck;
 use crate::replica::retention::{
     Keep, SnapshotInputs, ended_at, log_bytes_after, purge_upto, snapshot_every,
 };
 use crate::replica::snapshots::log_quarantined;
 use crate::replica::{LogHealth, Retention};
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
-use crate::telemetry::repeated::Repeated;
+use quorate_domain::command::entry::wall_time_of;
+use quorate_runtime::clock::{Clock, milliseconds};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::repeated::Repeated;
 
 /// Interval at which the length of the log is checked, and the same while space is short.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,13 +9,13 @@ use quorate_storage::snapshot::{
     CatalogueError, Kept, QuarantinedSnapshot, SnapshotHead, SnapshotId, SnapshotReader,
 };
 
-use crate::clock::Clock;
-use crate::domain::machine::Machine;
 use crate::replica::Replica;
 use crate::replica::replay::replayer::restore;
 use crate::replica::state::EntryId;
 use crate::replica::storage::continue_from;
-use crate::telemetry::{event, metrics};
+use quorate_domain::machine::Machine;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Interval at which a snapshot checks whether its last entry has become durable.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
@@ -47,7 +47,7 @@ impl Replica {
     /// Replaces the state by a snapshot of the catalogue, and lets the log continue from it.
     pub(crate) async fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         #[cfg(feature = "otlp")]
-        let _span = crate::telemetry::traces::operation("install snapshot");
+        let _span = quorate_runtime::telemetry::traces::operation("install snapshot");
         let reader = self.catalogue.reader(snapshot.id).map_err(io::Error::other)?;
         continue_from(&self.log, reader.head()).await?;
         let replica = self.clone();
@@ -141,7 +141,7 @@ impl Replica {
             let (head, machine) = (head.clone(), machine.clone());
             let started = Clock::system().now();
             #[cfg(feature = "otlp")]
-            let _span = crate::telemetry::traces::operation("write snapshot");
+            let _span = quorate_runtime::telemetry::traces::operation("write snapshot");
             let write = move || catalogue.write(head, machine.to_records());
             let written = self.supervisor.blocking("snapshot", write).await;
             match written.map_err(io::Error::other)? {

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use crate::domain::id::NodeId;
-use crate::domain::machine::Machine;
+use quorate_domain::id::NodeId;
+use quorate_domain::machine::Machine;
 
 /// Entries whose state hash is remembered.
 pub(crate) const HASHES_KEPT: usize = 4_096;

@@ -1,12 +1,12 @@
 //! Offers the commands of an applied entry to the traces.
 
-use crate::clock::Clock;
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::SessionId;
-use crate::domain::machine::Answered;
-use crate::domain::outcome::Outcome;
 use crate::replica::Replica;
-use crate::telemetry::traces::{AppliedCommand, EntryTrace};
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Answered;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::traces::{AppliedCommand, EntryTrace};
 
 impl Replica {
     /// Call it before the answers are sent: until then it is known when their commands were accepted.

@@ -6,24 +6,24 @@ use quorate_storage::{Log, OpenError};
 use tokio::sync::mpsc;
 
 use super::{Groups, peers_of};
-use crate::clock::Clock;
-use crate::domain::node::name::NodeName;
+use crate::background::waiting::Waiting;
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::former_member::others_serve;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::run::{HelloExtension, extend_hello};
+use crate::consensus::log_store::leave_lost_terms;
+use crate::error::StartError;
+use crate::members::directory_check::Dismissal;
+use crate::members::directory_check::publish_log_end;
 use crate::peer::{IncomingStream, Mesh};
+use crate::repair::log_repair::Repair;
 use crate::replica::Retention;
 use crate::replica::error::StorageError;
 use crate::replica::storage::{ReplicaStorage, when_there_is_space};
-use crate::replication::background::waiting::Waiting;
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::former_member::others_serve;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::run::{HelloExtension, extend_hello};
-use crate::replication::consensus::log_store::leave_lost_terms;
-use crate::replication::error::StartError;
-use crate::replication::members::directory_check::Dismissal;
-use crate::replication::members::directory_check::publish_log_end;
-use crate::replication::repair::log_repair::Repair;
-use crate::replication::settings::Timing;
-use crate::telemetry::event;
+use crate::settings::Timing;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::event;
 
 /// Why the log of one of several members did not open.
 pub(super) enum Damage {

@@ -32,6 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_storage::Disk;
 use quorate_storage::identity::IdentityFile;
 use quorate_storage::snapshot::Owner;
@@ -39,28 +40,26 @@ use tokio::sync::watch;
 
 use self::assembly::Assembly;
 use self::member_log::{Recovery, open_as_member, open_storage};
-use crate::clock::Clock;
+use crate::bootstrap::data_dir::Directory;
+use crate::bootstrap::former_member::FormerMember;
+use crate::bootstrap::phase::BootstrapPhase;
+use crate::bootstrap::run::{HelloExtension, extend_hello, form_cluster, membership};
+use crate::bootstrap::{set_aside, switches_note};
 use crate::cluster::{Peers, Roster, RosterView};
-use crate::domain::node::name::NodeName;
+use crate::error::StartError;
+use crate::handle::{Member, Replication};
+use crate::members::directory_check::{await_admission, newer_roster, publish_log_end};
+use crate::members::known::KnownPeers;
 use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
-use crate::protocol::peer_message::Hello;
 use crate::replica::Retention;
 use crate::replica::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
-use crate::replication::bootstrap::data_dir::Directory;
-use crate::replication::bootstrap::former_member::FormerMember;
-use crate::replication::bootstrap::phase::BootstrapPhase;
-use crate::replication::bootstrap::run::{HelloExtension, extend_hello, form_cluster, membership};
-use crate::replication::bootstrap::{set_aside, switches_note};
-use crate::replication::error::StartError;
-use crate::replication::handle::{Member, Replication};
-use crate::replication::members::directory_check::{
-    await_admission, newer_roster, publish_log_end,
-};
-use crate::replication::members::known::KnownPeers;
-use crate::replication::settings::{Formation, PeerSettings, ReplicationSettings, Switches};
-use crate::replication::status::NodeState;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use crate::settings::{Formation, PeerSettings, ReplicationSettings, Switches};
+use crate::status::NodeState;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// How long tasks have to end when the start fails.
 const GIVE_UP_PATIENCE: Duration = Duration::from_secs(1);
@@ -72,10 +71,10 @@ const PORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The groups of tasks, in the order in which they stop.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Groups {
-    pub(in crate::replication) consensus: Supervisor,
-    pub(in crate::replication) storage: Supervisor,
-    pub(in crate::replication) mesh: Supervisor,
+pub(crate) struct Groups {
+    pub(crate) consensus: Supervisor,
+    pub(crate) storage: Supervisor,
+    pub(crate) mesh: Supervisor,
 }
 
 impl Groups {
@@ -106,7 +105,16 @@ impl Replication {
     ///
     /// # Errors
     /// [`StartError`] with the exit code that goes with it.
-    pub async fn start(
+    pub fn start(
+        settings: ReplicationSettings,
+        supervisor: &Supervisor,
+        clock: Clock,
+    ) -> BoxFuture<'_, Result<Self, StartError>> {
+        // The body of an `async fn` is compiled in each crate that awaits it, and this one has the whole Raft library.
+        Box::pin(Self::start_or_join_anew(settings, supervisor, clock))
+    }
+
+    async fn start_or_join_anew(
         settings: ReplicationSettings,
         supervisor: &Supervisor,
         clock: Clock,

@@ -15,7 +15,7 @@ use super::error::ConfigError;
 use super::keys::refuse_unknown;
 use super::password_file::read_password;
 use super::text_file::read_text;
-use crate::domain::node::address::{NodeAddress, WebAddress};
+use quorate_model::node::address::{NodeAddress, WebAddress};
 
 /// Addresses in a client's file.
 const ADDRESSES_MAX: usize = 64;

@@ -12,12 +12,12 @@ pub mod client;
 pub mod error;
 mod keys;
 #[cfg(feature = "server")]
-pub(crate) mod new_files;
+pub mod new_files;
 mod password_file;
 #[cfg(feature = "server")]
 mod quantity;
 #[cfg(feature = "server")]
-pub(crate) mod seed_ranges;
+pub mod seed_ranges;
 #[cfg(feature = "server")]
 pub mod settings;
 #[cfg(feature = "server")]

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {}", path.display())]
-pub(crate) struct Unwritten {
-    pub(crate) path: PathBuf,
-    pub(crate) source: io::Error,
+pub struct Unwritten {
+    pub path: PathBuf,
+    pub source: io::Error,
 }
 
 /// Writes and flushes files, each given by path, content and mode. After an error it removes those that it has created,
 /// since they would block the next attempt.
-pub(crate) fn write<'a>(
+pub fn write<'a>(
     files: impl IntoIterator<Item = (&'a Path, &'a [u8], u32)>,
 ) -> Result<(), Unwritten> {
     let mut created = Vec::new();

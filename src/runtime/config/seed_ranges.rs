@@ -33,7 +33,7 @@ fn has_range(text: &str) -> bool {
 }
 
 /// The addresses of a range; `None` if the text is none.
-pub(crate) fn range_of(text: &str) -> Option<impl Iterator<Item = String> + use<>> {
+pub fn range_of(text: &str) -> Option<impl Iterator<Item = String> + use<>> {
     let (host, port) = text.rsplit_once(':')?;
     let (network, last) = host.rsplit_once('.')?;
     let (from, to) = last.split_once('-')?;

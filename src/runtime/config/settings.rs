@@ -16,11 +16,11 @@ use super::table::{Row, Written, default_text, directory_of, settings, within};
 use super::text_file::read_text;
 use super::value::SettingValue;
 use super::variables::Variables;
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::domain::topic::specification::TopicType;
+use quorate_model::node::address::{NodeAddress, WebAddress};
+use quorate_model::node::feature_level::FeatureLevel;
+use quorate_model::node::name::NodeName;
+use quorate_model::topic::replicated::ReplicatedTopics;
+use quorate_model::topic::specification::TopicType;
 
 /// The settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use toml::{Table, Value};
 
 use super::quantity::{bytes_text, duration_text, parse_bytes, parse_duration};
 use super::settings::{LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen};
-use crate::domain::node::address::{NodeAddress, WebAddress};
-use crate::domain::node::name::NodeName;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::domain::topic::specification::TopicType;
+use quorate_model::node::address::{NodeAddress, WebAddress};
+use quorate_model::node::name::NodeName;
+use quorate_model::topic::path::TopicPath;
+use quorate_model::topic::replicated::ReplicatedTopics;
+use quorate_model::topic::specification::TopicType;
 
 /// Entries of one list.
 const LIST_MAX: usize = 64;

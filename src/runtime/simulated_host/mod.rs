@@ -12,7 +12,7 @@ mod simulated;
 pub use absent::{Host, attach};
 pub use planted::PlantedFault;
 #[cfg(feature = "server")]
-pub(crate) use planted::is_planted;
+pub use planted::is_planted;
 #[cfg(feature = "simulation")]
 pub use planted::plant;
 #[cfg(feature = "simulation")]

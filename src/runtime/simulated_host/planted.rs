@@ -29,7 +29,7 @@ pub fn plant(fault: Option<PlantedFault>) {
 
 /// Constantly false without the feature `simulation`.
 #[cfg(feature = "server")]
-pub(crate) fn is_planted(fault: PlantedFault) -> bool {
+pub fn is_planted(fault: PlantedFault) -> bool {
     #[cfg(feature = "simulation")]
     let planted = PLANTED.get();
     #[cfg(not(feature = "simulation"))]

@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn the_page_for_operators_has_every_code_and_its_meaning() {
-        let page = include_str!("../../docs/messages.md");
+        let page = include_str!("../../../docs/messages.md");
         let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| Q-")).collect();
         assert_eq!(rows.len(), ALL.len());
         for (row, (code, meaning)) in rows.into_iter().zip(ALL) {

@@ -87,7 +87,8 @@ fn parse(key: &'static str, filter: &str) -> Result<EnvFilter, LoggingError> {
         let (filter, word) = (filter.to_owned(), word.to_owned());
         return Err(LoggingError::Level { key, filter, word });
     }
-    EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|source| LoggingError::Filter {
+    let translated = super::log_targets::translate(filter);
+    EnvFilter::try_new(format!("{QUIET},{translated}")).map_err(|source| LoggingError::Filter {
         key,
         filter: filter.to_owned(),
         source,
@@ -189,6 +190,45 @@ mod tests {
         assert!(text.contains(odd), "{text}");
         assert!(matches!(start(false, "a=b=c", io::sink), Err(LoggingError::Filter { .. })));
     }
+
+    #[test]
+    fn module_paths_below_quorate_select_the_crates_that_hold_them() {
+        let logged = |filter| {
+            let lines = Lines::default();
+            let writer = lines.clone();
+            let filter = parse(FILTER_KEY, filter).unwrap();
+            tracing::subscriber::with_default(
+                subscriber(true, filter, move || writer.clone()),
+                || {
+                    tracing::debug!(target: "quorate_replication::peer::mesh", "mesh");
+                    tracing::debug!(target: "quorate_replication::peer::dialer", "dialer");
+                    tracing::debug!(target: "quorate_replication::consensus", "consensus");
+                    tracing::debug!(target: "quorate_gateway::session", "session");
+                    tracing::debug!(target: "quorate_mqtt::handshake", "mqtt");
+                    tracing::debug!(target: "quorate_web::probes::server", "probes");
+                    tracing::info!(target: "quorate_node::commands::run", "run");
+                },
+            );
+            let text = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
+            let lines = text.lines().map(|line| serde_json::from_str(line).unwrap());
+            let message = |line: serde_json::Value| line["message"].as_str().unwrap().to_owned();
+            lines.map(message).collect::<Vec<_>>().join(" ")
+        };
+        for (filter, expected) in [
+            ("quorate::peer=debug", "mesh dialer"),
+            ("info,quorate::peer::mesh=debug", "mesh run"),
+            ("quorate::replication=debug,info", "consensus run"),
+            ("quorate::gateway=debug", "session mqtt"),
+            ("quorate::gateway::mqtt=off,quorate::gateway=debug", "session"),
+            ("quorate=debug,quorate::peer=warn", "consensus session mqtt probes run"),
+            ("info,quorate::node=off,quorate::probes=debug", "probes run"),
+            ("info,quorate::cli=off", ""),
+            ("quorate_replication=debug", "mesh dialer consensus"),
+        ] {
+            assert_eq!(logged(filter), expected, "{filter}");
+        }
+    }
+
     #[test]
     fn a_misspelt_level_is_no_filter() {
         for good in

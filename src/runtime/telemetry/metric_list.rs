@@ -486,7 +486,7 @@ mod tests {
 
     #[test]
     fn the_page_for_operators_has_every_metric() {
-        let page = include_str!("../../docs/monitoring.md");
+        let page = include_str!("../../../docs/monitoring.md");
         let found: Vec<&str> =
             page.lines().filter(|line| line.starts_with("| `quorate_")).collect();
         let expected: Vec<String> = ALL.iter().map(row).collect();

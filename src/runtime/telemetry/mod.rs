@@ -11,6 +11,8 @@ pub mod health;
 #[cfg(feature = "server")]
 pub mod history;
 #[cfg(feature = "server")]
+mod log_targets;
+#[cfg(feature = "server")]
 pub mod logging;
 #[cfg(feature = "server")]
 pub mod metric_list;
@@ -23,4 +25,4 @@ pub mod recent_lines;
 #[cfg(feature = "server")]
 pub mod repeated;
 #[cfg(feature = "otlp")]
-pub(crate) mod traces;
+pub mod traces;

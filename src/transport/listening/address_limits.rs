@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::entropy::HashMap;
-use crate::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
 
 /// Penalty score at which an address is refused, and its decay per second.
-pub(in crate::transport) const PENALTY: Quota = Quota { count: 64, per_s: 8 };
+pub(crate) const PENALTY: Quota = Quota { count: 64, per_s: 8 };
 /// Points of wrong passwords at which an address is refused, and their decay per second.
-pub(in crate::transport) const GUESSES: Quota = Quota { count: 8 * GUESS_POINTS, per_s: 1 };
+pub(crate) const GUESSES: Quota = Quota { count: 8 * GUESS_POINTS, per_s: 1 };
 /// Points of one wrong password: the address may try 8, and then one more in so many seconds. A limit of the
 /// checks alone is not enough, as a connection costs more than the check of its password.
-pub(in crate::transport) const GUESS_POINTS: u32 = 10;
+pub(crate) const GUESS_POINTS: u32 = 10;
 /// Limit of refusals that are answered in a second; other attempts get no answer, as each one would cost
 /// as much as the refusal saves.
 const REFUSALS_LOGGED_PER_S: u32 = 256;
@@ -148,8 +148,8 @@ pub(super) fn network_of(address: SocketAddr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
-    use crate::rate_limit::ADDRESSES_MAX;
+    use quorate_runtime::clock::Clock;
+    use quorate_runtime::rate_limit::ADDRESSES_MAX;
 
     fn network(address: &str) -> IpAddr {
         network_of(SocketAddr::new(address.parse().unwrap(), 1))
@@ -281,10 +281,10 @@ mod tests {
         for number in 0..2 * ADDRESSES_MAX as u32 {
             address_limits.penalize(address(number), now);
         }
-        assert_eq!(address_limits.faults.len(), ADDRESSES_MAX);
+        assert_eq!(address_limits.faults.key_count(), ADDRESSES_MAX);
         // Addresses whose score has decayed make room.
         let later = now + Duration::from_secs(60);
         address_limits.penalize(address(u32::MAX), later);
-        assert_eq!(address_limits.faults.len(), 1);
+        assert_eq!(address_limits.faults.key_count(), 1);
     }
 }

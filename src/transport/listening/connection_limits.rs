@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ipnet::IpNet;
 
 use super::address_limits::{AddressLimits, AddressState, network_of};
-use crate::clock::Clock;
-use crate::transport::profile::PACKET_BYTES_MAX;
+use crate::profile::PACKET_BYTES_MAX;
+use quorate_runtime::clock::Clock;
 
 /// Limits of an endpoint's incoming connections.
 #[derive(Debug, Clone)]
@@ -43,7 +43,7 @@ impl Default for EndpointLimits {
 
 /// The incoming connections of an endpoint.
 #[derive(Debug)]
-pub(in crate::transport) struct ConnectionLimits {
+pub(crate) struct ConnectionLimits {
     pub(super) limits: EndpointLimits,
     pub(super) connections: AtomicUsize,
     pub(super) half_open: AtomicUsize,

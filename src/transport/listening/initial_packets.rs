@@ -25,9 +25,9 @@ use super::connection_ids::{ConnectionIds, LONG_HEADER, destination_id};
 use super::connection_limits::ConnectionLimits;
 use super::datagrams;
 use super::packet_queue::{ENTRIES, FIRST_DATAGRAM_BYTES_MIN, InitialPacketQueue};
-use crate::telemetry::metrics;
-use crate::transport::endpoint::QUIC_VERSION;
-use crate::transport::profile::EndpointRole;
+use crate::endpoint::QUIC_VERSION;
+use crate::profile::EndpointRole;
+use quorate_runtime::telemetry::metrics;
 
 /// A socket that queues the Initial packets of new connections.
 #[derive(Debug)]
@@ -253,9 +253,9 @@ mod tests {
     use quinn_proto::ConnectionIdGenerator as _;
 
     use super::*;
-    use crate::transport::EndpointLimits;
-    use crate::transport::listening::connection_ids::ID_BYTES;
-    use crate::transport::listening::packet_queue::HANDSHAKES;
+    use crate::EndpointLimits;
+    use crate::listening::connection_ids::ID_BYTES;
+    use crate::listening::packet_queue::HANDSHAKES;
 
     const FIRST: u8 = 0xc0;
     const KNOWN: u8 = 0x40;

@@ -42,7 +42,7 @@ use super::error::{AcceptError, BindError, Closed};
 use super::profile::{EndpointRole, HANDSHAKE_TIMEOUT};
 #[cfg(feature = "simulation")]
 use super::simulated;
-use crate::telemetry::metrics;
+use quorate_runtime::telemetry::metrics;
 
 /// TLS alerts about bad, untrusted or missing certificates (RFC 8446 §6).
 const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 116];

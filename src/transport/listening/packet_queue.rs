@@ -14,8 +14,8 @@ use quinn::udp::RecvMeta;
 use tokio::time::Instant;
 
 use super::datagrams::QueuedPacket;
-use crate::entropy::HashMap;
-use crate::rate_limit::{Quota, RateLimiter};
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Rate at which a socket hands queued Initial packets to the QUIC library: 4,000 a second (a tenth of a core), 32 at
 /// once (one system call).
@@ -117,7 +117,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     fn network(number: u32) -> Network {
         Some(IpAddr::V4(number.into()))

@@ -8,13 +8,13 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 
-use crate::protocol::MQTT_ALPN;
-use crate::transport::authority::Verifier;
-use crate::transport::error::TlsError;
-use crate::transport::profile::{
+use crate::authority::Verifier;
+use crate::error::TlsError;
+use crate::profile::{
     EndpointRole, INITIAL_PACKETS_MAX, UNACCEPTED_BYTES_MAX, UNACCEPTED_TOTAL_BYTES_MAX,
 };
-use crate::transport::tls::{Authority, Identity, provider};
+use crate::tls::{Authority, Identity, provider};
+use quorate_protocol::MQTT_ALPN;
 
 /// The TLS settings of a listening endpoint, with the QUIC parameters of its role; cheap to clone.
 #[derive(Debug, Clone)]
@@ -76,11 +76,11 @@ impl ServerTls {
         })
     }
 
-    pub(in crate::transport) fn role(&self) -> EndpointRole {
+    pub(crate) fn role(&self) -> EndpointRole {
         self.role
     }
 
-    pub(in crate::transport) fn config(&self, packet_bytes: u16) -> quinn::ServerConfig {
+    pub(crate) fn config(&self, packet_bytes: u16) -> quinn::ServerConfig {
         let mut config = self.config.clone();
         config.transport_config(self.role.server_parameters(packet_bytes));
         config
@@ -88,7 +88,7 @@ impl ServerTls {
 
     /// The names in the certificate, for a network that does not read certificates.
     #[cfg(feature = "simulation")]
-    pub(in crate::transport) fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.names.clone()
     }
 }

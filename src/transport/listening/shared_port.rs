@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 
 use super::connection_ids::{ConnectionIds, destination_id};
 use super::datagrams::{self, QueuedPacket};
-use crate::telemetry::event;
-use crate::transport::profile::PACKET_BYTES_MAX;
+use crate::profile::PACKET_BYTES_MAX;
+use quorate_runtime::telemetry::event;
 
 /// Sockets of one port: a connection id names its socket by one byte.
 pub(super) const SOCKETS_MAX: usize = 256;
@@ -31,7 +31,7 @@ const HANDED_OVER_MAX: usize = 1_024;
 
 /// The sockets of a port.
 #[derive(Debug)]
-pub(in crate::transport) struct SharedPort {
+pub(crate) struct SharedPort {
     address: SocketAddr,
     /// By number: second descriptors of the sockets that the endpoints use.
     sockets: Vec<Socket>,

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::stream::{Direction, Segment};
 use super::world::{ConnectionEnd, ConnectionState, Packet, Payload, Side, Sort, World};
-use crate::simulated_host::Host;
-use crate::transport::connection::CloseCode;
-use crate::transport::error::Closed;
+use crate::connection::CloseCode;
+use crate::error::Closed;
+use quorate_runtime::simulated_host::Host;
 
 /// TLS alert: no application protocol.
 const NO_APPLICATION_PROTOCOL: u8 = 120;

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use super::handle::{End, Held};
 use super::stream::{Direction, Segment, wait};
 use super::world::{ConnectionState, Payload, connection_window, stream_window};
-use crate::transport::connection::CloseCode;
-use crate::transport::error::{Closed, ReceiveError, SendError};
+use crate::connection::CloseCode;
+use crate::error::{Closed, ReceiveError, SendError};
 
 /// The sending half of a stream.
-pub(in crate::transport) struct SendHalf {
+pub(crate) struct SendHalf {
     end: End,
     stream: u64,
 }
@@ -25,7 +25,7 @@ impl SendHalf {
 
     /// Writes as many bytes as the windows allow, at least one; returns the number of bytes and of whole
     /// pieces. Written bytes are removed from the pieces.
-    pub(in crate::transport) async fn write(
+    pub(crate) async fn write(
         &mut self,
         pieces: &mut [Bytes],
     ) -> Result<(usize, usize), SendError> {
@@ -87,12 +87,12 @@ impl SendHalf {
     }
 
     /// Marks the end. False if it was marked before.
-    pub(in crate::transport) fn finish(&mut self) -> bool {
+    pub(crate) fn finish(&mut self) -> bool {
         self.end_with(|_| Segment::Finish)
     }
 
     /// Resets the stream; undelivered data is dropped.
-    pub(in crate::transport) fn reset(&mut self, code: CloseCode) {
+    pub(crate) fn reset(&mut self, code: CloseCode) {
         self.end_with(|direction| {
             direction.way.clear();
             Segment::Reset(code)
@@ -129,7 +129,7 @@ impl SendHalf {
 
     /// Waits until the other side has received everything (true), or has stopped the stream or is gone
     /// (false).
-    pub(in crate::transport) async fn acknowledged(&self) -> bool {
+    pub(crate) async fn acknowledged(&self) -> bool {
         poll_fn(|context| {
             let known = self.end.with(|_, connection, side| {
                 let party = connection.parties.of(side);
@@ -195,7 +195,7 @@ fn cut(mut pieces: Vec<Bytes>, bytes: usize) -> (Vec<Bytes>, Vec<Bytes>) {
 }
 
 /// The receiving half of a stream.
-pub(in crate::transport) struct ReceiveHalf {
+pub(crate) struct ReceiveHalf {
     end: End,
     stream: u64,
 }
@@ -206,7 +206,7 @@ impl ReceiveHalf {
     }
 
     /// Fills places with received pieces and returns their number; none at the clean end.
-    pub(in crate::transport) async fn read(
+    pub(crate) async fn read(
         &mut self,
         places: &mut [Bytes],
     ) -> Result<Option<usize>, ReceiveError> {
@@ -262,7 +262,7 @@ impl ReceiveHalf {
     }
 
     /// Stops the stream.
-    pub(in crate::transport) fn stop(&mut self, code: CloseCode) {
+    pub(crate) fn stop(&mut self, code: CloseCode) {
         let Held { network, id, side } = &*self.end.held;
         network.with(|world| world.stop(*id, *side, self.stream, code));
     }

@@ -13,10 +13,10 @@ use super::stream::{Direction, wait};
 use super::world::{
     Caller, Connection, ConnectionState, Listener, Pair, Payload, Side, Sort, World,
 };
-use crate::simulated_host::Host;
-use crate::transport::connection::CloseCode;
-use crate::transport::error::Closed;
-use crate::transport::profile::EndpointRole;
+use crate::connection::CloseCode;
+use crate::error::Closed;
+use crate::profile::EndpointRole;
+use quorate_runtime::simulated_host::Host;
 
 /// The first port that is assigned for port 0.
 const PORT_FIRST: u16 = 40_000;
@@ -27,7 +27,7 @@ const CLOSE_DELAY: Duration = Duration::from_millis(5);
 
 /// A socket; clones are the same one.
 #[derive(Clone)]
-pub(in crate::transport) struct Socket {
+pub(crate) struct Socket {
     bound: Arc<Bound>,
 }
 
@@ -39,19 +39,19 @@ struct Bound {
 }
 
 /// A dialled connection that may not be established yet.
-pub(in crate::transport) struct Dialed {
+pub(crate) struct Dialed {
     end: End,
 }
 
 /// An incoming connection attempt.
 #[derive(Debug)]
-pub(in crate::transport) struct Incoming {
+pub(crate) struct Incoming {
     end: End,
 }
 
 /// One end of a connection; clones are the same end.
 #[derive(Clone)]
-pub(in crate::transport) struct End {
+pub(crate) struct End {
     pub(super) held: Arc<Held>,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Held {
 
 impl Socket {
     /// Binds an address of the caller's host; `None` if it is in use.
-    pub(in crate::transport) fn bind(
+    pub(crate) fn bind(
         network: &Network,
         mut address: SocketAddr,
         role: EndpointRole,
@@ -103,12 +103,12 @@ impl Socket {
         Some(Self { bound: Arc::new(bound) })
     }
 
-    pub(in crate::transport) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.bound.address
     }
 
     /// The next connection attempt; `None` once the socket is closed. Cancel-safe.
-    pub(in crate::transport) async fn accept(&self) -> Option<Incoming> {
+    pub(crate) async fn accept(&self) -> Option<Incoming> {
         poll_fn(|context| {
             self.bound.network.with(|world| {
                 let Some(listener) = self.bound.listener(world) else { return Poll::Ready(None) };
@@ -123,7 +123,7 @@ impl Socket {
     }
 
     /// Dials; `names` are those in the caller's certificate.
-    pub(in crate::transport) fn dial(
+    pub(crate) fn dial(
         &self,
         to: SocketAddr,
         role: EndpointRole,
@@ -141,7 +141,7 @@ impl Socket {
     }
 
     /// Closes every connection of this socket, and the socket.
-    pub(in crate::transport) fn close(&self, code: CloseCode, reason: &str) {
+    pub(crate) fn close(&self, code: CloseCode, reason: &str) {
         let Bound { network, address, number, .. } = &*self.bound;
         network.with(|world| {
             if self.bound.listener(world).is_none() {
@@ -168,7 +168,7 @@ impl Socket {
         });
     }
 
-    pub(in crate::transport) fn stop_listening(&self) {
+    pub(crate) fn stop_listening(&self) {
         self.bound.network.with(|world| {
             if let Some(listener) = self.bound.listener(world) {
                 listener.listens = false;
@@ -176,7 +176,7 @@ impl Socket {
         });
     }
 
-    pub(in crate::transport) async fn drained(&self) {
+    pub(crate) async fn drained(&self) {
         tokio::time::sleep(CLOSE_DELAY).await;
     }
 }
@@ -203,24 +203,24 @@ impl Drop for Bound {
 
 impl Dialed {
     /// Waits for the end of the handshake. Dropping it cancels the dial.
-    pub(in crate::transport) async fn established(self) -> Result<End, Closed> {
+    pub(crate) async fn established(self) -> Result<End, Closed> {
         self.end.opened().await?;
         Ok(self.end)
     }
 }
 
 impl Incoming {
-    pub(in crate::transport) fn remote(&self) -> SocketAddr {
+    pub(crate) fn remote(&self) -> SocketAddr {
         self.end.remote()
     }
 
     /// Refuses the connection.
-    pub(in crate::transport) fn refuse(self) {
+    pub(crate) fn refuse(self) {
         self.end.refuse(Closed::Refused);
     }
 
     /// Runs the handshake.
-    pub(in crate::transport) async fn complete(self) -> Result<End, Closed> {
+    pub(crate) async fn complete(self) -> Result<End, Closed> {
         let fits = self.end.with(|_, connection, _| {
             let Pair { dialer, acceptor } = &connection.parties;
             let name = &connection.server_name;
@@ -260,7 +260,7 @@ impl End {
     }
 
     /// The usual time to the other end and back.
-    pub(in crate::transport) fn rtt(&self) -> Duration {
+    pub(crate) fn rtt(&self) -> Duration {
         self.held.network.with(|world| {
             let conditions = &world.links.conditions;
             conditions.latency_min + conditions.latency_max + 2 * world.distance(self.held.id)
@@ -304,14 +304,14 @@ impl End {
         });
     }
 
-    pub(in crate::transport) fn remote(&self) -> SocketAddr {
+    pub(crate) fn remote(&self) -> SocketAddr {
         let remote = self.with(|_, connection, side| connection.parties.of(side.other()).address);
         remote.unwrap_or_else(|| SocketAddr::from(([0, 0, 0, 0], 0)))
     }
 
     /// The names in the other side's certificate.
     #[cfg(feature = "server")]
-    pub(in crate::transport) fn certificate_names(&self) -> Vec<String> {
+    pub(crate) fn certificate_names(&self) -> Vec<String> {
         let names =
             self.with(|_, connection, side| connection.parties.of(side.other()).names.clone());
         names.unwrap_or_default()
@@ -380,48 +380,44 @@ impl End {
         .await
     }
 
-    pub(in crate::transport) async fn open_two_way(
-        &self,
-    ) -> Result<(SendHalf, ReceiveHalf), Closed> {
+    pub(crate) async fn open_two_way(&self) -> Result<(SendHalf, ReceiveHalf), Closed> {
         let stream = self.open(Sort::TwoWay).await?;
         Ok((SendHalf::new(self, stream), ReceiveHalf::new(self, stream)))
     }
 
-    pub(in crate::transport) async fn open_one_way(&self) -> Result<SendHalf, Closed> {
+    pub(crate) async fn open_one_way(&self) -> Result<SendHalf, Closed> {
         Ok(SendHalf::new(self, self.open(Sort::OneWay).await?))
     }
 
-    pub(in crate::transport) async fn accept_two_way(
-        &self,
-    ) -> Result<(SendHalf, ReceiveHalf), Closed> {
+    pub(crate) async fn accept_two_way(&self) -> Result<(SendHalf, ReceiveHalf), Closed> {
         let stream = self.arrived(Sort::TwoWay).await?;
         Ok((SendHalf::new(self, stream), ReceiveHalf::new(self, stream)))
     }
 
-    pub(in crate::transport) async fn accept_one_way(&self) -> Result<ReceiveHalf, Closed> {
+    pub(crate) async fn accept_one_way(&self) -> Result<ReceiveHalf, Closed> {
         Ok(ReceiveHalf::new(self, self.arrived(Sort::OneWay).await?))
     }
 
-    pub(in crate::transport) fn close(&self, code: CloseCode, reason: &str) {
+    pub(crate) fn close(&self, code: CloseCode, reason: &str) {
         let Held { network, id, side } = &*self.held;
         network.with(|world| world.close(*id, *side, code, reason));
     }
 
-    pub(in crate::transport) async fn closed(&self) -> Closed {
+    pub(crate) async fn closed(&self) -> Closed {
         self.poll(over).await
     }
 
-    pub(in crate::transport) fn close_reason(&self) -> Option<Closed> {
+    pub(crate) fn close_reason(&self) -> Option<Closed> {
         let reason = self.with(|_, connection, side| over(&connection.parties.of(side).state));
         reason.unwrap_or(Some(Closed::Here))
     }
 
-    pub(in crate::transport) fn number(&self) -> usize {
+    pub(crate) fn number(&self) -> usize {
         let side = usize::from(self.held.side == Side::Acceptor);
         usize::try_from(self.held.id).unwrap_or(usize::MAX / 2) * 2 + side
     }
 
-    pub(in crate::transport) fn permit_streams(&self, count: u32) {
+    pub(crate) fn permit_streams(&self, count: u32) {
         self.with(|to_wake, connection, side| {
             let party = connection.parties.of_mut(side);
             *party.permits.of(Sort::TwoWay) = count;

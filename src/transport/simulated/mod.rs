@@ -39,7 +39,7 @@ pub(super) use halves::{ReceiveHalf, SendHalf};
 pub(super) use handle::{End, Incoming, Socket};
 use world::World;
 
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 
 /// How often idle timeouts are checked.
 const SILENCE_CHECK: Duration = Duration::from_millis(50);

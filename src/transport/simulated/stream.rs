@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use crate::transport::connection::CloseCode;
+use crate::connection::CloseCode;
 
 /// Content of a stream, in order.
 #[derive(Debug)]

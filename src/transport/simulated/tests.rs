@@ -6,20 +6,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::{LinkConditions, Network};
-use crate::clock::Clock;
-use crate::domain::node::name::NodeName;
-use crate::entropy;
-use crate::simulated_host::Host;
-use crate::supervisor::Supervisor;
-use crate::transport::certificate::{make_ca, make_node};
-use crate::transport::profile::{
+use crate::certificate::{make_ca, make_node};
+use crate::profile::{
     CLIENT_STREAM_WINDOW_BYTES, CLIENT_STREAMS_MAX, EndpointRole, PEER_IDLE_TIMEOUT,
 };
-use crate::transport::tls::{ANY_NODE, Authority, ClientTls, Identity, ServerTls};
-use crate::transport::{
+use crate::tls::{ANY_NODE, Authority, ClientTls, Identity, ServerTls};
+use crate::{
     CloseCode, Closed, ConnectError, Connection, Endpoint, EndpointLimits, ReceiveError, ResetKey,
     SendError,
 };
+use quorate_model::node::name::NodeName;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::entropy;
+use quorate_runtime::simulated_host::Host;
+use quorate_runtime::supervisor::Supervisor;
 
 const ONE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 const TWO: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));

@@ -8,15 +8,15 @@ use tokio::time::Instant;
 
 use super::conditions::{LinkConditions, Links, Trace};
 use super::stream::{Direction, Segment};
-use crate::simulated_host::Host;
-use crate::transport::connection::CloseCode;
-use crate::transport::error::Closed;
-use crate::transport::profile::{
+use crate::connection::CloseCode;
+use crate::error::Closed;
+use crate::profile::{
     CLIENT_IDLE_TIMEOUT, CLIENT_RECEIVE_WINDOW_BYTES, CLIENT_SEND_WINDOW_BYTES,
     CLIENT_STREAM_WINDOW_BYTES, CLIENT_STREAMS_MAX, EndpointRole, PEER_IDLE_TIMEOUT,
     PEER_RECEIVE_WINDOW_BYTES, PEER_SEND_WINDOW_BYTES, PEER_STREAM_WINDOW_BYTES, PEER_STREAMS_MAX,
     SERVER_STREAMS_MAX,
 };
+use quorate_runtime::simulated_host::Host;
 
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

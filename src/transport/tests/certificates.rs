@@ -1,9 +1,9 @@
 //! Who is trusted, and certificates as files.
 
 use super::*;
-use crate::clock::Clock;
-use crate::config::settings::TlsFiles;
-use crate::transport::tls::{ANY_NODE, check, node_name_in};
+use crate::tls::{ANY_NODE, check, node_name_in};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::TlsFiles;
 
 const ALERT_UNKNOWN_CA: u8 = 48;
 const ALERT_CERTIFICATE_REQUIRED: u8 = 116;

@@ -1,9 +1,9 @@
 //! Endpoints that listen: whom they refuse, and what a restart and noise do to them.
 
 use super::*;
-use crate::clock::Clock;
-use crate::supervisor::Supervisor;
-use crate::transport::tls::ANY_NODE;
+use crate::tls::ANY_NODE;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 #[tokio::test]
 async fn a_full_endpoint_refuses_and_takes_again_when_there_is_room() {

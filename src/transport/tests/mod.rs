@@ -17,7 +17,7 @@ use super::certificate::{Pem, make_ca, make_client, make_node};
 use super::profile::EndpointRole;
 use super::tls::{Authority, ClientTls, Identity, ServerTls};
 use super::*;
-use crate::domain::node::name::NodeName;
+use quorate_model::node::name::NodeName;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

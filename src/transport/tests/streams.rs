@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::*;
-use crate::protocol::frame::{FrameError, put_frame};
-use crate::supervisor::Supervisor;
+use quorate_protocol::frame::{FrameError, put_frame};
+use quorate_runtime::supervisor::Supervisor;
 
 #[tokio::test]
 async fn frames_of_every_size_come_through_in_order() {

@@ -23,12 +23,12 @@ use super::driver::lost;
 use super::handle::End;
 use super::multiplexer::Side;
 use super::{CLOSE_NORMAL, MESSAGE_BYTES_MAX, SUBPROTOCOL, SocketMessage};
-use crate::clock::Clock;
-use crate::supervisor::Supervisor;
-use crate::transport::connection::Connection;
-use crate::transport::error::{Closed, ConnectError, TlsError};
-use crate::transport::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN};
-use crate::transport::tls::Authority;
+use crate::connection::Connection;
+use crate::error::{Closed, ConnectError, TlsError};
+use crate::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN};
+use crate::tls::Authority;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Where a node serves WebSockets.
 const PATH: &str = "/v1/ws";
@@ -173,7 +173,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::transport::certificate::make_ca;
+    use crate::certificate::make_ca;
 
     #[tokio::test]
     async fn an_address_for_tls_at_a_port_without_it_is_explained() {

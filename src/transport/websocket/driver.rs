@@ -11,8 +11,8 @@ use tokio::time::MissedTickBehavior;
 use super::handle::Shared;
 use super::multiplexer::{Multiplexer, Side};
 use super::{NO_CLOSE, PROTOCOL_ERROR, SocketMessage, close_code};
-use crate::transport::error::Closed;
-use crate::transport::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN, CLIENT_KEEP_ALIVES};
+use crate::error::Closed;
+use crate::profile::{CLIENT_IDLE_TIMEOUT, CLIENT_IDLE_TIMEOUT_MIN, CLIENT_KEEP_ALIVES};
 
 /// How long the other side may take to close the socket after the last message.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

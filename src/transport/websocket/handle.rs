@@ -12,11 +12,11 @@ use bytes::Bytes;
 use super::SocketMessage;
 use super::driver::WebSocketDriver;
 use super::multiplexer::{Multiplexer, Side};
-use crate::transport::connection::CloseCode;
-use crate::transport::error::{Closed, ReceiveError, SendError};
-use crate::transport::frame_sender::Priority;
+use crate::connection::CloseCode;
+use crate::error::{Closed, ReceiveError, SendError};
+use crate::frame_sender::Priority;
 #[cfg(feature = "server")]
-use crate::transport::profile::CLIENT_IDLE_TIMEOUT;
+use crate::profile::CLIENT_IDLE_TIMEOUT;
 
 /// The streams, which the handles and the driver share. Tasks are woken under the lock, as that runs none of them.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Shared {
 
 /// One end of a connection; clones are the same end.
 #[derive(Debug, Clone)]
-pub(in crate::transport) struct End(Arc<Held>);
+pub(crate) struct End(Arc<Held>);
 
 /// Ends the connection when it is dropped.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Drop for Held {
 
 /// A client's connection, from a node's point of view.
 #[cfg(feature = "server")]
-pub(in crate::transport) fn accepted(remote: SocketAddr) -> (End, WebSocketDriver) {
+pub(crate) fn accepted(remote: SocketAddr) -> (End, WebSocketDriver) {
     End::new(Side::Node, remote, Duration::ZERO, CLIENT_IDLE_TIMEOUT)
 }
 
@@ -85,10 +85,7 @@ impl End {
 
     /// Opens a stream of the kind that `opener` opens; the other side permits no others. A half that the kind has not
     /// does nothing.
-    pub(in crate::transport) async fn open(
-        &self,
-        opener: Side,
-    ) -> Result<(SendHalf, ReceiveHalf), Closed> {
+    pub(crate) async fn open(&self, opener: Side) -> Result<(SendHalf, ReceiveHalf), Closed> {
         if self.0.side != opener {
             return Err(self.closed().await);
         }
@@ -96,10 +93,7 @@ impl End {
     }
 
     /// The next stream of the kind that `opener` opens. As [`open`](Self::open).
-    pub(in crate::transport) async fn accept(
-        &self,
-        opener: Side,
-    ) -> Result<(SendHalf, ReceiveHalf), Closed> {
+    pub(crate) async fn accept(&self, opener: Side) -> Result<(SendHalf, ReceiveHalf), Closed> {
         if self.0.side == opener {
             return Err(self.closed().await);
         }
@@ -110,35 +104,35 @@ impl End {
         (SendHalf { end: self.clone(), stream }, ReceiveHalf { end: self.clone(), stream })
     }
 
-    pub(in crate::transport) fn close(&self, code: CloseCode, reason: &str) {
+    pub(crate) fn close(&self, code: CloseCode, reason: &str) {
         self.shared().lock().close(Closed::Here, Some(SocketMessage::close(code, reason)));
     }
 
-    pub(in crate::transport) async fn closed(&self) -> Closed {
+    pub(crate) async fn closed(&self) -> Closed {
         self.shared().wait(Multiplexer::closed).await
     }
 
-    pub(in crate::transport) fn close_reason(&self) -> Option<Closed> {
+    pub(crate) fn close_reason(&self) -> Option<Closed> {
         self.shared().lock().closed.clone()
     }
 
-    pub(in crate::transport) fn remote(&self) -> SocketAddr {
+    pub(crate) fn remote(&self) -> SocketAddr {
         self.0.remote
     }
 
     /// As measured when the connection was opened; zero at a node.
-    pub(in crate::transport) fn rtt(&self) -> Duration {
+    pub(crate) fn rtt(&self) -> Duration {
         self.0.rtt
     }
 
-    pub(in crate::transport) fn number(&self) -> usize {
+    pub(crate) fn number(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
 }
 
 /// The sending half of a stream.
 #[derive(Debug)]
-pub(in crate::transport) struct SendHalf {
+pub(crate) struct SendHalf {
     end: End,
     stream: u64,
 }
@@ -146,7 +140,7 @@ pub(in crate::transport) struct SendHalf {
 impl SendHalf {
     /// Writes at least one byte; returns the number of bytes and of whole pieces. Written bytes are removed from the
     /// pieces.
-    pub(in crate::transport) async fn write(
+    pub(crate) async fn write(
         &mut self,
         pieces: &mut [Bytes],
     ) -> Result<(usize, usize), SendError> {
@@ -155,19 +149,19 @@ impl SendHalf {
     }
 
     /// Marks the end. False if it was marked before.
-    pub(in crate::transport) fn finish(&mut self) -> bool {
+    pub(crate) fn finish(&mut self) -> bool {
         self.end.shared().lock().end(self.stream, None)
     }
 
-    pub(in crate::transport) fn reset(&mut self, code: CloseCode) {
+    pub(crate) fn reset(&mut self, code: CloseCode) {
         self.end.shared().lock().end(self.stream, Some(code));
     }
 
-    pub(in crate::transport) fn set_priority(&self, priority: Priority) {
+    pub(crate) fn set_priority(&self, priority: Priority) {
         self.end.shared().lock().set_priority(self.stream, priority);
     }
 
-    pub(in crate::transport) async fn acknowledged(&self) -> bool {
+    pub(crate) async fn acknowledged(&self) -> bool {
         let stream = self.stream;
         self.end.shared().wait(|streams, waker| streams.acknowledged(stream, waker)).await
     }
@@ -181,14 +175,14 @@ impl Drop for SendHalf {
 
 /// The receiving half of a stream.
 #[derive(Debug)]
-pub(in crate::transport) struct ReceiveHalf {
+pub(crate) struct ReceiveHalf {
     end: End,
     stream: u64,
 }
 
 impl ReceiveHalf {
     /// Fills places with received pieces and returns their number; none at the clean end.
-    pub(in crate::transport) async fn read(
+    pub(crate) async fn read(
         &mut self,
         places: &mut [Bytes],
     ) -> Result<Option<usize>, ReceiveError> {
@@ -196,7 +190,7 @@ impl ReceiveHalf {
         self.end.shared().wait(|streams, waker| streams.read(stream, places, waker)).await
     }
 
-    pub(in crate::transport) fn stop(&mut self, code: CloseCode) {
+    pub(crate) fn stop(&mut self, code: CloseCode) {
         self.end.shared().lock().stop(self.stream, code);
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::transport::connection::CloseCode;
+use crate::connection::CloseCode;
 
 /// The longest message.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;

@@ -14,14 +14,14 @@ use bytes::Bytes;
 use super::SocketMessage;
 use super::message::{CREDIT, END, Message, STOP, signal};
 use super::stream::{Receiving, Sending, Stream, wake};
-use crate::transport::connection::CloseCode;
-use crate::transport::error::{Closed, ReceiveError, SendError};
-use crate::transport::frame_sender::Priority;
-use crate::transport::profile::{CLIENT_STREAMS_MAX, SERVER_STREAMS_MAX};
+use crate::connection::CloseCode;
+use crate::error::{Closed, ReceiveError, SendError};
+use crate::frame_sender::Priority;
+use crate::profile::{CLIENT_STREAMS_MAX, SERVER_STREAMS_MAX};
 
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::transport) enum Side {
+pub(crate) enum Side {
     /// It opens streams for both directions.
     Client,
     /// It opens streams to the client.

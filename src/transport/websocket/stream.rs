@@ -6,9 +6,9 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 
 use super::message::{DATA, HEAD_BYTES_MAX, MESSAGE_BYTES_MAX, put_head};
-use crate::transport::connection::CloseCode;
-use crate::transport::frame_sender::Priority;
-use crate::transport::profile::CLIENT_STREAM_WINDOW_BYTES;
+use crate::connection::CloseCode;
+use crate::frame_sender::Priority;
+use crate::profile::CLIENT_STREAM_WINDOW_BYTES;
 
 /// What a stream may have sent without credit: the data, and 64 bytes for each message.
 pub const WINDOW_BYTES: usize = CLIENT_STREAM_WINDOW_BYTES as usize;

@@ -17,10 +17,10 @@ use super::message::{CREDIT, DATA, END, Message, put_head, signal};
 use super::multiplexer::{Multiplexer, Violation};
 use super::stream::MESSAGE_COST;
 use super::*;
-use crate::clock::Clock;
-use crate::transport::error::{Closed, ReceiveError, SendError};
-use crate::transport::frame_sender::Priority;
-use crate::transport::profile::{CLIENT_STREAMS_MAX, SERVER_STREAMS_MAX};
+use crate::error::{Closed, ReceiveError, SendError};
+use crate::frame_sender::Priority;
+use crate::profile::{CLIENT_STREAMS_MAX, SERVER_STREAMS_MAX};
+use quorate_runtime::clock::Clock;
 
 fn ends() -> (Multiplexer, Multiplexer) {
     (Multiplexer::new(Side::Client), Multiplexer::new(Side::Node))
@@ -165,7 +165,7 @@ fn the_end_of_a_stream_is_credited_once() {
 
 /// A number below this, which follows from the seed.
 fn below(limit: usize) -> usize {
-    crate::entropy::number().unwrap() as usize % limit
+    quorate_runtime::entropy::number().unwrap() as usize % limit
 }
 
 async fn pause() {
@@ -253,7 +253,7 @@ async fn converse(end: &Shared, side: Side, opener: Side, text: &Bytes) {
 async fn whatever_both_ends_do_nothing_is_lost_and_no_stream_stalls() {
     let text: Bytes = (0..3 * WINDOW_BYTES).map(|place| (place % 251) as u8).collect();
     for seed in 0..16 {
-        crate::entropy::seed_this_thread(Some(seed));
+        quorate_runtime::entropy::seed_this_thread(Some(seed));
         let end = |side| Shared(Mutex::new(Multiplexer::new(side)));
         let (client, node) = (end(Side::Client), end(Side::Node));
         // It polls only what was woken.
@@ -271,7 +271,7 @@ async fn whatever_both_ends_do_nothing_is_lost_and_no_stream_stalls() {
         let finished = tokio::time::timeout(Duration::from_secs(600), tasks.take(all).count());
         assert!(finished.await.is_ok(), "a stream stalls with the seed {seed}");
     }
-    crate::entropy::seed_this_thread(None);
+    quorate_runtime::entropy::seed_this_thread(None);
 }
 
 #[test]

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::entropy::HashMap;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::rate_limit::{Quota, RateLimiter};
+use crate::problem::Problem;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Requests of one principal.
 const REQUESTS: Quota = Quota { count: 4_000, per_s: 2_000 };
@@ -21,7 +21,7 @@ const PRINCIPAL_TICKETS_MAX: usize = 512;
 /// Log-ins of one principal, each of which adds a token to the rules; the rate is per minute.
 const LOG_INS: Quota = Quota { count: 16, per_s: 1 };
 /// Open event streams of one principal: an office may be behind one, with several pages at each desk.
-pub(in crate::gateway::web) const STREAMS_MAX: usize = 512;
+pub(crate) const STREAMS_MAX: usize = 512;
 /// Topics that all of them know, for each of which the node remembers the path. A stream takes room for so many at once.
 const KNOWN_TOPICS_MAX: usize = 640 * KNOWN_TOPICS_STEP;
 const KNOWN_TOPICS_STEP: usize = 512;
@@ -41,7 +41,7 @@ const ACCOUNTS_MAX: usize = 4_096;
 
 /// Something of which a principal may take so much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway::web) enum Taken {
+pub(crate) enum Taken {
     Request,
     Ticket,
     /// A token of the console.
@@ -50,7 +50,7 @@ pub(in crate::gateway::web) enum Taken {
 
 /// What one principal has taken.
 #[derive(Debug)]
-pub(in crate::gateway::web) struct Account {
+pub(crate) struct Account {
     created: Instant,
     used: Mutex<Used>,
     streams: Arc<Semaphore>,
@@ -63,11 +63,11 @@ pub(in crate::gateway::web) struct Account {
 }
 
 /// Room for a value among those of its principal, until its command has been answered.
-pub(in crate::gateway::web) type ValueRoom = Arc<OwnedSemaphorePermit>;
+pub(crate) type ValueRoom = Arc<OwnedSemaphorePermit>;
 
 /// Room for the topics that one event stream knows, among those of all streams of its principal.
 #[derive(Debug)]
-pub(in crate::gateway::web) struct TopicRoom {
+pub(crate) struct TopicRoom {
     all: Arc<Semaphore>,
     held: Vec<OwnedSemaphorePermit>,
 }
@@ -137,7 +137,7 @@ impl Account {
     ///
     /// # Errors
     /// [`Problem`]: it is too much for now.
-    pub(in crate::gateway::web) fn take(&self, what: Taken, now: Instant) -> Result<(), Problem> {
+    pub(crate) fn take(&self, what: Taken, now: Instant) -> Result<(), Problem> {
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         let Used { requests, tickets, log_ins } = &mut *used;
         let (limiter, quota, time, unit) = match what {
@@ -159,41 +159,41 @@ impl Account {
     }
 
     /// The right to one more event stream; none if there are too many.
-    pub(in crate::gateway::web) fn open_stream(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn open_stream(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.streams).try_acquire_owned().ok()
     }
 
     /// Room for the topics of one more event stream.
-    pub(in crate::gateway::web) fn topic_room(&self) -> TopicRoom {
+    pub(crate) fn topic_room(&self) -> TopicRoom {
         TopicRoom { all: Arc::clone(&self.known_topics), held: Vec::new() }
     }
 
     /// The right to one more valid ticket; none if there are too many.
-    pub(in crate::gateway::web) fn hold_ticket(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn hold_ticket(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.valid_tickets).try_acquire_owned().ok()
     }
 
     /// Waits until one more large body, or long line, may be received.
-    pub(in crate::gateway::web) async fn large_body(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn large_body(&self) -> Option<OwnedSemaphorePermit> {
         // It is never closed.
         Arc::clone(&self.bodies).acquire_owned().await.ok()
     }
 
     /// Waits until one more small body, or short line, may be received.
-    pub(in crate::gateway::web) async fn small_body(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn small_body(&self) -> Option<OwnedSemaphorePermit> {
         // It is never closed.
         Arc::clone(&self.small_bodies).acquire_owned().await.ok()
     }
 
     /// Waits for room for a value of so many bytes, which have been received.
-    pub(in crate::gateway::web) async fn room(&self, bytes: usize) -> Option<ValueRoom> {
+    pub(crate) async fn room(&self, bytes: usize) -> Option<ValueRoom> {
         let units = u32::try_from(bytes.min(VALUES_BYTES_MAX).div_ceil(VALUES_UNIT_BYTES)).ok()?;
         // It is never closed.
         Arc::clone(&self.values).acquire_many_owned(units).await.ok().map(Arc::new)
     }
 
     /// Waits until one more request may have many answers that its client has not read.
-    pub(in crate::gateway::web) async fn unread_answers(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn unread_answers(&self) -> Option<OwnedSemaphorePermit> {
         // It is never closed.
         Arc::clone(&self.unread).acquire_owned().await.ok()
     }
@@ -218,7 +218,7 @@ impl Account {
 impl TopicRoom {
     /// Whether the stream may know so many topics.
     #[must_use]
-    pub(in crate::gateway::web) fn has_room_for(&mut self, topics: usize) -> bool {
+    pub(crate) fn has_room_for(&mut self, topics: usize) -> bool {
         while self.held.len() * KNOWN_TOPICS_STEP < topics {
             let more = Arc::clone(&self.all).try_acquire_many_owned(KNOWN_TOPICS_STEP as u32);
             let Ok(more) = more else { return false };
@@ -233,7 +233,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[test]
     fn each_principal_has_its_own_allowance() {

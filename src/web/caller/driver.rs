@@ -8,27 +8,27 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::domain::id::Index;
-use crate::domain::session::record::Session as Record;
-use crate::gateway::context::{GatewayContext, HEARTBEAT_MAX, READS_MAX};
-use crate::gateway::session::inbox::{Inbox, wait_until};
-use crate::gateway::session::network_permits::NetworkPermit;
-use crate::gateway::session::open::{ClientAddress, Opened};
-use crate::gateway::session::request::reads::{ReadJob, RowsOrder};
-use crate::gateway::session::service::{End, RequestedCommand, Response, Session, SessionEvent};
-use crate::gateway::web::caller::Admitted;
-use crate::gateway::web::caller::accounts::{Accounts, ValueRoom};
-use crate::gateway::web::caller::commands::Commands;
-use crate::gateway::web::credentials::count_guess;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::{http_hello, open_session};
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::{Answer as ReadAnswer, Fetch, Level, Query, Read, ReadReply, Row};
-use crate::protocol::server_message::{Acknowledged, Reply};
-use crate::telemetry::metrics;
-use crate::transport::Endpoint;
+use crate::caller::Admitted;
+use crate::caller::accounts::{Accounts, ValueRoom};
+use crate::caller::commands::Commands;
+use crate::credentials::count_guess;
+use crate::problem::Problem;
+use crate::{http_hello, open_session};
+use quorate_domain::id::Index;
+use quorate_domain::session::record::Session as Record;
+use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX, READS_MAX};
+use quorate_gateway::session::inbox::{Inbox, wait_until};
+use quorate_gateway::session::network_permits::NetworkPermit;
+use quorate_gateway::session::open::{ClientAddress, Opened};
+use quorate_gateway::session::request::reads::{ReadJob, RowsOrder};
+use quorate_gateway::session::service::{End, RequestedCommand, Response, Session, SessionEvent};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::{Answer as ReadAnswer, Fetch, Level, Query, Read, ReadReply, Row};
+use quorate_protocol::server_message::{Acknowledged, Reply};
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::Endpoint;
 
 /// A session ends when it has had no request for so long.
 const IDLE_TIME: Duration = Duration::from_secs(60);
@@ -58,9 +58,9 @@ pub(super) enum Asked {
 
 /// What is to be changed.
 #[derive(Debug, Clone)]
-pub(in crate::gateway::web) enum Order {
+pub(crate) enum Order {
     Command(Box<ClientCommand>),
-    /// By an [update record](crate::protocol::record).
+    /// By an [update record](quorate_protocol::record).
     Update(Bytes),
 }
 
@@ -93,24 +93,24 @@ pub(super) enum Failure {
 
 /// The outcome of a command that was not refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::web) struct CommandAnswer {
+pub(crate) struct CommandAnswer {
     /// Where it is in the log.
-    pub(in crate::gateway::web) index: Index,
+    pub(crate) index: Index,
     /// What the log says of it; none: nothing, or nothing was changed.
-    pub(in crate::gateway::web) reply: Option<Reply>,
+    pub(crate) reply: Option<Reply>,
 }
 
 /// Topics that were read.
 #[derive(Debug)]
-pub(in crate::gateway::web) struct Page {
+pub(crate) struct Page {
     /// The state that was read includes every command up to here.
-    pub(in crate::gateway::web) index: Index,
+    pub(crate) index: Index,
     /// The topics, in path order.
-    pub(in crate::gateway::web) rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
     /// There are others after the last one.
-    pub(in crate::gateway::web) more: bool,
+    pub(crate) more: bool,
     /// The permit of many rows, to be kept until they have been sent.
-    pub(in crate::gateway::web) held: Option<NetworkPermit>,
+    pub(crate) held: Option<NetworkPermit>,
 }
 
 /// A command that waits for its answer.

@@ -20,21 +20,21 @@ use ring::hmac;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::domain::id::SessionId;
-use crate::domain::security::revisions::VersionedStore;
-use crate::entropy::HashMap;
-use crate::gateway::session::credentials::secret::{Secret, hexadecimal};
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::caller::accounts::Accounts;
-use crate::gateway::web::caller::driver::{Asked, Start};
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
+use crate::WebContext;
+use crate::caller::accounts::Accounts;
+use crate::caller::driver::{Asked, Start};
+use crate::problem::Problem;
+use quorate_domain::id::SessionId;
+use quorate_domain::security::revisions::VersionedStore;
+use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
+use quorate_gateway::session::open::ClientAddress;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_runtime::entropy::HashMap;
 
-pub(in crate::gateway::web) use accounts::{Account, STREAMS_MAX, Taken, TopicRoom, ValueRoom};
-pub(in crate::gateway::web) use driver::{CommandAnswer, Order, Page};
-pub(in crate::gateway::web) use visitor::{Submitted, Visitor, in_turn};
+pub(crate) use accounts::{Account, STREAMS_MAX, Taken, TopicRoom, ValueRoom};
+pub(crate) use driver::{CommandAnswer, Order, Page};
+pub(crate) use visitor::{Submitted, Visitor, in_turn};
 
 /// Sessions of the pool.
 const CALLERS_MAX: usize = 1_024;
@@ -50,7 +50,7 @@ const CREDENTIALS_TIME: Duration = Duration::from_secs(300);
 
 /// The pool.
 #[derive(Debug)]
-pub(in crate::gateway) struct Callers {
+pub(crate) struct Callers {
     /// None: the operating system gave no random bytes, and requests are refused.
     key: Option<hmac::Key>,
     pool: Mutex<HashMap<[u8; 32], Pooled>>,
@@ -93,16 +93,17 @@ struct Pooled {
 impl Callers {
     /// An empty pool.
     #[must_use]
-    pub(in crate::gateway) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut key = [0; 32];
-        let key =
-            crate::entropy::fill(&mut key).ok().map(|()| hmac::Key::new(hmac::HMAC_SHA256, &key));
+        let key = quorate_runtime::entropy::fill(&mut key)
+            .ok()
+            .map(|()| hmac::Key::new(hmac::HMAC_SHA256, &key));
         Self { key, pool: Mutex::default(), accounts: Arc::default() }
     }
 
     /// The account of a principal, or of the client's network if it is empty.
     #[must_use]
-    pub(in crate::gateway::web) fn account(
+    pub(crate) fn account(
         &self,
         principal: &str,
         client: &ClientAddress,
@@ -248,16 +249,16 @@ fn principal_of(security: &VersionedStore, credentials: &Credentials) -> String 
 }
 
 #[cfg(test)]
-pub(in crate::gateway::web) mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     fn client(address: &str) -> ClientAddress {
         ClientAddress { remote: address.parse().unwrap(), network: None, certificate: None }
     }
 
     /// That of a principal.
-    pub(in crate::gateway::web) fn account(callers: &Callers) -> Arc<Account> {
+    pub(crate) fn account(callers: &Callers) -> Arc<Account> {
         callers.account("ann", &client("10.0.0.1:1"), Clock::system().now())
     }
 

@@ -10,27 +10,25 @@ use bytes::Bytes;
 use tokio::sync::mpsc::error::{SendError, TrySendError};
 use tokio::sync::oneshot;
 
-use crate::domain::command::authorize::authorize;
-use crate::domain::command::{Command, OpenTopic};
-use crate::domain::security::permission::PathPermission;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::specification::TopicType;
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::caller::Caller;
-use crate::gateway::web::caller::accounts::{Account, Taken, ValueRoom};
-use crate::gateway::web::caller::driver::{
-    Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown,
-};
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::credentials::credentials_of;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::Fetch;
+use crate::WebContext;
+use crate::caller::Caller;
+use crate::caller::accounts::{Account, Taken, ValueRoom};
+use crate::caller::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
+use crate::client_stream::ClientConnection;
+use crate::credentials::credentials_of;
+use crate::problem::Problem;
+use quorate_domain::command::authorize::authorize;
+use quorate_domain::command::{Command, OpenTopic};
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::record::Topic;
+use quorate_domain::topic::specification::TopicType;
+use quorate_gateway::session::open::ClientAddress;
+use quorate_gateway::session::refusal;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::Fetch;
 
 /// How long a request waits for its answer; longer than the opening of a session may take.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
@@ -38,7 +36,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(15);
 const ATTEMPTS_MAX: usize = 3;
 
 /// Who sends a request. The credentials have been accepted.
-pub(in crate::gateway::web) struct Visitor {
+pub(crate) struct Visitor {
     context: Arc<WebContext>,
     client: ClientAddress,
     credentials: Credentials,
@@ -50,7 +48,7 @@ pub(in crate::gateway::web) struct Visitor {
 
 /// A change that a session has been given.
 #[derive(Debug)]
-pub(in crate::gateway::web) struct Submitted {
+pub(crate) struct Submitted {
     answer: oneshot::Receiver<Result<CommandAnswer, Failure>>,
     /// The change that this one needs.
     first: Option<oneshot::Receiver<Result<CommandAnswer, Failure>>>,
@@ -86,13 +84,13 @@ impl FromRequestParts<Arc<WebContext>> for Visitor {
 impl Visitor {
     /// What the listener knows.
     #[must_use]
-    pub(in crate::gateway::web) fn context(&self) -> &Arc<WebContext> {
+    pub(crate) fn context(&self) -> &Arc<WebContext> {
         &self.context
     }
 
     /// What the visitor's principal has taken.
     #[must_use]
-    pub(in crate::gateway::web) fn account(&self) -> Option<Arc<Account>> {
+    pub(crate) fn account(&self) -> Option<Arc<Account>> {
         self.caller.admitted.get().map(|admitted| Arc::clone(&admitted.account))
     }
 
@@ -101,7 +99,7 @@ impl Visitor {
     ///
     /// # Errors
     /// [`Problem`]: the credentials were refused, or there is no session for now.
-    pub(in crate::gateway::web) async fn open(&mut self) -> Result<(), Problem> {
+    pub(crate) async fn open(&mut self) -> Result<(), Problem> {
         let rules = version_of_rules(&self.context);
         let is_valid = self.is_open() && (rules == self.rules || self.is_admitted()?);
         if !is_valid {
@@ -129,7 +127,7 @@ impl Visitor {
 
     /// The type of the topic at a path, as far as this node knows it, and the visitor may.
     #[must_use]
-    pub(in crate::gateway::web) fn type_at(&self, path: &TopicPath) -> Option<TopicType> {
+    pub(crate) fn type_at(&self, path: &TopicPath) -> Option<TopicType> {
         let gateway = &self.context.gateway;
         let view = gateway.replication.view();
         let session = view.session(self.caller.admitted.get()?.session)?;
@@ -140,7 +138,7 @@ impl Visitor {
     }
 
     /// Whether the session may fetch this path. Refused fetches count against it.
-    pub(in crate::gateway::web) fn may_fetch(&self, path: &TopicPath) -> bool {
+    pub(crate) fn may_fetch(&self, path: &TopicPath) -> bool {
         let gateway = &self.context.gateway;
         let view = gateway.replication.view();
         let session =
@@ -154,7 +152,7 @@ impl Visitor {
     ///
     /// # Errors
     /// [`Problem`]: there is no quorum, or it takes too long.
-    pub(in crate::gateway::web) async fn catch_up(&self) -> Result<(), Problem> {
+    pub(crate) async fn catch_up(&self) -> Result<(), Problem> {
         let replication = &self.context.gateway.replication;
         Box::pin(replication.read_index(ANSWER_TIME)).await.map_err(|error| {
             let (code, retry_ms) = refusal::read_error(error);
@@ -168,7 +166,7 @@ impl Visitor {
     ///
     /// # Errors
     /// [`Problem`]: it was refused, or its outcome is not known.
-    pub(in crate::gateway::web) async fn command(
+    pub(crate) async fn command(
         &self,
         command: &ClientCommand,
         room: Option<ValueRoom>,
@@ -181,7 +179,7 @@ impl Visitor {
     ///
     /// # Errors
     /// [`Problem`]: the read was refused, or not answered in time.
-    pub(in crate::gateway::web) async fn fetch(&self, fetch: &Fetch) -> Result<Page, Problem> {
+    pub(crate) async fn fetch(&self, fetch: &Fetch) -> Result<Page, Problem> {
         let asked = |answer| Asked::Fetch(Box::new(fetch.clone()), answer);
         self.ask(asked).await.map(|(answer, _)| answer)
     }
@@ -193,10 +191,7 @@ impl Visitor {
     ///
     /// # Errors
     /// As [`open`](Self::open), if the session has ended since.
-    pub(in crate::gateway::web) async fn submit(
-        &mut self,
-        order: Order,
-    ) -> Result<Submitted, Problem> {
+    pub(crate) async fn submit(&mut self, order: Order) -> Result<Submitted, Problem> {
         let (answer, received) = oneshot::channel();
         let room = self.room_of(&order).await;
         let mut asked = Asked::Change(order, room, answer);
@@ -248,7 +243,7 @@ impl Visitor {
 
 impl Submitted {
     /// The same, but refused for the reason of a change before it, if that is refused.
-    pub(in crate::gateway::web) fn after(self, first: Option<Self>) -> Self {
+    pub(crate) fn after(self, first: Option<Self>) -> Self {
         Self { first: first.map(|first| first.answer), ..self }
     }
 
@@ -256,7 +251,7 @@ impl Submitted {
     ///
     /// # Errors
     /// As [`Visitor::command`].
-    pub(in crate::gateway::web) async fn answer(self) -> Result<CommandAnswer, Problem> {
+    pub(crate) async fn answer(self) -> Result<CommandAnswer, Problem> {
         let reason = |failure| match failure {
             Failure::Refused(problem) => problem,
             Failure::NotSent => not_sent(),
@@ -276,9 +271,7 @@ fn version_of_rules(context: &WebContext) -> u64 {
 ///
 /// # Errors
 /// [`Problem`]: too many of its values wait.
-pub(in crate::gateway::web) async fn in_turn<T>(
-    waiting: impl Future<Output = T>,
-) -> Result<T, Problem> {
+pub(crate) async fn in_turn<T>(waiting: impl Future<Output = T>) -> Result<T, Problem> {
     tokio::time::timeout(ANSWER_TIME, waiting).await.map_err(|_| {
         let text = "nothing was changed: too many values of this principal wait";
         Problem::new(ErrorCode::Overloaded, text)

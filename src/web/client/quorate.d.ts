@@ -1,1 +1,1 @@
-../../../../clients/javascript/quorate.d.ts
+../../../clients/javascript/quorate.d.ts

@@ -1,1 +1,1 @@
-../../../../clients/javascript/quorate.mjs
+../../../clients/javascript/quorate.mjs

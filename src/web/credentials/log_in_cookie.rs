@@ -6,7 +6,7 @@
 
 use axum::http::{HeaderMap, header};
 
-use crate::domain::id::ClusterId;
+use quorate_domain::id::ClusterId;
 
 /// The cookie over TLS. Browsers take a name that begins so only from this very host, and only over TLS.
 const SECURE: &str = "__Host-quorate";
@@ -17,29 +17,26 @@ const ATTRIBUTES: &str = "Path=/; HttpOnly; SameSite=Strict";
 
 /// The cookie of one listener.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway::web) struct LogInCookie {
+pub(crate) struct LogInCookie {
     /// Whose console it is.
-    pub(in crate::gateway::web) cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// Browsers reach the listener by TLS.
-    pub(in crate::gateway::web) is_secure: bool,
+    pub(crate) is_secure: bool,
 }
 
 /// A token that a browser has sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway::web) struct CookieToken<'a> {
+pub(crate) struct CookieToken<'a> {
     /// The name of its cookie.
     name: &'a str,
-    pub(in crate::gateway::web) text: &'a str,
+    pub(crate) text: &'a str,
 }
 
 impl LogInCookie {
     /// The tokens of a request: that of this cluster first, then one that an earlier version has set. The latter may be of
     /// another cluster. Over TLS only names count that no other host can give a cookie: its page could have the browser use
     /// the node as somebody else.
-    pub(in crate::gateway::web) fn tokens(
-        self,
-        headers: &HeaderMap,
-    ) -> impl Iterator<Item = CookieToken<'_>> {
+    pub(crate) fn tokens(self, headers: &HeaderMap) -> impl Iterator<Item = CookieToken<'_>> {
         let lines = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
         let pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.split_once('='));
         let tokens = pairs.map(|(name, text)| CookieToken { name: name.trim(), text: text.trim() });
@@ -49,17 +46,17 @@ impl LogInCookie {
     }
 
     /// The value of `Set-Cookie` that has a browser keep a token for so long.
-    pub(in crate::gateway::web) fn set(self, token: &str, seconds: u64) -> String {
+    pub(crate) fn set(self, token: &str, seconds: u64) -> String {
         self.line(&self.name(), token, seconds)
     }
 
     /// The value that has it delete its cookie.
-    pub(in crate::gateway::web) fn delete(self) -> String {
+    pub(crate) fn delete(self) -> String {
         self.set("", 0)
     }
 
     /// The same for the cookie that a token came by, if an earlier version has set it.
-    pub(in crate::gateway::web) fn delete_former(self, token: CookieToken<'_>) -> Option<String> {
+    pub(crate) fn delete_former(self, token: CookieToken<'_>) -> Option<String> {
         let is_former = token.name == self.former_name();
         is_former.then(|| self.line(token.name, "", 0))
     }

@@ -10,11 +10,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use self::log_in_cookie::LogInCookie;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
-use crate::transport::Endpoint;
+use crate::problem::Problem;
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_transport::Endpoint;
 
 /// The credentials that a request names; none if it names none.
 ///
@@ -62,7 +62,7 @@ fn of_authorization(value: &HeaderValue) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::ClusterId;
+    use quorate_domain::id::ClusterId;
 
     fn headers(name: header::HeaderName, value: &str) -> HeaderMap {
         HeaderMap::from_iter([(name, HeaderValue::from_str(value).unwrap())])

@@ -17,16 +17,16 @@ use ring::digest::{self, Digest, SHA256};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::entropy::HashMap;
-use crate::gateway::session::credentials::secret::{Secret, hexadecimal};
-use crate::gateway::web::caller::Account;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
+use crate::caller::Account;
+use crate::problem::Problem;
+use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::entropy::HashMap;
 
 /// How long a ticket is valid until it is used.
-pub(in crate::gateway::web) const TICKET_TIME: Duration = Duration::from_secs(30);
+pub(crate) const TICKET_TIME: Duration = Duration::from_secs(30);
 /// How long the ticket of an event stream remains valid after the stream was last known to be open.
 const STREAM_TICKET_TIME: Duration = Duration::from_secs(60);
 /// Tickets that are valid at the same time. One principal has few of them.
@@ -37,7 +37,7 @@ type Name = [u8; 32];
 
 /// The tickets that this node has drawn.
 #[derive(Debug)]
-pub(in crate::gateway) struct Tickets {
+pub(crate) struct Tickets {
     clock: Clock,
     held: Mutex<HashMap<Name, Held>>,
     /// When those that are no longer valid were looked for last.
@@ -58,7 +58,7 @@ struct Held {
 
 /// A ticket that has been used.
 #[derive(Debug)]
-pub(in crate::gateway::web) struct UsedTicket {
+pub(crate) struct UsedTicket {
     name: Name,
     held: Held,
 }
@@ -73,7 +73,7 @@ struct Stream {
 
 /// The right of one event stream to its ticket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway::web) struct StreamTicket {
+pub(crate) struct StreamTicket {
     name: Name,
     number: u64,
 }
@@ -81,7 +81,7 @@ pub(in crate::gateway::web) struct StreamTicket {
 impl Tickets {
     /// None are drawn yet.
     #[must_use]
-    pub(in crate::gateway::web) fn new(clock: Clock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         Self { clock, held: Mutex::default(), swept_at: Mutex::new(clock.now()) }
     }
 
@@ -89,7 +89,7 @@ impl Tickets {
     ///
     /// # Errors
     /// [`Problem`]: too many are valid, or there is no randomness.
-    pub(in crate::gateway::web) fn draw(
+    pub(crate) fn draw(
         &self,
         credentials: Credentials,
         account: &Account,
@@ -118,10 +118,7 @@ impl Tickets {
 
     /// The credentials of a ticket, which is used up unless it is [restored](Self::restore); none if it is not valid.
     #[must_use]
-    pub(in crate::gateway::web) fn redeem(
-        &self,
-        ticket: &str,
-    ) -> Option<(Credentials, UsedTicket)> {
+    pub(crate) fn redeem(&self, ticket: &str) -> Option<(Credentials, UsedTicket)> {
         let ticket = Secret::read(ticket)?;
         let mut all = self.lock();
         let held = all.get(&ticket.hash())?;
@@ -135,13 +132,13 @@ impl Tickets {
     }
 
     /// Makes a used ticket valid again for the rest of its time.
-    pub(in crate::gateway::web) fn restore(&self, used: UsedTicket) {
+    pub(crate) fn restore(&self, used: UsedTicket) {
         self.lock().insert(used.name, used.held);
     }
 
     /// The credentials of a ticket for an event stream of this selection, new or continued.
     #[must_use]
-    pub(in crate::gateway::web) fn redeem_for_stream(
+    pub(crate) fn redeem_for_stream(
         &self,
         ticket: &str,
         selector: &str,
@@ -165,7 +162,7 @@ impl Tickets {
 
     /// The stream of this ticket is open: it remains valid. False: a newer stream uses it, and this one ends.
     #[must_use]
-    pub(in crate::gateway::web) fn prolong(&self, ticket: &StreamTicket) -> bool {
+    pub(crate) fn prolong(&self, ticket: &StreamTicket) -> bool {
         let mut all = self.lock();
         let Some(held) = all.get_mut(&ticket.name) else { return false };
         let is_newest = held.stream.as_ref().is_some_and(|stream| stream.uses == ticket.number);
@@ -214,8 +211,8 @@ fn open(ticket: &Secret, mut sealed: Vec<u8>) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::session::open::ClientAddress;
-    use crate::gateway::web::caller::Callers;
+    use crate::caller::Callers;
+    use quorate_gateway::session::open::ClientAddress;
 
     const SECOND: Duration = Duration::from_secs(1);
 

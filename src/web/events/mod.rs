@@ -19,15 +19,15 @@ use axum::routing::get;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::domain::id::{Lineage, Position};
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::credentials::credentials_of;
-use crate::gateway::web::events::stream::Asked;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::target::Parameters;
-use crate::gateway::web::{WebContext, unread};
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{Credentials, StartFrom};
+use crate::client_stream::ClientConnection;
+use crate::credentials::credentials_of;
+use crate::events::stream::Asked;
+use crate::problem::Problem;
+use crate::rest::target::Parameters;
+use crate::{WebContext, unread};
+use quorate_domain::id::{Lineage, Position};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{Credentials, StartFrom};
 
 /// When a browser connects again after a break, in milliseconds.
 const RETRY_MS: u32 = 1_000;
@@ -48,7 +48,7 @@ const LAST_EVENT_ID_PARAMETER: &str = "lastEventId";
 const BUFFERING: &str = "x-accel-buffering";
 
 /// The route of this folder.
-pub(in crate::gateway::web) fn routes() -> Router<Arc<WebContext>> {
+pub(crate) fn routes() -> Router<Arc<WebContext>> {
     Router::new().route("/v1/events", get(listen))
 }
 
@@ -158,10 +158,10 @@ mod tests {
     use futures::StreamExt as _;
 
     use super::*;
-    use crate::domain::id::Index;
-    use crate::gateway::tcp::REFUSED_PAUSE;
-    use crate::transport::Endpoint;
-    use crate::transport::profile::EndpointRole;
+    use quorate_domain::id::Index;
+    use quorate_gateway::tcp::REFUSED_PAUSE;
+    use quorate_transport::Endpoint;
+    use quorate_transport::profile::EndpointRole;
 
     #[test]
     fn a_stream_begins_where_an_event_was() {

@@ -7,30 +7,30 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
-use crate::domain::id::Position;
-use crate::domain::session::record::Session as Record;
-use crate::gateway::session::open::{ClientAddress, Opened};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::session::registry::Ending;
-use crate::gateway::session::service::{
+use crate::caller::{STREAMS_MAX, Taken, TopicRoom};
+use crate::credentials::count_guess;
+use crate::credentials::tickets::StreamTicket;
+use crate::events::text::EventText;
+use crate::events::writer::EventWriter;
+use crate::events::{RETRY_MS, last_event};
+use crate::problem::Problem;
+use crate::{WebContext, http_hello, open_session};
+use quorate_domain::id::Position;
+use quorate_domain::session::record::Session as Record;
+use quorate_gateway::session::open::{ClientAddress, Opened};
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_gateway::session::registry::Ending;
+use quorate_gateway::session::service::{
     Closing, End, RequestedCommand, Response, Session, SessionEvent,
 };
-use crate::gateway::web::caller::{STREAMS_MAX, Taken, TopicRoom};
-use crate::gateway::web::credentials::count_guess;
-use crate::gateway::web::credentials::tickets::StreamTicket;
-use crate::gateway::web::events::text::EventText;
-use crate::gateway::web::events::writer::EventWriter;
-use crate::gateway::web::events::{RETRY_MS, last_event};
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::{WebContext, http_hello, open_session};
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::{
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::handshake::{
     CONTINUES, Credentials, HEADERS, Hello, StartFrom, Verdict, Welcome,
 };
-use crate::protocol::server_message::{Acknowledged, Reply};
-use crate::supervisor::Task;
-use crate::telemetry::metrics;
+use quorate_protocol::server_message::{Acknowledged, Reply};
+use quorate_runtime::supervisor::Task;
+use quorate_runtime::telemetry::metrics;
 
 /// Between two comments, which keep proxies from closing the connection.
 const COMMENT_INTERVAL: Duration = Duration::from_secs(15);

@@ -15,15 +15,15 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::Serialize;
 
-use crate::domain::id::{Index, Lineage, Position, TopicId};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::entropy::HashMap;
-use crate::gateway::web::caller::TopicRoom;
-use crate::gateway::web::events::NOWHERE;
-use crate::protocol::delivery::{BulkMessage, Event, EventMessage, NewValue, UnsubscribeReason};
-use crate::protocol::frame::{LENGTH_BYTES, PAYLOAD_BYTES_MAX, kind_and_body, payload_bytes};
-use crate::protocol::json::{put, put_text, put_value};
+use crate::caller::TopicRoom;
+use crate::events::NOWHERE;
+use quorate_domain::id::{Index, Lineage, Position, TopicId};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_protocol::delivery::{BulkMessage, Event, EventMessage, NewValue, UnsubscribeReason};
+use quorate_protocol::frame::{LENGTH_BYTES, PAYLOAD_BYTES_MAX, kind_and_body, payload_bytes};
+use quorate_protocol::json::{put, put_text, put_value};
+use quorate_runtime::entropy::HashMap;
 
 /// Topics that one stream knows: the node remembers the path of each.
 pub(super) const TOPICS_MAX: usize = 20_000;
@@ -318,11 +318,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::domain::topic::headers::Headers;
-    use crate::gateway::web::caller::Callers;
-    use crate::gateway::web::caller::tests::account;
-    use crate::protocol::handshake::ResetReason;
-    use crate::protocol::topic::WireSpecification;
+    use crate::caller::Callers;
+    use crate::caller::tests::account;
+    use quorate_domain::topic::headers::Headers;
+    use quorate_protocol::handshake::ResetReason;
+    use quorate_protocol::topic::WireSpecification;
 
     const TOPIC: TopicId = TopicId(17);
 

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-use crate::domain::id::{Position, SessionId, TopicId};
-use crate::domain::topic::info::TopicInfo;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::bulk_permit::BulkPermit;
-use crate::gateway::delivery::event_source::{Delivery, EventSource};
-use crate::gateway::delivery::item::{Encoding, topic_of};
-use crate::gateway::delivery::subscriber::BulkOrder;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::web::events::text::{EventText, TOPICS_MAX, TooManyTopics, take_frame};
-use crate::gateway::web::events::{FULL_RETRY_MS, LONG_RETRY_MS, last_event};
-use crate::protocol::ErrorCode;
-use crate::protocol::delivery::{BulkMessage, EventMessage};
-use crate::replica::{Block, Read};
+use crate::events::text::{EventText, TOPICS_MAX, TooManyTopics, take_frame};
+use crate::events::{FULL_RETRY_MS, LONG_RETRY_MS, last_event};
+use quorate_domain::id::{Position, SessionId, TopicId};
+use quorate_domain::topic::info::TopicInfo;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::bulk_permit::BulkPermit;
+use quorate_gateway::delivery::event_source::{Delivery, EventSource};
+use quorate_gateway::delivery::item::{Encoding, topic_of};
+use quorate_gateway::delivery::subscriber::BulkOrder;
+use quorate_gateway::delivery::write_buffer::WriteBuffer;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::delivery::{BulkMessage, EventMessage};
+use quorate_replication::replica::{Block, Read};
 
 /// What ends a stream.
 enum Stopped {

@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 
-use crate::clock::Clock;
+use quorate_runtime::clock::Clock;
 
 /// Limits the open connections; more wait in the kernel.
 pub(super) struct Bounded {

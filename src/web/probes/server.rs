@@ -17,12 +17,12 @@ use axum::routing::get;
 use tokio::net::TcpListener;
 
 use super::bounded::Bounded;
-use crate::clock::Clock;
-use crate::domain::node::address::WebAddress;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
-use crate::telemetry::health::{Health, Verdict};
-use crate::telemetry::prometheus::Recorder;
+use quorate_domain::node::address::WebAddress;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::health::{Health, Verdict};
+use quorate_runtime::telemetry::prometheus::Recorder;
 
 /// Connections that are served at once; more wait in the kernel.
 const CONNECTIONS_MAX: usize = 64;

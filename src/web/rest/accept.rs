@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderMap, header};
 
-use crate::gateway::web::rest::topics::NDJSON;
+use crate::rest::topics::NDJSON;
 
 /// The form of an answer unless the client prefers another.
 const JSON: &str = "application/json";

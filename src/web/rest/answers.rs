@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use axum::http::StatusCode;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-use crate::domain::id::Index;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::topics::put_error;
-use crate::protocol::ErrorCode;
+use crate::problem::Problem;
+use crate::rest::topics::put_error;
+use quorate_domain::id::Index;
+use quorate_protocol::ErrorCode;
 
 /// Bytes of answers that wait; from then on no more lines are read.
 pub(super) const ANSWERS_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -15,8 +15,8 @@ use bytes::{Buf as _, Bytes};
 use flate2::bufread::MultiGzDecoder;
 use futures::StreamExt as _;
 
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
+use crate::problem::Problem;
+use quorate_protocol::ErrorCode;
 
 /// What is decompressed at once, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;

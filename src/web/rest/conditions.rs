@@ -2,11 +2,11 @@
 
 use axum::http::{HeaderMap, HeaderName, header};
 
-use crate::domain::id::{Index, Position};
-use crate::domain::limits::CONSTRAINT_NODES_MAX;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
-use crate::protocol::topic::ConstraintNode;
+use crate::problem::Problem;
+use quorate_domain::id::{Index, Position};
+use quorate_domain::limits::CONSTRAINT_NODES_MAX;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::topic::ConstraintNode;
 
 /// The entity tags of one header.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::clock::Clock;
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::gateway::web::caller::Account;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::body_encoding::fault_of;
-use crate::gateway::web::rest::in_time;
-use crate::protocol::ErrorCode;
+use crate::caller::Account;
+use crate::problem::Problem;
+use crate::rest::body_encoding::fault_of;
+use crate::rest::in_time;
+use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::clock::Clock;
 
 /// Bytes of one line: a value with its quotes and escapes, and its path.
 const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
@@ -156,8 +156,8 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
-    use crate::gateway::web::caller::Callers;
-    use crate::gateway::web::caller::tests::account;
+    use crate::caller::Callers;
+    use crate::caller::tests::account;
 
     fn lines_of(parts: impl IntoIterator<Item = impl Into<Bytes>>, account: Arc<Account>) -> Lines {
         let parts: Vec<_> =

@@ -11,26 +11,26 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use crate::clock::milliseconds;
-use crate::domain::id::{Index, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::rights::Rights;
-use crate::domain::security::script::Statement;
-use crate::domain::security::store::SecurityStore;
-use crate::gateway::session::credentials::authenticate::{Authenticated, authenticate};
-use crate::gateway::session::credentials::secret::{Secret, hexadecimal};
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::request::reads::{self, Reader};
-use crate::gateway::web::WebContext;
-use crate::gateway::web::caller::Taken;
-use crate::gateway::web::credentials::tickets::TICKET_TIME;
-use crate::gateway::web::credentials::{count_guess, credentials_of};
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::{json, whole};
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::security::{SecurityChange, TokenRequest};
-use crate::protocol::read::{Answer, Level, Query, Read};
+use crate::WebContext;
+use crate::caller::Taken;
+use crate::credentials::tickets::TICKET_TIME;
+use crate::credentials::{count_guess, credentials_of};
+use crate::problem::Problem;
+use crate::rest::{json, whole};
+use quorate_domain::id::{Index, SessionId};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::security::script::Statement;
+use quorate_domain::security::store::SecurityStore;
+use quorate_gateway::session::credentials::authenticate::{Authenticated, authenticate};
+use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
+use quorate_gateway::session::open::ClientAddress;
+use quorate_gateway::session::request::reads::{self, Reader};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::security::{SecurityChange, TokenRequest};
+use quorate_protocol::read::{Answer, Level, Query, Read};
+use quorate_runtime::clock::milliseconds;
 
 /// How long the console stays logged in.
 const LOG_IN_TIME: Duration = Duration::from_secs(12 * 3_600);
@@ -213,7 +213,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::domain::session::profile::EXPIRY_TIME;
+    use quorate_domain::session::profile::EXPIRY_TIME;
 
     #[test]
     fn a_token_gives_nobody_more_than_an_authentication_handler_did() {

@@ -15,7 +15,7 @@ mod conditions;
 mod lines;
 mod log_in;
 mod other_formats;
-pub(in crate::gateway::web) mod target;
+pub(crate) mod target;
 mod topic;
 mod topics;
 mod updates;
@@ -34,10 +34,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::gateway::session::network_permits::NetworkPermit;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::{WebContext, unread};
-use crate::protocol::ErrorCode;
+use crate::problem::Problem;
+use crate::{WebContext, unread};
+use quorate_gateway::session::network_permits::NetworkPermit;
+use quorate_protocol::ErrorCode;
 
 /// What all paths of topics begin with.
 const TOPICS: &str = "/v1/topics/";
@@ -49,7 +49,7 @@ const SEC_FETCH_MODE: &str = "sec-fetch-mode";
 const PART_BYTES: usize = 64 * 1024;
 
 /// The routes of this folder.
-pub(in crate::gateway::web) fn routes() -> Router<Arc<WebContext>> {
+pub(crate) fn routes() -> Router<Arc<WebContext>> {
     Router::new()
         .route("/v1/topics", get(topics::fetch).delete(topics::remove))
         .route("/v1/topics/{*path}", get(topic::fetch).put(topic::set).delete(topic::remove))

@@ -2,11 +2,11 @@
 
 use serde::de::IgnoredAny;
 
-use crate::domain::id::Position;
-use crate::domain::topic::json::topic_line::TopicLine;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
+use crate::problem::Problem;
+use quorate_domain::id::Position;
+use quorate_domain::topic::json::topic_line::TopicLine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
 
 /// Editors on Windows begin a file with it.
 pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();

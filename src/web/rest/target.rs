@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
+use crate::problem::Problem;
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
 
 /// Parameters of one request.
 const PARAMETERS_MAX: usize = 300;
@@ -60,7 +60,7 @@ fn decode(text: &str, is_form: bool) -> Option<String> {
 
 /// The parameters of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::gateway::web) struct Parameters(Vec<(String, String)>);
+pub(crate) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     /// Reads those of a URL, which may have these names. Another name is refused: it is a mistake more often
@@ -68,10 +68,7 @@ impl Parameters {
     ///
     /// # Errors
     /// [`Problem`] says what is wrong.
-    pub(in crate::gateway::web) fn read(
-        query: Option<&str>,
-        names: &[&str],
-    ) -> Result<Self, Problem> {
+    pub(crate) fn read(query: Option<&str>, names: &[&str]) -> Result<Self, Problem> {
         let invalid = |text: String| Problem::new(ErrorCode::InvalidFetch, text);
         let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let mut read = Vec::new();
@@ -94,7 +91,7 @@ impl Parameters {
     }
 
     /// The values of a parameter that may be repeated.
-    pub(in crate::gateway::web) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.0.iter().filter(move |(other, _)| other == name);
         named.map(|(_, value)| value.as_str())
     }
@@ -103,10 +100,7 @@ impl Parameters {
     ///
     /// # Errors
     /// [`Problem`]: it is given more than once, or it is not of this type.
-    pub(in crate::gateway::web) fn one<T: FromStr>(
-        &self,
-        name: &str,
-    ) -> Result<Option<T>, Problem> {
+    pub(crate) fn one<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
         let invalid = |text: String| Problem::new(ErrorCode::InvalidFetch, text);
         let mut values = self.all(name);
         let Some(value) = values.next() else { return Ok(None) };
@@ -131,7 +125,7 @@ impl Parameters {
     ///
     /// # Errors
     /// [`Problem`]: there is none.
-    pub(in crate::gateway::web) fn selector(&self) -> Result<String, Problem> {
+    pub(crate) fn selector(&self) -> Result<String, Problem> {
         let selectors: Vec<&str> = self.all("select").collect();
         match selectors.as_slice() {
             [] => {

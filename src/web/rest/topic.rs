@@ -10,22 +10,22 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::domain::id::Index;
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::gateway::web::caller::{CommandAnswer, Page, ValueRoom, Visitor, in_turn};
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::body_encoding::{Decompressed, check_charset};
-use crate::gateway::web::rest::conditions::{Condition, condition, is_known, is_wanted, tag_of};
-use crate::gateway::web::rest::target::{Parameters, topic_path};
-use crate::gateway::web::rest::value::{self, Claim, content_type, of_body, to_body};
-use crate::gateway::web::rest::{TOPICS, json, paced, whole};
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::{Fetch, Limit};
-use crate::protocol::server_message::Reply;
+use crate::caller::{CommandAnswer, Page, ValueRoom, Visitor, in_turn};
+use crate::client_stream::ClientConnection;
+use crate::problem::Problem;
+use crate::rest::body_encoding::{Decompressed, check_charset};
+use crate::rest::conditions::{Condition, condition, is_known, is_wanted, tag_of};
+use crate::rest::target::{Parameters, topic_path};
+use crate::rest::value::{self, Claim, content_type, of_body, to_body};
+use crate::rest::{TOPICS, json, paced, whole};
+use quorate_domain::id::Index;
+use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::{Fetch, Limit};
+use quorate_protocol::server_message::Reply;
 
 /// The type of the topic.
 const TYPE: &str = "quorate-type";

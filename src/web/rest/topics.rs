@@ -5,21 +5,21 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, BytesMut};
 
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::specification::TopicType;
-use crate::gateway::session::network_permits::NetworkPermit;
-use crate::gateway::web::caller::{Page, Visitor};
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::accept::prefers_lines;
-use crate::gateway::web::rest::conditions::condition;
-use crate::gateway::web::rest::target::Parameters;
-use crate::gateway::web::rest::topic::{Removed, conditional_removal, removed};
-use crate::gateway::web::rest::{json, json_text, paced};
-use crate::gateway::web::unread;
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::json::{put, put_text, put_value};
-use crate::protocol::read::{Bound, Fetch, Limit, Row};
+use crate::caller::{Page, Visitor};
+use crate::problem::Problem;
+use crate::rest::accept::prefers_lines;
+use crate::rest::conditions::condition;
+use crate::rest::target::Parameters;
+use crate::rest::topic::{Removed, conditional_removal, removed};
+use crate::rest::{json, json_text, paced};
+use crate::unread;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::specification::TopicType;
+use quorate_gateway::session::network_permits::NetworkPermit;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::json::{put, put_text, put_value};
+use quorate_protocol::read::{Bound, Fetch, Limit, Row};
 
 /// JSON values, a line for each.
 pub(super) const NDJSON: &str = "application/x-ndjson";
@@ -204,8 +204,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::id::{Index, TopicId};
-    use crate::protocol::topic::WireSpecification;
+    use quorate_domain::id::{Index, TopicId};
+    use quorate_protocol::topic::WireSpecification;
 
     #[test]
     fn a_removal_that_breaks_off_says_how_much_it_has_removed() {

@@ -15,30 +15,28 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::clock::Clock;
-use crate::domain::topic::json::topic_line::{TopicLine, TopicLineError};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::gateway::tcp::REFUSED_PAUSE;
-use crate::gateway::web::caller::{Account, Order, Submitted, Visitor};
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::PART_BYTES;
-use crate::gateway::web::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
-use crate::gateway::web::rest::body_encoding::check_charset;
-use crate::gateway::web::rest::lines::{Lines, RawLine};
-use crate::gateway::web::rest::other_formats::{
-    BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body,
-};
-use crate::gateway::web::rest::target::Parameters;
-use crate::gateway::web::rest::topics::NDJSON;
-use crate::gateway::web::rest::value::Claim;
-use crate::gateway::web::unread;
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::record::{Target, put_record_with};
-use crate::protocol::topic::{WireSpecification, WireValue};
+use crate::caller::{Account, Order, Submitted, Visitor};
+use crate::client_stream::ClientConnection;
+use crate::problem::Problem;
+use crate::rest::PART_BYTES;
+use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
+use crate::rest::body_encoding::check_charset;
+use crate::rest::lines::{Lines, RawLine};
+use crate::rest::other_formats::{BYTE_ORDER_MARK, HistoryOrder, named_refusal, refusal_of_body};
+use crate::rest::target::Parameters;
+use crate::rest::topics::NDJSON;
+use crate::rest::value::Claim;
+use crate::unread;
+use quorate_domain::topic::json::topic_line::{TopicLine, TopicLineError};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::update_options::UpdateOptions;
+use quorate_gateway::tcp::REFUSED_PAUSE;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::record::{Target, put_record_with};
+use quorate_protocol::topic::{WireSpecification, WireValue};
+use quorate_runtime::clock::Clock;
 
 /// Lines of one request that have been sent on and are not answered.
 const UNANSWERED_MAX: usize = 256;
@@ -351,9 +349,9 @@ fn refused(error: TopicLineError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway::web::caller::Callers;
-    use crate::gateway::web::caller::tests::account;
-    use crate::supervisor::Supervisor;
+    use crate::caller::Callers;
+    use crate::caller::tests::account;
+    use quorate_runtime::supervisor::Supervisor;
 
     /// Refusals whose answers fit, at the least.
     const MANY: usize = ANSWERS_BYTES_MAX / 2 / size_of::<[u64; 8]>();

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::rest::conditions::Condition;
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::topic::{WireSpecification, WireValue};
+use crate::problem::Problem;
+use crate::rest::conditions::Condition;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::value;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::topic::{WireSpecification, WireValue};
 
 /// What a request says of the type of its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,21 +7,21 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use crate::gateway::context::GatewayContext;
-use crate::gateway::native::encode::message_of;
-use crate::gateway::session::inbox::wait_until;
-use crate::gateway::session::open::Opened;
-use crate::gateway::session::service::{
+use crate::socket::event_writer::{self, Piece};
+use crate::socket::line_socket::{LineSocket, Lines, PING_INTERVAL, SocketEvent};
+use crate::socket::unseen::Unseen;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::native::encode::message_of;
+use quorate_gateway::session::inbox::wait_until;
+use quorate_gateway::session::open::Opened;
+use quorate_gateway::session::service::{
     Closing, End, RequestedCommand, Response, Session, SessionEvent,
 };
-use crate::gateway::web::socket::event_writer::{self, Piece};
-use crate::gateway::web::socket::line_socket::{LineSocket, Lines, PING_INTERVAL, SocketEvent};
-use crate::gateway::web::socket::unseen::Unseen;
-use crate::protocol::json::{self, ClientLine};
-use crate::protocol::server_message::Acknowledgement;
-use crate::protocol::{DecodeError, ErrorCode, ServerMessage};
-use crate::supervisor::OwnedTask;
-use crate::telemetry::metrics;
+use quorate_protocol::json::{self, ClientLine};
+use quorate_protocol::server_message::Acknowledgement;
+use quorate_protocol::{DecodeError, ErrorCode, ServerMessage};
+use quorate_runtime::supervisor::OwnedTask;
+use quorate_runtime::telemetry::metrics;
 
 /// Bytes of answers that wait for the socket from which on no more requests are read, nor replies of reads
 /// added. So what waits is little more than this: the answers of what is under way.

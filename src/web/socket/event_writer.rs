@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
-use crate::gateway::delivery::event_source::{Delivery, EventSource};
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::subscriber::BulkOrder;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
+use quorate_gateway::delivery::event_source::{Delivery, EventSource};
+use quorate_gateway::delivery::item::Encoding;
+use quorate_gateway::delivery::subscriber::BulkOrder;
+use quorate_gateway::delivery::write_buffer::WriteBuffer;
 
 /// Lines for the socket.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-use crate::clock::Clock;
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::rate_limit::{Quota, RateLimiter};
+use crate::client_stream::ClientConnection;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Bytes that the client of a new WebSocket may send before it has a session: its hello, and what may follow at once.
 const GREETING_BYTES_MAX: u64 = 128 * 1024;

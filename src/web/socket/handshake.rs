@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::gateway::session::open::{self, ClientAddress, Front, Opened};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::credentials::tickets::UsedTicket;
-use crate::gateway::web::encode::JSON;
-use crate::gateway::web::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
-use crate::protocol::handshake::{CALLS, Credentials, HEADERS, Hello, LATER_VALUES};
-use crate::protocol::json::{self, ClientLine, HelloLine};
-use crate::protocol::{ErrorCode, VERSION};
+use crate::WebContext;
+use crate::credentials::tickets::UsedTicket;
+use crate::encode::JSON;
+use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
+use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_protocol::handshake::{CALLS, Credentials, HEADERS, Hello, LATER_VALUES};
+use quorate_protocol::json::{self, ClientLine, HelloLine};
+use quorate_protocol::{ErrorCode, VERSION};
 
 /// Opens or resumes a session; gives the lines that came with the hello. `shown` are the credentials of the
 /// request that became the socket.

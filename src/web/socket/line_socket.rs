@@ -17,12 +17,12 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
-use crate::clock::Clock;
-use crate::gateway::session::service::End;
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::socket::frames::FrameStream;
-use crate::protocol::ErrorCode;
-use crate::transport::websocket::{CLOSE_CODES, CLOSE_NORMAL};
+use crate::client_stream::ClientConnection;
+use crate::socket::frames::FrameStream;
+use quorate_gateway::session::service::End;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::clock::Clock;
+use quorate_transport::websocket::{CLOSE_CODES, CLOSE_NORMAL};
 
 /// The longest message that a client may send, in bytes: a binary value in base64, or one with many escapes.
 pub(super) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -235,8 +235,8 @@ mod tests {
     use tokio_tungstenite::tungstenite::protocol::Role;
 
     use super::*;
-    use crate::transport::Endpoint;
-    use crate::transport::profile::EndpointRole;
+    use quorate_transport::Endpoint;
+    use quorate_transport::profile::EndpointRole;
 
     #[test]
     fn a_message_has_lines() {

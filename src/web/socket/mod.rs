@@ -30,18 +30,18 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::credentials::credentials_of;
-use crate::gateway::web::problem::Problem;
-use crate::gateway::web::socket::frames::FrameStream;
-use crate::gateway::web::socket::line_socket::{LineSocket, MESSAGE_BYTES_MAX};
-use crate::protocol::handshake::{Credentials, Refused};
-use crate::protocol::{ErrorCode, ServerMessage, json};
-use crate::telemetry::metrics;
-use crate::transport::websocket::SUBPROTOCOL;
+use crate::WebContext;
+use crate::client_stream::ClientConnection;
+use crate::credentials::credentials_of;
+use crate::problem::Problem;
+use crate::socket::frames::FrameStream;
+use crate::socket::line_socket::{LineSocket, MESSAGE_BYTES_MAX};
+use quorate_gateway::session::open::ClientAddress;
+use quorate_gateway::session::refusal::OpenRefused;
+use quorate_protocol::handshake::{Credentials, Refused};
+use quorate_protocol::{ErrorCode, ServerMessage, json};
+use quorate_runtime::telemetry::metrics;
+use quorate_transport::websocket::SUBPROTOCOL;
 
 /// The name of the JSON protocol, which clients ask for.
 const JSON_SUBPROTOCOL: &str = "quorate.json.1";

@@ -20,10 +20,10 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{ClientSocket, checked, config, socket_of, switch_protocols};
-use crate::gateway::web::WebContext;
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::problem::Problem;
-use crate::protocol::ErrorCode;
+use crate::WebContext;
+use crate::client_stream::ClientConnection;
+use crate::problem::Problem;
+use quorate_protocol::ErrorCode;
 
 const SUBPROTOCOL: &str = "mqtt";
 /// The longest message that is written.
@@ -32,7 +32,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 const PING_INTERVAL: Duration = Duration::from_secs(25);
 
 /// Turns a request into a WebSocket for MQTT. Its CONNECT has the credentials.
-pub(in crate::gateway::web) async fn upgrade(
+pub(crate) async fn upgrade(
     State(web): State<Arc<WebContext>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     Extension(connection): Extension<Arc<ClientConnection>>,

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use futures::future::{Either, select};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
-use crate::gateway::native::listener::serve_connection;
-use crate::gateway::web::WebContext;
-use crate::gateway::web::client_stream::ClientConnection;
-use crate::gateway::web::socket::ClientSocket;
-use crate::protocol::handshake::NodeAddress;
-use crate::transport::websocket::MESSAGE_BYTES_MAX;
-use crate::transport::{Closed, Connection};
+use crate::WebContext;
+use crate::client_stream::ClientConnection;
+use crate::socket::ClientSocket;
+use quorate_gateway::native::listener::serve_connection;
+use quorate_protocol::handshake::NodeAddress;
+use quorate_transport::websocket::MESSAGE_BYTES_MAX;
+use quorate_transport::{Closed, Connection};
 
 /// Bytes that wait until a client reads them: a message, and answers to its pings. Without room only the newest ping is
 /// answered.

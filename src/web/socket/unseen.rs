@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::domain::id::Position;
+use quorate_domain::id::Position;
 
 /// Bytes of events that a page may have received and not handled. With more, the node sends no further ones
 /// until the page has reported progress; the session lags meanwhile.

@@ -117,14 +117,14 @@ const browser = {
 };
 for (const [name, value] of Object.entries(browser)) Object.defineProperty(globalThis, name, { value, configurable: true });
 
-const { shell } = await import('../../../src/gateway/web/console/pages/acts.mjs');
-const { log } = await import('../../../src/gateway/web/console/pages/log.mjs');
-const { network } = await import('../../../src/gateway/web/console/pages/network.mjs');
-const { settings } = await import('../../../src/gateway/web/console/pages/settings.mjs');
-const { topics: topicsPage } = await import('../../../src/gateway/web/console/pages/topics.mjs');
-const { recorded } = await import('../../../src/gateway/web/console/pages/metrics.mjs');
-const { samples } = await import('../../../src/gateway/web/console/parts/samples.mjs');
-const { tree } = await import('../../../src/gateway/web/console/parts/tree.mjs');
+const { shell } = await import('../../../src/web/console/pages/acts.mjs');
+const { log } = await import('../../../src/web/console/pages/log.mjs');
+const { network } = await import('../../../src/web/console/pages/network.mjs');
+const { settings } = await import('../../../src/web/console/pages/settings.mjs');
+const { topics: topicsPage } = await import('../../../src/web/console/pages/topics.mjs');
+const { recorded } = await import('../../../src/web/console/pages/metrics.mjs');
+const { samples } = await import('../../../src/web/console/parts/samples.mjs');
+const { tree } = await import('../../../src/web/console/parts/tree.mjs');
 
 /** Until what was read is drawn. */
 async function drawn() {
@@ -135,7 +135,7 @@ async function drawn() {
 const BUDGETS = { first: [38_000, 16_000], all: [87_000, 37_000] };
 
 test('the console is small, above all its first page', () => {
-  const root = new URL('../../../src/gateway/web/console/', import.meta.url);
+  const root = new URL('../../../src/web/console/', import.meta.url);
   const first = new Set(['index.html', 'style.css'].map((file) => new URL(file, root).href));
   const load = (file) => {
     if (first.has(file)) return;

@@ -8,15 +8,15 @@ use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
-use crate::client::{Acknowledgement, Acknowledgements, Client, Publisher, Target};
-use crate::clock::Clock;
+use quorate_client::{Acknowledgement, Acknowledgements, Client, Publisher, Target};
+use quorate_runtime::clock::Clock;
 
 use super::{Draws, Payload};
-use crate::cli::bench::measure::{Cost, Reading, Servers};
-use crate::cli::bench::report::{Latency, latencies};
+use crate::bench::measure::{Cost, Reading, Servers};
+use crate::bench::report::{Latency, latencies};
 
 /// Publishes and counts.
-pub(in crate::cli::bench) struct ClosedLoop<'a> {
+pub(in crate::bench) struct ClosedLoop<'a> {
     clock: Clock,
     /// Tags are the nanoseconds from here to the call.
     origin: Instant,
@@ -32,16 +32,16 @@ pub(in crate::cli::bench) struct ClosedLoop<'a> {
 
 /// The result of a measurement.
 #[derive(Debug, Clone)]
-pub(in crate::cli::bench) struct Measured {
-    pub(in crate::cli::bench) acknowledged: u64,
-    pub(in crate::cli::bench) seconds: f64,
-    pub(in crate::cli::bench) latency: Option<Latency>,
-    pub(in crate::cli::bench) cost: Cost,
+pub(in crate::bench) struct Measured {
+    pub(in crate::bench) acknowledged: u64,
+    pub(in crate::bench) seconds: f64,
+    pub(in crate::bench) latency: Option<Latency>,
+    pub(in crate::bench) cost: Cost,
 }
 
 impl<'a> ClosedLoop<'a> {
     /// A loop with `window` updates in flight.
-    pub(in crate::cli::bench) fn new(
+    pub(in crate::bench) fn new(
         client: &Client,
         targets: &'a [Target],
         window: u32,
@@ -67,7 +67,7 @@ impl<'a> ClosedLoop<'a> {
     ///
     /// # Errors
     /// When an update is refused, the session ends, or a server has ended.
-    pub(in crate::cli::bench) async fn measure(
+    pub(in crate::bench) async fn measure(
         &mut self,
         warm_up: Duration,
         measured: Duration,
@@ -95,7 +95,7 @@ impl<'a> ClosedLoop<'a> {
     ///
     /// # Errors
     /// When an update is refused or the session ends.
-    pub(in crate::cli::bench) async fn publish(
+    pub(in crate::bench) async fn publish(
         &mut self,
         count: u64,
         progress: &ProgressBar,
@@ -152,6 +152,6 @@ impl<'a> ClosedLoop<'a> {
 }
 
 /// The whole nanoseconds of a duration, at most `u64::MAX`.
-pub(in crate::cli::bench) fn nanoseconds(duration: Duration) -> u64 {
+pub(in crate::bench) fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

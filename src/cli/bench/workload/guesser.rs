@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 use tokio::time::MissedTickBehavior;
 
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime::end_of_stdin;
-use crate::cli::{output, runtime};
-use crate::client::{
+use crate::profile::ProfileArguments;
+use crate::runtime::end_of_stdin;
+use crate::{output, runtime};
+use quorate_client::{
     AttemptFailed, Client, ClientConfig, ClientEndpoint, ConnectFailed, ErrorCode, Patience,
 };
-use crate::supervisor::ExitCode;
+use quorate_runtime::supervisor::ExitCode;
 
 /// How long a guess waits for its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,17 +31,17 @@ const UNANSWERED_MAX: usize = 2_048;
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub(in crate::cli) struct Load {
+pub(crate) struct Load {
     /// Wrong passwords per minute, from all addresses together.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=60_000))]
-    pub(in crate::cli::bench) per_minute: u32,
+    pub(in crate::bench) per_minute: u32,
     /// Addresses of the loopback network that they come from.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    pub(in crate::cli::bench) addresses: u32,
+    pub(in crate::bench) addresses: u32,
 }
 
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct Arguments {
+pub(crate) struct Arguments {
     /// The client profile of the nodes.
     #[arg(long, value_name = "FILE")]
     profile: PathBuf,
@@ -51,15 +51,15 @@ pub(in crate::cli) struct Arguments {
 
 /// How many guesses had which result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(in crate::cli::bench) struct Guesses {
+pub(in crate::bench) struct Guesses {
     /// The node has answered that the password is wrong.
-    pub(in crate::cli::bench) wrong: u64,
+    pub(in crate::bench) wrong: u64,
     /// The node has answered that it does not check the password now.
-    pub(in crate::cli::bench) unchecked: u64,
+    pub(in crate::bench) unchecked: u64,
     /// The node has refused the connection.
-    pub(in crate::cli::bench) refused: u64,
+    pub(in crate::bench) refused: u64,
     /// There was no answer in time.
-    pub(in crate::cli::bench) unanswered: u64,
+    pub(in crate::bench) unanswered: u64,
 }
 
 impl Guesses {
@@ -76,6 +76,7 @@ impl Guesses {
 }
 
 /// The node's code, if the connection was accepted and the log-in refused.
+#[warn(clippy::wildcard_enum_match_arm)]
 fn code_of(failure: &ConnectFailed) -> Option<ErrorCode> {
     match failure {
         ConnectFailed::Refused { code, .. } => Some(*code),
@@ -83,11 +84,12 @@ fn code_of(failure: &ConnectFailed) -> Option<ErrorCode> {
             failures.iter().find_map(AttemptFailed::code)
         }
         ConnectFailed::NoAddress | ConnectFailed::Bind(_) | ConnectFailed::Tls(_) => None,
+        _ => None,
     }
 }
 
 /// The running process; it ends when this value is dropped.
-pub(in crate::cli::bench) struct Guesser {
+pub(in crate::bench) struct Guesser {
     process: Child,
 }
 
@@ -96,7 +98,7 @@ impl Guesser {
     ///
     /// # Errors
     /// When the process cannot be started.
-    pub(in crate::cli::bench) fn start(profile: &Path, load: Load) -> anyhow::Result<Self> {
+    pub(in crate::bench) fn start(profile: &Path, load: Load) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let process = Command::new("chrt")
             .args(["--idle", "0"])
@@ -117,7 +119,7 @@ impl Guesser {
     ///
     /// # Errors
     /// When the process has failed.
-    pub(in crate::cli::bench) async fn stop(self) -> anyhow::Result<Guesses> {
+    pub(in crate::bench) async fn stop(self) -> anyhow::Result<Guesses> {
         // This closes its standard input, which is the signal to stop.
         let output = self.process.wait_with_output().await?;
         ensure!(output.status.success(), "the process that guesses has failed: {}", output.status);
@@ -126,7 +128,7 @@ impl Guesser {
 }
 
 /// Guesses until standard input ends; prints the results.
-pub(in crate::cli::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub(in crate::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let config = ProfileArguments::of(arguments.profile.clone()).configuration()?;
     let guesses = runtime::block_on(guess(&config, arguments.load))??;
     output::json(&serde_json::to_value(guesses)?);
@@ -153,7 +155,8 @@ async fn guess(config: &ClientConfig, load: Load) -> anyhow::Result<Guesses> {
         numbers
             .take_until(end_of_stdin())
             .map(async |number| {
-                let mut config = ClientConfig { patience, ..config.clone() };
+                let mut config = config.clone();
+                config.patience = patience;
                 let nodes = config.addresses.len().max(1);
                 config.addresses.rotate_left(number / endpoints.len() % nodes);
                 config.addresses.truncate(1);

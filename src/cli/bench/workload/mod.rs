@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 use anyhow::Context as _;
 use futures::FutureExt as _;
 
-use crate::cli::output;
-use crate::client::{Answered, Client, Detail, Pending, RequestError, SetTopic, Target, Value};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
+use crate::output;
+use quorate_client::{Answered, Client, Detail, Pending, RequestError, SetTopic, Target, Value};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
 
 /// Root of a benchmark's topics.
 pub(super) const ROOT: &str = "quorate-bench";
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn everything_is_selected() {
-        let selector = crate::domain::selector::Selector::parse(EVERYTHING).unwrap();
+        let selector = quorate_domain::selector::Selector::parse(EVERYTHING).unwrap();
         assert!(selector.matches(&path_of(10_000).unwrap()));
         assert!(!selector.matches(&TopicPath::parse("other/1").unwrap()));
     }

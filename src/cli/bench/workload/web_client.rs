@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::cli::bench::testbed::{NUMBER, Testbed};
-use crate::client::Credentials;
-use crate::clock::Clock;
+use crate::bench::testbed::{NUMBER, Testbed};
+use quorate_client::Credentials;
+use quorate_runtime::clock::Clock;
 
 use super::mark_of;
 
@@ -34,7 +34,7 @@ const EVENT: &str = r#"{"p":""#;
 const REFUSALS: [&str; 3] = [r#""refused":"#, r#""throttled":"#, r#""close":"#];
 
 /// Opens sessions over WebSocket and spreads them over the nodes.
-pub(in crate::cli::bench) struct WebPool {
+pub(in crate::bench) struct WebPool {
     addresses: Vec<SocketAddr>,
     credentials: Value,
 }
@@ -44,7 +44,7 @@ impl WebPool {
     ///
     /// # Errors
     /// When the profile cannot be read, or has no password.
-    pub(in crate::cli::bench) fn new(testbed: &Testbed) -> anyhow::Result<Self> {
+    pub(in crate::bench) fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let config = testbed.configuration()?;
         let Credentials::Password { principal, password } = config.credentials else {
             bail!("the profile has no password");
@@ -57,7 +57,7 @@ impl WebPool {
     ///
     /// # Errors
     /// When the node does not accept it.
-    pub(in crate::cli::bench) async fn connect(
+    pub(in crate::bench) async fn connect(
         &self,
         number: u32,
         selector: &str,
@@ -84,7 +84,7 @@ impl WebPool {
 }
 
 /// One session.
-pub(in crate::cli::bench) struct WebSession {
+pub(in crate::bench) struct WebSession {
     stream: TcpStream,
     /// What has come and is not handled; the memory is used again for everything that comes.
     received: Vec<u8>,
@@ -140,10 +140,7 @@ impl WebSession {
     ///
     /// # Errors
     /// When the connection has ended.
-    pub(in crate::cli::bench) async fn receive(
-        &mut self,
-        marks: &mut Vec<u64>,
-    ) -> anyhow::Result<()> {
+    pub(in crate::bench) async fn receive(&mut self, marks: &mut Vec<u64>) -> anyhow::Result<()> {
         self.exchange().await?;
         self.take_messages(|text| marks.extend(marks_in(text)))
     }

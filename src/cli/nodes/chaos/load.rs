@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::sync::watch;
 
-use crate::cli::nodes::local_cluster::NodePlace;
-use crate::cli::profile;
-use crate::client::{
+use crate::nodes::local_cluster::NodePlace;
+use crate::profile;
+use quorate_client::{
     Acknowledgement, Acknowledgements, Client, ClientConfig, Event, Fetch, FetchedTopic, Publisher,
     RequestError, SessionlessReader, Specification, Target, TopicType, Value,
 };
-use crate::clock::Clock;
-use crate::supervisor::Supervisor;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 use super::seen::Seen;
 
@@ -180,7 +180,8 @@ pub(super) async fn number_at(
     node: &NodePlace,
     last: u64,
 ) -> anyhow::Result<u64> {
-    let config = ClientConfig { addresses: vec![node.client.to_string()], ..config.clone() };
+    let mut config = config.clone();
+    config.addresses = vec![node.client.to_string()];
     let reader = SessionlessReader::new(config)?;
     let clock = Clock::system();
     let give_up = clock.now() + DELIVERY_TIMEOUT;

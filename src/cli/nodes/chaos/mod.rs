@@ -17,12 +17,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use indicatif::ProgressBar;
 use tokio::sync::watch;
 
-use crate::cli::output;
-use crate::cli::profile::ProfileArguments;
-use crate::cli::runtime::Threads;
-use crate::client::ClientConfig;
-use crate::clock::Clock;
-use crate::supervisor::{ExitCode, Supervisor};
+use crate::output;
+use crate::profile::ProfileArguments;
+use crate::runtime::Threads;
+use quorate_client::ClientConfig;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::local_cluster::{LocalCluster, Plan, free_base_port};
 use super::scratch;
@@ -54,7 +54,7 @@ graceful stop of a round. A time that was never measured is null.
 Exit code 1: something was lost, repeated or out of order, or there was a manual step. The nodes' \
 directories and logs are kept then."
 )]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     /// How many nodes.
     #[arg(long, default_value = "3", value_parser =
         PossibleValuesParser::new(["3", "5"]).try_map(|nodes| nodes.parse::<u16>()))]
@@ -73,7 +73,7 @@ pub(in crate::cli) struct Arguments {
     json: bool,
 }
 
-pub(in crate::cli) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     scratch::run("chaos", None, Threads::Two, |dir| chaos(arguments, dir))
 }
 
@@ -81,7 +81,7 @@ async fn chaos(arguments: Arguments, dir: PathBuf) -> anyhow::Result<ExitCode> {
     let seed = match arguments.seed {
         Some(seed) => seed,
         // Short enough to be typed.
-        None => crate::entropy::number()? >> 32,
+        None => quorate_runtime::entropy::number()? >> 32,
     };
     let count = arguments.rounds.map(|rounds| rounds as usize);
     let rounds = plan::rounds(usize::from(arguments.nodes), arguments.stop, count, seed);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::output;
+use crate::output;
 
 use super::seen::Seen;
 

@@ -17,9 +17,9 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::node_place::NodePlace;
-use crate::domain::node::name::NodeName;
-use crate::transport::TlsError;
-use crate::transport::certificate::{self, Pem};
+use quorate_domain::node::name::NodeName;
+use quorate_transport::TlsError;
+use quorate_transport::certificate::{self, Pem};
 
 /// Two processes that start the same nodes would each see the other's as dead, and restart them
 /// forever.
@@ -42,7 +42,7 @@ pub(super) fn locked(dir: &Path) -> anyhow::Result<fs::File> {
 pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()> {
     let authority = kept_or_made(dir, "ca", || certificate::make_ca("Quorate development CA"))?;
     let mut secret = [0_u8; 18];
-    crate::entropy::fill(&mut secret)?;
+    quorate_runtime::entropy::fill(&mut secret)?;
     let password = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, secret);
     write_secret(&dir.join("admin.password"), &password)?;
     let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();

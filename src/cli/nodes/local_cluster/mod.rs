@@ -20,13 +20,13 @@ use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
 use directory::{add_web, locked, write_files};
-pub(in crate::cli) use node_place::{NodePlace, Plan, free_base_port};
+pub(crate) use node_place::{NodePlace, Plan, free_base_port};
 use node_place::{PORTS_PER_NODE, place};
 
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::clock::Clock;
-use crate::supervisor::ExitCode;
+use crate::failure::Failure;
+use crate::output;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::ExitCode;
 
 /// How long a stopping node may take before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,11 +40,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a node ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cli) struct Death(ExitStatus);
+pub(crate) struct Death(ExitStatus);
 
 impl Death {
     /// A restart does not help against a wrong configuration, damaged storage or a wrong cluster.
-    pub(in crate::cli) fn is_worth_a_restart(self) -> bool {
+    pub(crate) fn is_worth_a_restart(self) -> bool {
         let hopeless = [ExitCode::USAGE, ExitCode::DAMAGED, ExitCode::WRONG_CLUSTER]
             .map(|code| i32::from(code.0));
         self.0.code().is_none_or(|code| !hopeless.contains(&code))
@@ -52,7 +52,7 @@ impl Death {
 
     /// Whether the cause may be gone at the next start, such as a port that another process used
     /// temporarily.
-    pub(in crate::cli) fn may_pass(self) -> bool {
+    pub(crate) fn may_pass(self) -> bool {
         self.0.code() == Some(i32::from(ExitCode::USAGE.0))
     }
 }
@@ -68,7 +68,7 @@ impl fmt::Display for Death {
 }
 
 /// A cluster of child processes; they end when this value is dropped.
-pub(in crate::cli) struct LocalCluster {
+pub(crate) struct LocalCluster {
     dir: PathBuf,
     nodes: Vec<NodePlace>,
     children: Vec<Option<Child>>,
@@ -87,7 +87,7 @@ impl LocalCluster {
     /// # Errors
     /// When the directory was made for another plan, is in use or cannot be written, or the plan is
     /// not a legal cluster.
-    pub(in crate::cli) fn prepare(dir: &Path, plan: Plan) -> anyhow::Result<Self> {
+    pub(crate) fn prepare(dir: &Path, plan: Plan) -> anyhow::Result<Self> {
         if plan.nodes == 2 || plan.nodes > 7 {
             return Err(Failure::usage(format!(
                 "--nodes {}: a cluster starts with 1, or 3 to 7 nodes; two lose their quorum with either",
@@ -146,17 +146,17 @@ impl LocalCluster {
     }
 
     /// The directories and addresses of the nodes.
-    pub(in crate::cli) fn nodes(&self) -> &[NodePlace] {
+    pub(crate) fn nodes(&self) -> &[NodePlace] {
         &self.nodes
     }
 
     /// A client profile that lists every node.
-    pub(in crate::cli) fn profile(&self) -> PathBuf {
+    pub(crate) fn profile(&self) -> PathBuf {
         self.dir.join("client.toml")
     }
 
     /// The processes of the nodes that run, in the order of the nodes.
-    pub(in crate::cli) fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.children.iter().flatten().filter_map(Child::id).collect()
     }
 
@@ -164,7 +164,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// When the process cannot be started.
-    pub(in crate::cli) fn start(&mut self, node: usize) -> anyhow::Result<()> {
+    pub(crate) fn start(&mut self, node: usize) -> anyhow::Result<()> {
         let (Some(place), Some(slot)) = (self.nodes.get(node), self.children.get_mut(node)) else {
             return Ok(());
         };
@@ -184,7 +184,7 @@ impl LocalCluster {
         let _was_not_there = fs::remove_file(place.ports());
         let mut command = Command::new(&self.program);
         // They would give all nodes the same name, directory or port.
-        for name in crate::config::variable_names() {
+        for name in quorate_runtime::config::variable_names() {
             command.env_remove(name);
         }
         let child = command
@@ -202,12 +202,12 @@ impl LocalCluster {
     }
 
     /// Whether no node runs, and none is to be started again.
-    pub(in crate::cli) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.restarts.is_empty() && self.children.iter().all(Option::is_none)
     }
 
     /// Starts a node again after a delay, from within [`Self::next_death`].
-    pub(in crate::cli) fn start_later(&mut self, node: usize, delay: Duration) {
+    pub(crate) fn start_later(&mut self, node: usize, delay: Duration) {
         self.restarts.push_back((node, self.clock.now() + delay));
     }
 
@@ -215,7 +215,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// When it cannot be killed.
-    pub(in crate::cli) async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
+    pub(crate) async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
         if let Some(mut child) = self.children.get_mut(node).and_then(Option::take) {
             child.kill().await.context("cannot kill the node")?;
         }
@@ -227,7 +227,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// When one does not end within `timeout`, which kills it, or not with exit code 0.
-    pub(in crate::cli) async fn terminate(
+    pub(crate) async fn terminate(
         &mut self,
         nodes: &[usize],
         timeout: Duration,
@@ -255,7 +255,7 @@ impl LocalCluster {
 
     /// Waits for the next node that ends unexpectedly, and starts those whose delay is over.
     /// Cancel-safe.
-    pub(in crate::cli) async fn next_death(&mut self) -> (usize, Death) {
+    pub(crate) async fn next_death(&mut self) -> (usize, Death) {
         loop {
             for (node, slot) in self.children.iter_mut().enumerate() {
                 let ended = slot.as_mut().and_then(|child| child.try_wait().ok().flatten());
@@ -280,7 +280,7 @@ impl LocalCluster {
     }
 
     /// Completes when every node reports that it is ready.
-    pub(in crate::cli) fn ready(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn ready(&self) -> impl Future<Output = ()> + use<> {
         let nodes = self.nodes.clone();
         async move {
             for node in nodes {
@@ -296,7 +296,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// When one ends before, or the time is over.
-    pub(in crate::cli) async fn wait_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
+    pub(crate) async fn wait_ready(&mut self, timeout: Duration) -> anyhow::Result<()> {
         let ready = self.ready();
         let dir = self.dir.clone();
         let waited = tokio::select! {
@@ -312,7 +312,7 @@ impl LocalCluster {
     }
 
     /// Stops every node by closing its standard input; kills those that do not end in time.
-    pub(in crate::cli) async fn stop(&mut self) {
+    pub(crate) async fn stop(&mut self) {
         for child in self.children.iter_mut().flatten() {
             drop(child.stdin.take());
         }
@@ -342,7 +342,7 @@ async fn answers_ready(address: SocketAddr) -> bool {
 }
 
 /// A page of a node's console, with its head.
-pub(in crate::cli) async fn page_of(address: SocketAddr, path: &str) -> Option<String> {
+pub async fn page_of(address: SocketAddr, path: &str) -> Option<String> {
     let ask = async {
         let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
         let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");

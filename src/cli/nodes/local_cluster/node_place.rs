@@ -12,28 +12,28 @@ const PORTS_USED: u16 = 5;
 
 /// What a directory was made for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::cli) struct Plan {
+pub(crate) struct Plan {
     /// How many nodes.
-    pub(in crate::cli) nodes: u16,
+    pub(crate) nodes: u16,
     /// Node k listens on base + 10·k + {0, 1, 2, 3, 4}.
-    pub(in crate::cli) base_port: u16,
+    pub(crate) base_port: u16,
 }
 
 /// The directory and addresses of one node.
 #[derive(Debug, Clone)]
-pub(in crate::cli) struct NodePlace {
-    pub(in crate::cli) name: String,
-    pub(in crate::cli) dir: PathBuf,
-    pub(in crate::cli) client: SocketAddr,
-    pub(in crate::cli) peer: SocketAddr,
-    pub(in crate::cli) http: SocketAddr,
-    pub(in crate::cli) web: SocketAddr,
+pub(crate) struct NodePlace {
+    pub(crate) name: String,
+    pub(crate) dir: PathBuf,
+    pub(crate) client: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    pub(crate) http: SocketAddr,
+    pub(crate) web: SocketAddr,
     /// `None` in a directory of an earlier version, which may be run by that version again.
-    pub(in crate::cli) mqtt: Option<SocketAddr>,
+    pub(crate) mqtt: Option<SocketAddr>,
 }
 
 impl NodePlace {
-    pub(in crate::cli) fn configuration(&self) -> PathBuf {
+    pub(crate) fn configuration(&self) -> PathBuf {
         self.dir.join("node.toml")
     }
 
@@ -67,10 +67,10 @@ pub(super) fn place(dir: &Path, plan: Plan, k: u16) -> NodePlace {
 ///
 /// # Errors
 /// When a hundred port ranges were tried without success.
-pub(in crate::cli) fn free_base_port(nodes: u16) -> anyhow::Result<u16> {
+pub(crate) fn free_base_port(nodes: u16) -> anyhow::Result<u16> {
     for _ in 0..100 {
         let mut draw = [0_u8; 2];
-        crate::entropy::fill(&mut draw)?;
+        quorate_runtime::entropy::fill(&mut draw)?;
         // Below the system's range of ephemeral ports.
         let base = 10_000 + u16::from_le_bytes(draw) % 2_000 * PORTS_PER_NODE;
         let mut used =

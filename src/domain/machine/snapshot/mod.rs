@@ -20,7 +20,7 @@ pub use read::RestoreError;
 use bytes::Bytes;
 
 use super::Machine;
-use crate::domain::limits::SNAPSHOT_RECORD_BYTES;
+use crate::limits::SNAPSHOT_RECORD_BYTES;
 
 /// The version that is written. Version 1 ends with a different state hash, in which digests of
 /// selections cover their full text. Version 2 has only the names of the members, version 3 no locks, version 4 no
@@ -68,26 +68,26 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::apply::fixture::{
+    use crate::apply::fixture::{
         Fixture, ONE, TWO, open, opening, path, plain, string, update, with,
     };
-    use crate::domain::command::archive::StoredCommand;
-    use crate::domain::command::{
+    use crate::command::archive::StoredCommand;
+    use crate::command::{
         AcquireLock, AnyUpdate, ChangeSecurity, CloseSession, Command, ControlSessions,
         DetachSession, EditEvent, MoveSession, OpenSession, PublishMessage, PutView,
         SessionControl, SetByPath, SetTopic, SetWill, Subscribe, Update, UpdateWith,
     };
-    use crate::domain::id::{NodeId, SessionId};
-    use crate::domain::limits;
-    use crate::domain::machine::{fuzzing, invariants};
-    use crate::domain::node::feature_level::FeatureLevel;
-    use crate::domain::outcome::Outcome;
-    use crate::domain::session::locks::LockScope;
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::tree::removals::RemovalRecord;
-    use crate::domain::topic::update_options::UpdateOptions;
-    use crate::domain::topic::value::TypedValue;
+    use crate::id::{NodeId, SessionId};
+    use crate::limits;
+    use crate::machine::{fuzzing, invariants};
+    use crate::node::feature_level::FeatureLevel;
+    use crate::outcome::Outcome;
+    use crate::session::locks::LockScope;
+    use crate::topic::headers::Headers;
+    use crate::topic::specification::TopicType;
+    use crate::topic::tree::removals::RemovalRecord;
+    use crate::topic::update_options::UpdateOptions;
+    use crate::topic::value::TypedValue;
 
     /// A machine with something of everything.
     fn fixture() -> Fixture {
@@ -164,14 +164,14 @@ mod tests {
             Command::SetTopic(SetTopic {
                 path: path(&format!("page/{i:05}")),
                 specification: Some(plain(TopicType::String)),
-                constraint: crate::domain::constraint::Constraint::unconstrained(),
+                constraint: crate::constraint::Constraint::unconstrained(),
                 value: string(&"x".repeat(100)),
             })
         };
         fixture.send_all(ONE, (0..3_000).map(add));
         let large = Bytes::from(vec![b'x'; limits::VALUE_BYTES_MAX]);
         let value = TypedValue { value_type: TopicType::String, bytes: Some(large) };
-        let topic = crate::domain::id::TopicId(2);
+        let topic = crate::id::TopicId(2);
         fixture.send(ONE, Command::Update(Update { topic, stream: None, value }));
         let records: Vec<Bytes> = fixture.machine.to_records().collect();
         let over = records.iter().filter(|record| record.len() > SNAPSHOT_RECORD_BYTES).count();

@@ -37,7 +37,7 @@ mod parse;
 use std::fmt;
 
 use super::permission::{GlobalPermissions, PathPermissions};
-use crate::domain::topic::path::TopicPath;
+use crate::topic::path::TopicPath;
 pub use lexer::quoted;
 
 /// A parsed script.
@@ -59,7 +59,6 @@ pub struct ScriptLine {
 
 /// One change. Role and principal names are legal; see [the language](self).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the table of the language says what each is")]
 pub enum Statement {
     AnonymousRoles(Vec<String>),
     NamedRoles(Vec<String>),

@@ -4,10 +4,10 @@ use super::lexer::{Token, TokenKind, tokens};
 use super::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
-use crate::domain::limits;
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::selector::whole_value;
-use crate::domain::topic::path::TopicPath;
+use crate::limits;
+use crate::security::permission::{GlobalPermission, PathPermission};
+use crate::selector::whole_value;
+use crate::topic::path::TopicPath;
 
 type Parsed<T> = Result<T, (usize, Problem)>;
 

@@ -3,8 +3,8 @@
 use imbl::OrdMap;
 
 use super::{Principal, Role, SecurityStore, Token};
-use crate::domain::limits;
-use crate::domain::security::script::{
+use crate::limits;
+use crate::security::script::{
     Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
 

@@ -8,8 +8,8 @@ use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
 use super::script::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
-use crate::domain::limits;
-use crate::domain::topic::path::TopicPath;
+use crate::limits;
+use crate::topic::path::TopicPath;
 
 /// The principal that is created with the cluster.
 pub const ADMINISTRATOR: &str = "admin";
@@ -409,7 +409,7 @@ impl SecurityStore {
         self.trusted.get(key).map(|trust| match trust {
             Trust::In(values) => values.iter().any(|one| one == value),
             Trust::Matches(expression) => {
-                let compiled = crate::domain::selector::whole_value(expression);
+                let compiled = crate::selector::whole_value(expression);
                 compiled.is_ok_and(|(expression, _)| expression.is_match(value))
             }
         })
@@ -434,7 +434,7 @@ impl SecurityStore {
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.
-    pub(in crate::domain) fn set_password(&mut self, name: String, password: Option<String>) {
+    pub(crate) fn set_password(&mut self, name: String, password: Option<String>) {
         let Some(password) = password else {
             self.principals.remove(&name);
             return;
@@ -449,7 +449,7 @@ impl SecurityStore {
     }
 
     /// Allows or forbids clients without credentials.
-    pub(in crate::domain) fn set_anonymous(&mut self, policy: AnonymousPolicy) {
+    pub(crate) fn set_anonymous(&mut self, policy: AnonymousPolicy) {
         self.anonymous = policy;
     }
 }

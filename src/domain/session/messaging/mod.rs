@@ -4,16 +4,16 @@
 
 pub mod receipts;
 pub mod remainders;
-pub(in crate::domain) mod shares;
+pub(crate) mod shares;
 
 use std::sync::Arc;
 
 use imbl::OrdSet;
 
 use self::receipts::Receipts;
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::selector::Selector;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, Position, SessionId};
+use crate::selector::Selector;
 
 /// Estimated memory without subscriptions and unreleased messages, in bytes.
 const MESSAGING_BYTES: usize = 2_048;
@@ -63,11 +63,11 @@ pub struct Messaging {
 
 impl SubscriptionOptions {
     /// The two marks as they are stored.
-    pub(in crate::domain) fn flags(self) -> u8 {
+    pub(crate) fn flags(self) -> u8 {
         u8::from(self.is_queued) | u8::from(self.is_shared) << 1
     }
 
-    pub(in crate::domain) fn of(flags: u8, of_front: u64) -> Self {
+    pub(crate) fn of(flags: u8, of_front: u64) -> Self {
         Self { is_queued: flags & 1 != 0, is_shared: flags & 2 != 0, of_front }
     }
 }
@@ -86,13 +86,13 @@ pub fn given_name(name: &str) -> &str {
 
 /// The scope of the subscriptions that were given a name. It is the same in all sessions, so that these form one group in the
 /// fan-out.
-pub(in crate::domain) fn scope_of(name: &str) -> String {
+pub(crate) fn scope_of(name: &str) -> String {
     format!("subscription-{:x}", digest(given_name(name).as_bytes()))
 }
 
 impl Subscription {
     /// Its three marks as they are stored.
-    pub(in crate::domain) fn flags(&self) -> u8 {
+    pub(crate) fn flags(&self) -> u8 {
         self.options.flags() | u8::from(self.is_ended) << 2
     }
 
@@ -124,7 +124,7 @@ impl Messaging {
     }
 
     /// Whether a subscription, ended or not, has the scope of this name.
-    pub(in crate::domain) fn uses_scope(&self, name: &str) -> bool {
+    pub(crate) fn uses_scope(&self, name: &str) -> bool {
         let first = self.subscriptions.get(self.place_of(given_name(name)));
         first.is_some_and(|(other, _)| given_name(other) == given_name(name))
     }
@@ -146,12 +146,12 @@ impl Messaging {
         has_queue.then_some(self.receipts.position)
     }
 
-    pub(in crate::domain) fn is_unreleased(&self, number: u16) -> bool {
+    pub(crate) fn is_unreleased(&self, number: u16) -> bool {
         self.unreleased.contains(&number)
     }
 
     /// Replaces a subscription; `None` ends it.
-    pub(in crate::domain) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
+    pub(crate) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
         let bytes = SUBSCRIPTION_BYTES + name.len();
         let (place, exists) = (self.place_of(name), self.subscription(name).is_some());
         let subscriptions = Arc::make_mut(&mut self.subscriptions);
@@ -170,7 +170,7 @@ impl Messaging {
         }
     }
 
-    pub(in crate::domain) fn set_unreleased(&mut self, number: u16, is_unreleased: bool) {
+    pub(crate) fn set_unreleased(&mut self, number: u16, is_unreleased: bool) {
         if is_unreleased && self.unreleased.insert(number).is_none() {
             self.sum.add(unreleased_item(number));
         } else if !is_unreleased && self.unreleased.remove(&number).is_some() {
@@ -179,7 +179,7 @@ impl Messaging {
     }
 
     /// Replaces the receipts. Their position never falls.
-    pub(in crate::domain) fn record(&mut self, receipts: Receipts) {
+    pub(crate) fn record(&mut self, receipts: Receipts) {
         let position = receipts.position.max(self.receipts.position);
         self.receipts = Arc::new(Receipts { position, ..receipts });
     }

@@ -8,9 +8,9 @@
 
 use bytes::{Buf, BufMut};
 
-use crate::domain::hash::digest;
-use crate::domain::id::{Index, Position};
-use crate::domain::limits::EXCHANGES_MAX;
+use crate::hash::digest;
+use crate::id::{Index, Position};
+use crate::limits::EXCHANGES_MAX;
 
 /// What another host needs to continue the delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,7 +51,7 @@ pub enum Stage {
 }
 
 impl Receipts {
-    pub(in crate::domain) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_position(&mut bytes, self.position);
         put_position(&mut bytes, self.sent);
@@ -68,7 +68,7 @@ impl Receipts {
     }
 
     /// `None` if the bytes do not begin with legal receipts.
-    pub(in crate::domain) fn take(bytes: &mut impl Buf) -> Option<Self> {
+    pub(crate) fn take(bytes: &mut impl Buf) -> Option<Self> {
         let (position, sent) = (take_position(bytes)?, take_position(bytes)?);
         let last_epoch = bytes.try_get_u32_le().ok()?;
         let retained = Index(bytes.try_get_u64_le().ok()?);

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, Position};
-use crate::domain::limits::{PRINCIPAL_REMAINDERS_MAX, REMAINDERS_MAX};
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, Position};
+use crate::limits::{PRINCIPAL_REMAINDERS_MAX, REMAINDERS_MAX};
 
 /// The values that were dealt to one subscription after a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Remainder {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(in crate::domain) struct Remainders {
+pub(crate) struct Remainders {
     by_group: OrdMap<(Arc<str>, Index), Remainder>,
     per_principal: OrdMap<Arc<str>, usize>,
     sum: ItemSum,
@@ -54,21 +54,18 @@ impl Remainder {
 }
 
 impl Remainders {
-    pub(in crate::domain) fn iter(&self) -> impl Iterator<Item = &Remainder> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Remainder> {
         self.by_group.values()
     }
 
     /// Oldest subscription first.
-    pub(in crate::domain) fn of_group(
-        &self,
-        name: &str,
-    ) -> impl Iterator<Item = &Remainder> + use<'_> {
+    pub(crate) fn of_group(&self, name: &str) -> impl Iterator<Item = &Remainder> + use<'_> {
         let range = (Arc::<str>::from(name), Index(0))..=(name.into(), Index(u64::MAX));
         self.by_group.range(range).map(|(_, remainder)| remainder)
     }
 
     /// False if it is there already, or there is no room for it.
-    pub(in crate::domain) fn add(&mut self, remainder: Remainder) -> bool {
+    pub(crate) fn add(&mut self, remainder: Remainder) -> bool {
         let key = (Arc::clone(&remainder.name), remainder.since);
         let is_taken = self.by_group.len() < REMAINDERS_MAX
             && self.per_principal.get(&remainder.principal) < Some(&PRINCIPAL_REMAINDERS_MAX)
@@ -81,7 +78,7 @@ impl Remainders {
         is_taken
     }
 
-    pub(in crate::domain) fn remove(&mut self, name: &str, since: Index) -> Option<Remainder> {
+    pub(crate) fn remove(&mut self, name: &str, since: Index) -> Option<Remainder> {
         let removed = self.by_group.remove(&(name.into(), since))?;
         self.sum.remove(removed.item());
         if let Some(count @ 2..) = self.per_principal.remove(&removed.principal) {
@@ -90,19 +87,19 @@ impl Remainders {
         Some(removed)
     }
 
-    pub(in crate::domain) fn remove_group(&mut self, name: &str) {
+    pub(crate) fn remove_group(&mut self, name: &str) {
         for remainder in self.clone().of_group(name) {
             self.remove(name, remainder.since);
         }
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum.value()
     }
 
     /// The same, computed from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         self.iter().map(Remainder::item).collect::<ItemSum>().value()
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::Subscription;
-use crate::domain::hash::{ItemKind, item};
-use crate::domain::id::{Index, Position, SessionId};
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
+use crate::hash::{ItemKind, item};
+use crate::id::{Index, Position, SessionId};
+use crate::selector::Selector;
+use crate::topic::path::TopicPath;
 
 /// Members that are drawn for a message before all are looked at. Without further draws, the neighbour of an absent member
 /// would get its whole share.
@@ -16,15 +16,15 @@ const DRAWS: u64 = 4;
 
 /// A shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::domain) struct Member {
-    pub(in crate::domain) since: Index,
-    pub(in crate::domain) session: SessionId,
-    pub(in crate::domain) is_queued: bool,
+pub(crate) struct Member {
+    pub(crate) since: Index,
+    pub(crate) session: SessionId,
+    pub(crate) is_queued: bool,
 }
 
 /// Whether a member can take a message; later ones are preferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::domain) enum Readiness {
+pub(crate) enum Readiness {
     Never,
     /// When its client is back.
     Later,
@@ -42,29 +42,29 @@ struct Group {
 
 /// All groups, by the literal path that their selectors begin with. They follow from the subscriptions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::domain) struct Shares {
+pub(crate) struct Shares {
     /// Sorted by name and selector.
     by_prefix: OrdMap<Arc<str>, Arc<Vec<Group>>>,
 }
 
 impl Shares {
-    pub(in crate::domain) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.by_prefix.is_empty()
     }
 
-    pub(in crate::domain) fn members(&self) -> impl Iterator<Item = &Member> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.by_prefix.values().flat_map(|groups| groups.iter()).flat_map(|group| &group.members)
     }
 
     /// Oldest first; none if there is no such group.
-    pub(in crate::domain) fn members_of(&self, name: &str, selector: &Selector) -> &[Member] {
+    pub(crate) fn members_of(&self, name: &str, selector: &Selector) -> &[Member] {
         let groups = self.by_prefix.get(selector.prefix().map_or("", TopicPath::as_str));
         let group = groups.and_then(|groups| groups.get(place_of(groups, name, selector).ok()?));
         group.map_or(&[], |group| &group.members)
     }
 
     /// Adds or removes a subscription, if it is shared.
-    pub(in crate::domain) fn set(
+    pub(crate) fn set(
         &mut self,
         session: SessionId,
         (name, subscription): (&str, &Subscription),
@@ -94,7 +94,7 @@ impl Shares {
     }
 
     /// The subscriptions that get the value at this position: one of each group that selects its path.
-    pub(in crate::domain) fn deal(
+    pub(crate) fn deal(
         &self,
         path: &TopicPath,
         position: Position,

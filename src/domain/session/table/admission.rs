@@ -2,13 +2,13 @@
 //! commands apply exactly once and in order.
 
 use super::SessionTable;
-use crate::domain::id::{Index, Origin};
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::answered::RequestStatus;
+use crate::id::{Index, Origin};
+use crate::outcome::{Outcome, Rejection};
+use crate::session::answered::RequestStatus;
 
 /// What to do with a numbered command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) enum Admission {
+pub(crate) enum Admission {
     /// It is the next command: apply it.
     Apply,
     /// It is void, but uses its number.
@@ -20,11 +20,7 @@ pub(in crate::domain) enum Admission {
 }
 
 /// Checks a command's origin; changes nothing. `rights_version`: how often the permissions of roles have changed.
-pub(in crate::domain) fn admit(
-    sessions: &SessionTable,
-    origin: &Origin,
-    rights_version: u32,
-) -> Admission {
+pub(crate) fn admit(sessions: &SessionTable, origin: &Origin, rights_version: u32) -> Admission {
     let Some(session) = sessions.get(origin.session) else {
         return Admission::Void(Rejection::NoSuchSession);
     };
@@ -49,11 +45,11 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::apply::fixture::{Fixture, ONE, TWO, plain, update};
-    use crate::domain::id::SessionId;
-    use crate::domain::limits;
-    use crate::domain::machine::Answered;
-    use crate::domain::topic::specification::TopicType;
+    use crate::apply::fixture::{Fixture, ONE, TWO, plain, update};
+    use crate::id::SessionId;
+    use crate::limits;
+    use crate::machine::Answered;
+    use crate::topic::specification::TopicType;
 
     #[test]
     fn a_repeat_has_the_first_answer_and_no_effects() {

@@ -1,10 +1,10 @@
 //! The handlers that sessions register, each counted as its session's.
 
 use super::SessionTable;
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
-use crate::domain::session::handlers::{Handler, HandlerKind, HandlerTable, handler_bytes};
+use crate::id::SessionId;
+use crate::limits;
+use crate::outcome::Rejection;
+use crate::session::handlers::{Handler, HandlerKind, HandlerTable, handler_bytes};
 
 impl SessionTable {
     #[must_use]
@@ -13,7 +13,7 @@ impl SessionTable {
     }
 
     /// Registers a handler of a session; it has none of this kind at this path.
-    pub(in crate::domain) fn register_handler(
+    pub(crate) fn register_handler(
         &mut self,
         id: SessionId,
         kind: HandlerKind,
@@ -40,7 +40,7 @@ impl SessionTable {
     }
 
     /// Removes a handler of a session; false if it has none there.
-    pub(in crate::domain) fn unregister_handler(
+    pub(crate) fn unregister_handler(
         &mut self,
         id: SessionId,
         kind: HandlerKind,
@@ -53,7 +53,7 @@ impl SessionTable {
     }
 
     /// Adds a handler of a snapshot; false if it cannot be.
-    pub(in crate::domain) fn restore_handler(
+    pub(crate) fn restore_handler(
         &mut self,
         id: SessionId,
         kind: HandlerKind,

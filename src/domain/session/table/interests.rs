@@ -1,14 +1,14 @@
 //! What sessions select and listen to, counted as theirs.
 
 use super::SessionTable;
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::selector::{SelectionsError, Selector};
-use crate::domain::session::interests::{InterestChange, Interests};
+use crate::id::SessionId;
+use crate::limits;
+use crate::selector::{SelectionsError, Selector};
+use crate::session::interests::{InterestChange, Interests};
 
 impl SessionTable {
     /// Adds a selection to a session; none when it is redundant.
-    pub(in crate::domain) fn select(
+    pub(crate) fn select(
         &mut self,
         id: SessionId,
         scope: &str,
@@ -19,7 +19,7 @@ impl SessionTable {
     }
 
     /// The same on behalf of another session, which is counted.
-    pub(in crate::domain) fn select_for(
+    pub(crate) fn select_for(
         &mut self,
         id: SessionId,
         scope: &str,
@@ -36,7 +36,7 @@ impl SessionTable {
     }
 
     /// Adds an entry to a session's listener; the first registers it. None when it is redundant.
-    pub(in crate::domain) fn listen(
+    pub(crate) fn listen(
         &mut self,
         id: SessionId,
         listener: u32,
@@ -47,11 +47,7 @@ impl SessionTable {
     }
 
     /// Removes a session's listener; none if there was none.
-    pub(in crate::domain) fn unlisten(
-        &mut self,
-        id: SessionId,
-        listener: u32,
-    ) -> Option<InterestChange> {
+    pub(crate) fn unlisten(&mut self, id: SessionId, listener: u32) -> Option<InterestChange> {
         self.change_interests(id, |interests| Ok(interests.unlisten(listener))).unwrap_or(None)
     }
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::SessionTable;
-use crate::domain::id::{Index, SessionId};
-use crate::domain::limits;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Rejection;
-use crate::domain::session::locks::{self, AUTHENTICATOR, Holder, Lock, LockScope, LockTable};
-use crate::domain::session::state::SessionState;
+use crate::id::{Index, SessionId};
+use crate::limits;
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::Rejection;
+use crate::session::locks::{self, AUTHENTICATOR, Holder, Lock, LockScope, LockTable};
+use crate::session::state::SessionState;
 
 impl SessionTable {
     /// The locks of the sessions.
@@ -20,7 +20,7 @@ impl SessionTable {
     /// Gives a lock to a session at `index`, or lets it wait for it if it wants to. A session that holds the
     /// lock or waits for it already keeps its place. One whose client is gone gets no place that ends with the
     /// connection.
-    pub(in crate::domain) fn acquire_lock(
+    pub(crate) fn acquire_lock(
         &mut self,
         name: &str,
         holder: Holder,
@@ -56,7 +56,7 @@ impl SessionTable {
     ///
     /// Those whose clients are gone are passed over, and keep their places, unless all are gone. Below the feature level of
     /// corrections they are not passed over.
-    pub(in crate::domain) fn release_lock(
+    pub(crate) fn release_lock(
         &mut self,
         name: &str,
         session: SessionId,
@@ -87,7 +87,7 @@ impl SessionTable {
     }
 
     /// Adds a lock of a snapshot; false if it cannot be.
-    pub(in crate::domain) fn restore_lock(&mut self, name: &str, lock: Lock) -> bool {
+    pub(crate) fn restore_lock(&mut self, name: &str, lock: Lock) -> bool {
         for holder in std::iter::once(&lock.holder).chain(lock.waiting.values()) {
             if self.get(holder.session).is_none() {
                 return false;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::SessionTable;
-use crate::domain::hash::ItemSum;
-use crate::domain::id::{Position, SessionId};
-use crate::domain::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
-use crate::domain::outcome::Rejection;
-use crate::domain::session::messaging::remainders::{Remainder, Remainders};
-use crate::domain::session::messaging::shares::Shares;
-use crate::domain::session::messaging::{Messaging, Subscription, given_name};
+use crate::hash::ItemSum;
+use crate::id::{Position, SessionId};
+use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
+use crate::outcome::Rejection;
+use crate::session::messaging::remainders::{Remainder, Remainders};
+use crate::session::messaging::shares::Shares;
+use crate::session::messaging::{Messaging, Subscription, given_name};
 
 /// Has the sessions that have ever had a subscription or an unreleased message.
 #[derive(Debug, Clone, Default)]
@@ -78,19 +78,19 @@ impl SessionTable {
     }
 
     /// By session.
-    pub(in crate::domain) fn all_messaging(&self) -> impl Iterator<Item = (SessionId, &Messaging)> {
+    pub(crate) fn all_messaging(&self) -> impl Iterator<Item = (SessionId, &Messaging)> {
         self.messaging.by_session.iter().map(|(id, messaging)| (*id, &**messaging))
     }
 
-    pub(in crate::domain) fn shares(&self) -> &Shares {
+    pub(crate) fn shares(&self) -> &Shares {
         &self.messaging.shares
     }
 
-    pub(in crate::domain) fn remainders(&self) -> &Remainders {
+    pub(crate) fn remainders(&self) -> &Remainders {
         &self.messaging.remainders
     }
 
-    pub(in crate::domain) fn remainders_mut(&mut self) -> &mut Remainders {
+    pub(crate) fn remainders_mut(&mut self) -> &mut Remainders {
         &mut self.messaging.remainders
     }
 
@@ -111,7 +111,7 @@ impl SessionTable {
     }
 
     /// What a session would have after a change, if there is room for that.
-    pub(in crate::domain) fn messaging_after(
+    pub(crate) fn messaging_after(
         &self,
         id: SessionId,
         change: impl FnOnce(&mut Messaging),
@@ -127,7 +127,7 @@ impl SessionTable {
     }
 
     /// Whether a session may have one more shared subscription.
-    pub(in crate::domain) fn may_share(&self, id: SessionId) -> bool {
+    pub(crate) fn may_share(&self, id: SessionId) -> bool {
         let (members, principal) = (|| self.shares().members(), self.principal(id));
         let own = members().filter(|member| self.principal(member.session) == principal);
         members().count() < SHARED_SUBSCRIPTIONS_MAX
@@ -135,12 +135,7 @@ impl SessionTable {
     }
 
     /// Replaces what a session has. `name` is the only subscription whose membership of a group may differ.
-    pub(in crate::domain) fn set_messaging(
-        &mut self,
-        id: SessionId,
-        next: Messaging,
-        name: Option<&str>,
-    ) {
+    pub(crate) fn set_messaging(&mut self, id: SessionId, next: Messaging, name: Option<&str>) {
         let (table, usage) = (&mut self.messaging, (next.bytes(), next.unprefixed));
         let next = Arc::new(next);
         let former = table.by_session.insert(id, Arc::clone(&next));
@@ -166,7 +161,7 @@ impl SessionTable {
     }
 
     /// Adds a subscription of a snapshot; false if there is one of its name, or its session has no receipts.
-    pub(in crate::domain) fn restore_subscription(
+    pub(crate) fn restore_subscription(
         &mut self,
         id: SessionId,
         name: &str,

@@ -1,6 +1,6 @@
 //! All sessions: by identifier, by the host that serves them, by the time at which they expire.
 
-pub(in crate::domain) mod admission;
+pub(crate) mod admission;
 mod handlers;
 mod interests;
 mod lock_usage;
@@ -16,16 +16,16 @@ use imbl::{OrdMap, OrdSet};
 
 use self::messaging::MessagingTable;
 use self::unused::UnusedSessions;
-pub(in crate::domain) use self::usage::Bounds;
+pub(crate) use self::usage::Bounds;
 use super::handlers::HandlerTable;
 use super::locks::LockTable;
 use super::profile::Profile;
 use super::record::{Host, Session, Usage};
 use super::state::{SessionInput, SessionState, Transition};
 use super::wills::WillTable;
-use crate::domain::hash::ItemSum;
-use crate::domain::id::{Index, NodeId, SessionId};
-use crate::domain::outcome::{Outcome, Rejection};
+use crate::hash::ItemSum;
+use crate::id::{Index, NodeId, SessionId};
+use crate::outcome::{Outcome, Rejection};
 
 /// All sessions. Active ones are also ordered by host, detached ones by expiry.
 #[derive(Debug, Clone, Default)]
@@ -52,7 +52,7 @@ pub struct SessionTable {
 impl SessionTable {
     /// A table with lower limits.
     #[cfg(test)]
-    pub(in crate::domain) fn bounded(bounds: Bounds) -> Self {
+    pub(crate) fn bounded(bounds: Bounds) -> Self {
         Self { bounds, ..Self::default() }
     }
 
@@ -96,7 +96,7 @@ impl SessionTable {
     }
 
     /// The active sessions that a node serves, of its incarnations before `incarnation`.
-    pub(in crate::domain) fn hosted_before(
+    pub(crate) fn hosted_before(
         &self,
         node: NodeId,
         incarnation: u64,
@@ -105,7 +105,7 @@ impl SessionTable {
     }
 
     /// The active sessions that one incarnation of a node serves.
-    pub(in crate::domain) fn hosted_at(&self, host: Host) -> impl Iterator<Item = &Session> {
+    pub(crate) fn hosted_at(&self, host: Host) -> impl Iterator<Item = &Session> {
         self.hosted(host, Bound::Included(host.incarnation))
     }
 
@@ -143,7 +143,7 @@ impl SessionTable {
     }
 
     /// Computes the part's share of the state hash from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let sessions = self.iter().flat_map(Session::items).collect::<ItemSum>();
         sessions
             .value()
@@ -155,7 +155,7 @@ impl SessionTable {
     }
 
     /// The part's share of the state hash as it was before version 2 of snapshots.
-    pub(in crate::domain) fn former_hash(&self) -> u64 {
+    pub(crate) fn former_hash(&self) -> u64 {
         let mut sum = self.sum;
         for session in self.iter() {
             sum.remove(session.record_item());
@@ -165,7 +165,7 @@ impl SessionTable {
     }
 
     /// Checks that both orders agree with the table; gives the first difference.
-    pub(in crate::domain) fn check(&self) -> Result<(), &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         let active = self.by_id.values().filter(|session| session.expires_at_ms().is_none());
         let mut hosts: Vec<_> = active.map(|session| (session.host, session.id)).collect();
         hosts.sort_unstable();
@@ -236,19 +236,19 @@ impl SessionTable {
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         let parts =
             [self.locks.hash(), self.wills.hash(), self.handlers.hash(), self.unused.hash()];
         parts.into_iter().chain([self.messaging.hash()]).fold(self.sum.value(), u64::wrapping_add)
     }
 
     /// The principal of a session; empty if it is anonymous or has ended.
-    pub(in crate::domain) fn principal(&self, id: SessionId) -> &str {
+    pub(crate) fn principal(&self, id: SessionId) -> &str {
         self.get(id).map_or("", Session::principal)
     }
 
     /// Gives a session the profile of new credentials, which may be those of another principal.
-    pub(in crate::domain) fn reauthenticate(
+    pub(crate) fn reauthenticate(
         &mut self,
         id: SessionId,
         profile: Profile,
@@ -268,7 +268,7 @@ impl SessionTable {
     }
 
     /// Before there were scripts, every session with a principal could write topics. Those that are open keep that.
-    pub(in crate::domain) fn keep_former_rights(&mut self) {
+    pub(crate) fn keep_former_rights(&mut self) {
         let is_former = |session: &&Session| session.profile().has_former_rights();
         let former: Vec<SessionId> = self.iter().filter(is_former).map(Session::id).collect();
         for session in former {
@@ -277,7 +277,7 @@ impl SessionTable {
     }
 
     /// Adds a session; there is none of its identifier.
-    pub(in crate::domain) fn insert(&mut self, session: Session) {
+    pub(crate) fn insert(&mut self, session: Session) {
         for item in session.items() {
             self.sum.add(item);
         }
@@ -293,7 +293,7 @@ impl SessionTable {
     }
 
     /// Changes a session in anything but its answers.
-    pub(in crate::domain) fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
+    pub(crate) fn change(&mut self, id: SessionId, change: impl FnOnce(&mut Session)) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let session = Arc::make_mut(session);
         let (before, usage) = ((session.host, session.state), session.usage());
@@ -309,11 +309,7 @@ impl SessionTable {
     }
 
     /// Applies an input to a session's state; gives the result.
-    pub(in crate::domain) fn transition(
-        &mut self,
-        id: SessionId,
-        input: SessionInput,
-    ) -> Transition {
+    pub(crate) fn transition(&mut self, id: SessionId, input: SessionInput) -> Transition {
         let Some(session) = self.get(id) else { return Transition::Unchanged };
         let next = session.state.next(input);
         match next {
@@ -333,7 +329,7 @@ impl SessionTable {
     }
 
     /// Keeps the answer to a session's next request. A session that has just ended keeps none.
-    pub(in crate::domain) fn answer(
+    pub(crate) fn answer(
         &mut self,
         id: SessionId,
         index: Index,

@@ -6,9 +6,9 @@
 use imbl::OrdSet;
 
 use super::SessionTable;
-use crate::domain::hash::{ItemKind, ItemSum, item};
-use crate::domain::id::SessionId;
-use crate::domain::limits::UNUSED_SESSIONS_MAX;
+use crate::hash::{ItemKind, ItemSum, item};
+use crate::id::SessionId;
+use crate::limits::UNUSED_SESSIONS_MAX;
 
 /// The newest of these sessions, each with the entry that opened it.
 #[derive(Debug, Clone, Default)]
@@ -44,17 +44,17 @@ impl UnusedSessions {
 
 impl SessionTable {
     /// The sessions that have ended unused, by the entry that opened them.
-    pub(in crate::domain) fn unused(&self) -> impl Iterator<Item = (u64, SessionId)> {
+    pub(crate) fn unused(&self) -> impl Iterator<Item = (u64, SessionId)> {
         self.unused.ended.iter().copied()
     }
 
     /// Whether this session was opened after the entry `seen`, and has ended unused.
-    pub(in crate::domain) fn has_ended_unused(&self, id: SessionId, seen: u64) -> bool {
+    pub(crate) fn has_ended_unused(&self, id: SessionId, seen: u64) -> bool {
         self.unused.ended.range((seen, SessionId(0))..).any(|(_, ended)| *ended == id)
     }
 
     /// Records a session that is about to end, unless it has sent a command or moved: its node had the answer then.
-    pub(in crate::domain) fn remember_if_unused(&mut self, id: SessionId) {
+    pub(crate) fn remember_if_unused(&mut self, id: SessionId) {
         let unused = self.get(id).filter(|one| one.epoch() == 1 && one.answered().last() == 0);
         if let Some(opened) = unused.map(|session| session.opened_at().entry()) {
             self.unused.insert((opened, id));
@@ -62,7 +62,7 @@ impl SessionTable {
     }
 
     /// Adds one from a snapshot; false if it is out of order, or one too many.
-    pub(in crate::domain) fn restore_unused(&mut self, opened: u64, id: SessionId) -> bool {
+    pub(crate) fn restore_unused(&mut self, opened: u64, id: SessionId) -> bool {
         let ended = &self.unused.ended;
         let fits = ended.len() < UNUSED_SESSIONS_MAX && ended.get_max() < Some(&(opened, id));
         if fits {

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use super::SessionTable;
-use crate::domain::id::SessionId;
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
-use crate::domain::session::record::{Session, Usage};
+use crate::id::SessionId;
+use crate::limits;
+use crate::outcome::Rejection;
+use crate::session::record::{Session, Usage};
 
 /// Limits on the resources of sessions. The same on every node, since admission depends on them:
 /// only tests use others than the constants.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::domain) struct Bounds {
+pub(crate) struct Bounds {
     /// All together.
-    pub(in crate::domain) all: Usage,
+    pub(crate) all: Usage,
     /// Those of one principal.
-    pub(in crate::domain) principal: Usage,
+    pub(crate) principal: Usage,
 }
 
 impl Default for Bounds {
@@ -48,7 +48,7 @@ impl SessionTable {
     }
 
     /// The principals that have sessions; the empty text is that of anonymous ones.
-    pub(in crate::domain) fn principals(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn principals(&self) -> impl Iterator<Item = &Arc<str>> {
         self.by_principal.keys()
     }
 
@@ -62,7 +62,7 @@ impl SessionTable {
     /// Whether this session may be opened. Detached sessions are never ended to admit a new one. A
     /// session that ends with its connection is not kept for its client, so the limit on detached ones
     /// does not apply to it.
-    pub(in crate::domain) fn may_open(&self, session: &Session) -> bool {
+    pub(crate) fn may_open(&self, session: &Session) -> bool {
         let may_wait = |usage: Usage, bound: Usage| {
             usage.detached < bound.detached && usage.answers_bytes < bound.answers_bytes
         };
@@ -89,13 +89,13 @@ impl SessionTable {
     }
 
     /// Whether a session may take so many bytes more than now.
-    pub(in crate::domain) fn may_grow(&self, session: &Session, growth: usize) -> bool {
+    pub(crate) fn may_grow(&self, session: &Session, growth: usize) -> bool {
         self.has_room(session, session.usage().bytes + growth, growth)
     }
 
     /// Whether a session may get one more answer that holds a path. A client that requests the next
     /// page only after it has the answer to the last one stays far below the bound.
-    pub(in crate::domain) fn check_room_for_details(&self, id: SessionId) -> Result<(), Rejection> {
+    pub(crate) fn check_room_for_details(&self, id: SessionId) -> Result<(), Rejection> {
         let details = self.get(id).map_or(0, |session| session.answered().detail_bytes());
         if details < limits::ANSWER_DETAILS_BYTES_MAX { Ok(()) } else { Err(Rejection::TooMany) }
     }

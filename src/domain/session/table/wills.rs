@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::SessionTable;
-use crate::domain::id::SessionId;
-use crate::domain::outcome::Rejection;
-use crate::domain::session::wills::{PendingWill, Will, WillTable};
-use crate::domain::topic::info::TopicInfo;
+use crate::id::SessionId;
+use crate::outcome::Rejection;
+use crate::session::wills::{PendingWill, Will, WillTable};
+use crate::topic::info::TopicInfo;
 
 impl SessionTable {
     #[must_use]
@@ -15,11 +15,7 @@ impl SessionTable {
     }
 
     /// Replaces a session's will; none deletes it.
-    pub(in crate::domain) fn set_will(
-        &mut self,
-        id: SessionId,
-        will: Option<Will>,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn set_will(&mut self, id: SessionId, will: Option<Will>) -> Result<(), Rejection> {
         let session = self.get(id).ok_or(Rejection::NoSuchSession)?;
         let bytes = will.as_ref().map_or(0, Will::bytes);
         if bytes > session.will_bytes && !self.may_grow(session, bytes - session.will_bytes) {
@@ -32,12 +28,7 @@ impl SessionTable {
     }
 
     /// Deletes a session's will if it is this one and due at this log time; false if not.
-    pub(in crate::domain) fn take_due_will(
-        &mut self,
-        id: SessionId,
-        will: &Will,
-        log_time_ms: u64,
-    ) -> bool {
+    pub(crate) fn take_due_will(&mut self, id: SessionId, will: &Will, log_time_ms: u64) -> bool {
         let pending = self.wills.get(id);
         let is_due = pending.is_some_and(|pending| {
             *pending.will == *will && pending.due_ms.is_some_and(|due| due <= log_time_ms)
@@ -51,7 +42,7 @@ impl SessionTable {
 
     /// Deletes the wills of ended sessions for a topic that has been removed. Messages are for a name, so they stay, unless
     /// the right to publish them may have been that of the topic's owner.
-    pub(in crate::domain) fn withdraw_wills_for(&mut self, topic: &TopicInfo) {
+    pub(crate) fn withdraw_wills_for(&mut self, topic: &TopicInfo) {
         let has_owner = topic.specification.owner().is_some();
         for session in self.wills.due_at_once(&topic.path) {
             let is_message = self.wills.get(session).is_some_and(|it| it.will.is_message());
@@ -62,7 +53,7 @@ impl SessionTable {
     }
 
     /// Adds a will of a snapshot; false if there is one, or it can never be due.
-    pub(in crate::domain) fn restore_will(&mut self, id: SessionId, will: PendingWill) -> bool {
+    pub(crate) fn restore_will(&mut self, id: SessionId, will: PendingWill) -> bool {
         let is_legal =
             self.wills.get(id).is_none() && (will.due_ms.is_some() || self.get(id).is_some());
         if is_legal {

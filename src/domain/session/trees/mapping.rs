@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::domain::hash::{ItemKind, digest, item};
-use crate::domain::limits;
-use crate::domain::session::filter::{Filtered, SessionFilter, SessionFilterError};
-use crate::domain::topic::path::TopicPath;
+use crate::hash::{ItemKind, digest, item};
+use crate::limits;
+use crate::session::filter::{Filtered, SessionFilter, SessionFilterError};
+use crate::topic::path::TopicPath;
 
 /// Estimated memory of a row without its texts and compiled expressions, in bytes.
 const ROW_BYTES: usize = 256;

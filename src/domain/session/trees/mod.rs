@@ -28,11 +28,11 @@ pub use self::tree::{SessionTree, TreePart, TreeParts};
 use super::filter::Filtered;
 use super::profile::Profile;
 use super::table::SessionTable;
-use crate::domain::effect::{Effect, Event, SessionChange};
-use crate::domain::hash::{ItemKind, ItemSum, item};
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
-use crate::domain::topic::path::TopicPath;
+use crate::effect::{Effect, Event, SessionChange};
+use crate::hash::{ItemKind, ItemSum, item};
+use crate::limits;
+use crate::outcome::Rejection;
+use crate::topic::path::TopicPath;
 
 /// Estimated memory of what a change copies of the maps below, in bytes.
 const COPIED_BYTES: usize = 4 * 1024;
@@ -102,7 +102,7 @@ impl SessionTrees {
     }
 
     /// Puts a mapping in place of that of its branch; one without rows only removes that. False: nothing has changed.
-    pub(in crate::domain) fn put(&mut self, mapping: BranchMapping) -> Result<bool, Rejection> {
+    pub(crate) fn put(&mut self, mapping: BranchMapping) -> Result<bool, Rejection> {
         let former = self.get(mapping.branch());
         let is_same = match former {
             Some(former) => former.is_same_as(&mapping),
@@ -130,17 +130,17 @@ impl SessionTrees {
     }
 
     /// Memory that these mappings alone keep alive when that of a branch has changed, estimated in bytes.
-    pub(in crate::domain) fn bytes_after_change(&self, branch: &TopicPath) -> usize {
+    pub(crate) fn bytes_after_change(&self, branch: &TopicPath) -> usize {
         COPIED_BYTES + self.get(branch).map_or(0, BranchMapping::bytes)
     }
 
     /// Sets how often the mappings of a snapshot have changed.
-    pub(in crate::domain) fn restore_version(&mut self, version: u32) {
+    pub(crate) fn restore_version(&mut self, version: u32) {
         self.version = version;
     }
 
     /// Adds a mapping of a snapshot; false if there is one of its branch, or it has no rows.
-    pub(in crate::domain) fn restore(&mut self, mapping: BranchMapping) -> bool {
+    pub(crate) fn restore(&mut self, mapping: BranchMapping) -> bool {
         if mapping.rows().is_empty() || self.get(mapping.branch()).is_some() {
             return false;
         }
@@ -150,7 +150,7 @@ impl SessionTrees {
 
     /// Counts that others may have changed what a session sees, for each session of which one of the events changed a
     /// property that a filter names. Changes of roles and principals are counted anyway.
-    pub(in crate::domain) fn follow(&self, events: &[Event], sessions: &mut SessionTable) {
+    pub(crate) fn follow(&self, events: &[Event], sessions: &mut SessionTable) {
         if self.is_empty() {
             return;
         }
@@ -202,7 +202,7 @@ impl SessionTrees {
     }
 
     /// Their share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         match self.version {
             0 => 0,
             version => {
@@ -212,7 +212,7 @@ impl SessionTrees {
     }
 
     /// Computes the same from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let sum = self.iter().map(BranchMapping::item).collect();
         Self { sum, ..self.clone() }.hash()
     }

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{SessionTree, SessionTrees};
-use crate::domain::effect::{Effect, SessionChange};
-use crate::domain::id::SessionId;
-use crate::domain::session::filter::FilteredSession;
-use crate::domain::session::profile::Profile;
+use crate::effect::{Effect, SessionChange};
+use crate::id::SessionId;
+use crate::session::filter::FilteredSession;
+use crate::session::profile::Profile;
 
 /// Changes that are undone; each costs a comparison of the session with the filters of all mappings.
 const TREE_CHANGES_MAX: u32 = 16;

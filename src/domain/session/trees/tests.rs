@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds as _};
 use proptest::prelude::*;
 
 use super::*;
-use crate::domain::topic::path_range::PathRange;
+use crate::topic::path_range::PathRange;
 
 struct Session(&'static [(&'static str, &'static str)]);
 

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
 
-use crate::domain::topic::path::{self, TopicPath};
-use crate::domain::topic::path_range::PathRange;
+use crate::topic::path::{self, TopicPath};
+use crate::topic::path_range::PathRange;
 
 /// A tree that differs from the topic tree. Sessions for which the same rows count have equal ones.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -7,7 +7,6 @@
 
 mod pointer;
 mod scan;
-#[cfg(feature = "server")]
 pub mod topic_line;
 mod tree;
 
@@ -17,8 +16,8 @@ pub use self::pointer::{Pointer, PointerError};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use self::scan::first_value;
 pub(crate) use self::scan::{Scan, Token};
-pub(in crate::domain) use self::tree::{Tree, children};
-use crate::domain::limits;
+pub(crate) use self::tree::{Tree, children};
+use crate::limits;
 
 /// Why bytes are not a JSON text, and where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

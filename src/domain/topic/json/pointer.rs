@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::scan::{Container, Scan, Token};
 use super::unescape;
-use crate::domain::limits;
+use crate::limits;
 
 /// A place in a JSON value (RFC 6901): empty for the whole, else `/` before each name or index,
 /// with `~0` for `~` and `~1` for `/`.
@@ -157,7 +157,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::topic::json::tests::any_json;
+    use crate::topic::json::tests::any_json;
 
     #[test]
     fn pointers_find_values() {

@@ -1,7 +1,7 @@
 //! A validating tokenizer for JSON texts.
 
 use super::{JsonError, JsonProblem};
-use crate::domain::limits;
+use crate::limits;
 
 /// Where the value that `text` begins with starts and ends; anything may follow it.
 #[cfg(any(test, feature = "fuzzing"))]

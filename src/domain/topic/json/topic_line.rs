@@ -23,11 +23,11 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use crate::domain::id::Position;
-use crate::domain::topic::headers::{Headers, HeadersError};
-use crate::domain::topic::path::{PathError, TopicPath};
-use crate::domain::topic::specification::{TopicType, TopicTypeError};
-use crate::domain::topic::value::{self, ValueError};
+use crate::id::Position;
+use crate::topic::headers::{Headers, HeadersError};
+use crate::topic::path::{PathError, TopicPath};
+use crate::topic::specification::{TopicType, TopicTypeError};
+use crate::topic::value::{self, ValueError};
 
 /// Fields of exports that say when and where a value was read. They have no effect on an import.
 pub const REPORTED: [&str; 9] =

@@ -9,7 +9,7 @@ use super::unescape;
 
 /// A JSON value. Its texts are borrowed from the one that it was read from, where nothing had to be unescaped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) enum Tree<'a> {
+pub(crate) enum Tree<'a> {
     Null,
     Boolean(bool),
     /// As written.
@@ -22,7 +22,7 @@ pub(in crate::domain) enum Tree<'a> {
 
 impl<'a> Tree<'a> {
     /// The value that a text is; none if it is not well-formed.
-    pub(in crate::domain) fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let mut scan = Scan::new(text);
         // The open containers, each with its name in the one around it.
         let mut open: Vec<(Cow<'a, str>, Self)> = Vec::new();
@@ -63,7 +63,7 @@ impl<'a> Tree<'a> {
     }
 
     /// The value at a place.
-    pub(in crate::domain) fn find(&self, pointer: &Pointer) -> Option<&Self> {
+    pub(crate) fn find(&self, pointer: &Pointer) -> Option<&Self> {
         pointer.steps().iter().try_fold(self, |value, step| value.child(step))
     }
 
@@ -89,12 +89,12 @@ impl<'a> Tree<'a> {
 
     /// Sets the value at a place: a member is added if there is none, an item only at the end. False if there is nothing
     /// that could hold it.
-    pub(in crate::domain) fn set(&mut self, pointer: &Pointer, value: Self) -> bool {
+    pub(crate) fn set(&mut self, pointer: &Pointer, value: Self) -> bool {
         self.put(pointer, value, false)
     }
 
     /// As [`Self::set`], but an item is put before the one at its place.
-    pub(in crate::domain) fn insert(&mut self, pointer: &Pointer, value: Self) -> bool {
+    pub(crate) fn insert(&mut self, pointer: &Pointer, value: Self) -> bool {
         self.put(pointer, value, true)
     }
 
@@ -129,7 +129,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Removes the value at a place, which cannot be the whole.
-    pub(in crate::domain) fn remove(&mut self, pointer: &Pointer) -> Option<Self> {
+    pub(crate) fn remove(&mut self, pointer: &Pointer) -> Option<Self> {
         let (last, above) = pointer.steps().split_last()?;
         match self.below(above)? {
             Self::Object(members) => {
@@ -155,7 +155,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Bytes of its text, about, and levels of nesting.
-    pub(in crate::domain) fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let of_all = |values: &mut dyn Iterator<Item = &Self>| {
             values.fold((2, 0), |(bytes, levels): (usize, usize), value| {
                 let (more, deeper) = value.size();
@@ -178,7 +178,7 @@ impl<'a> Tree<'a> {
     }
 
     /// Appends the value's text, without white space between its tokens.
-    pub(in crate::domain) fn write(&self, to: &mut String) {
+    pub(crate) fn write(&self, to: &mut String) {
         match self {
             Self::Null => to.push_str("null"),
             Self::Boolean(boolean) => to.push_str(if *boolean { "true" } else { "false" }),
@@ -226,7 +226,7 @@ fn index(step: &str) -> Option<usize> {
 
 /// The members of an object, or the items of an array with their numbers: at most `limit`. None for any other value, or
 /// one that is not well-formed.
-pub(in crate::domain) fn children(text: &str, limit: usize) -> Option<Vec<(Cow<'_, str>, &str)>> {
+pub(crate) fn children(text: &str, limit: usize) -> Option<Vec<(Cow<'_, str>, &str)>> {
     let mut scan = Scan::new(text);
     let Token::Open(container) = scan.next_token().ok()?? else { return None };
     let mut found: Vec<(Cow<'_, str>, &str)> = Vec::new();
@@ -274,7 +274,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::topic::json::tests::any_json;
+    use crate::topic::json::tests::any_json;
 
     fn pointer(text: &str) -> Pointer {
         text.parse().unwrap()

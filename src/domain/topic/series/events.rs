@@ -6,11 +6,11 @@ use bytes::Bytes;
 use imbl::Vector;
 
 use super::retained_range::RetainedRange;
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::TopicId;
-use crate::domain::limits::{PRINCIPAL_BYTES_MAX, SERIES_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::topic::record::DigestedValue;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::TopicId;
+use crate::limits::{PRINCIPAL_BYTES_MAX, SERIES_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::node::feature_level::FeatureLevel;
+use crate::topic::record::DigestedValue;
 
 /// Estimated memory of an event beside its value and author.
 const EVENT_BYTES: usize = 160;
@@ -58,16 +58,16 @@ pub struct Series {
 
 /// An event that is to be appended.
 #[derive(Debug)]
-pub(in crate::domain) struct NewEvent<'a> {
+pub(crate) struct NewEvent<'a> {
     /// At least [`Series::least_time_ms`].
-    pub(in crate::domain) timestamp_ms: u64,
+    pub(crate) timestamp_ms: u64,
     /// The log time at which it is accepted.
-    pub(in crate::domain) accepted_ms: u64,
-    pub(in crate::domain) author: &'a str,
-    pub(in crate::domain) original: Option<u64>,
-    pub(in crate::domain) value: Option<Bytes>,
+    pub(crate) accepted_ms: u64,
+    pub(crate) author: &'a str,
+    pub(crate) original: Option<u64>,
+    pub(crate) value: Option<Bytes>,
     /// The digest of the value.
-    pub(in crate::domain) digested: &'a DigestedValue<'a>,
+    pub(crate) digested: &'a DigestedValue<'a>,
 }
 
 impl SeriesEvent {
@@ -128,7 +128,7 @@ impl Series {
 
     /// The time that the next event has at least, when the cluster's clock shows `wall_time_ms`; below this feature level
     /// that of the newest event, however far ahead it is.
-    pub(in crate::domain) fn least_time_ms(&self, level: FeatureLevel, wall_time_ms: u64) -> u64 {
+    pub(crate) fn least_time_ms(&self, level: FeatureLevel, wall_time_ms: u64) -> u64 {
         let bound_ms = match level >= FeatureLevel::CORRECTIONS {
             true => wall_time_ms.saturating_add(AHEAD_MS_MAX),
             false => u64::MAX,
@@ -154,12 +154,12 @@ impl Series {
     }
 
     /// The sum of the events' items of the state hash.
-    pub(in crate::domain) fn sum(&self) -> u64 {
+    pub(crate) fn sum(&self) -> u64 {
         self.sum.value()
     }
 
     /// Appends an event, and drops those that are beyond the retained range then.
-    pub(in crate::domain) fn append(
+    pub(crate) fn append(
         &mut self,
         topic: TopicId,
         retained: &RetainedRange,
@@ -181,7 +181,7 @@ impl Series {
     }
 
     /// Adds an event of a snapshot; false if it cannot follow the others.
-    pub(in crate::domain) fn restore(
+    pub(crate) fn restore(
         &mut self,
         topic: TopicId,
         retained: &RetainedRange,
@@ -249,7 +249,7 @@ impl Series {
     }
 
     /// Checks the invariants; gives the first that is broken.
-    pub(in crate::domain) fn check(
+    pub(crate) fn check(
         &self,
         topic: TopicId,
         retained: &RetainedRange,

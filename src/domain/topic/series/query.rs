@@ -281,10 +281,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::id::TopicId;
-    use crate::domain::topic::record::DigestedValue;
-    use crate::domain::topic::series::events::NewEvent;
-    use crate::domain::topic::series::retained_range::RetainedRange;
+    use crate::id::TopicId;
+    use crate::topic::record::DigestedValue;
+    use crate::topic::series::events::NewEvent;
+    use crate::topic::series::retained_range::RetainedRange;
 
     /// Of the last twelve events, each with its step in time and whether it edits the newest original.
     fn series(events: &[(i64, bool)]) -> Series {

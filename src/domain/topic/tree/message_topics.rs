@@ -5,8 +5,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::slots::Slots;
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::TopicId;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::TopicId;
 
 /// The topics that messages have added.
 #[derive(Debug, Clone, Default)]
@@ -29,12 +29,12 @@ impl MessageTopics {
         self.counts.get(principal).copied().unwrap_or(0)
     }
 
-    pub(in crate::domain) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.principals.len()
     }
 
     /// Counts a topic that is not counted yet.
-    pub(in crate::domain) fn insert(&mut self, topic: TopicId, principal: &str) {
+    pub(crate) fn insert(&mut self, topic: TopicId, principal: &str) {
         let known = self.counts.get_key_value(principal);
         let shared = known.map_or_else(|| principal.into(), |(shared, _)| Arc::clone(shared));
         *self.counts.entry(Arc::clone(&shared)).or_default() += 1;

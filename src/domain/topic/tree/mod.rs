@@ -27,11 +27,11 @@ use super::path_range::PathRange;
 use super::record::{DigestedValue, StreamHold, Topic};
 use super::series::events::{NewEvent, SeriesEvent};
 use super::specification::{Priority, Specification};
-use crate::domain::hash::{ItemKind, ItemSum, item};
-use crate::domain::id::{Index, TopicId};
-use crate::domain::limits;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::tree::removals::RemovalTable;
+use crate::hash::{ItemKind, ItemSum, item};
+use crate::id::{Index, TopicId};
+use crate::limits;
+use crate::topic::info::TopicInfo;
+use crate::topic::tree::removals::RemovalTable;
 
 static NO_HEADERS: Headers = Headers::none();
 
@@ -85,16 +85,16 @@ impl Eq for ByPath {}
 
 /// A topic as a snapshot holds it.
 #[derive(Debug)]
-pub(in crate::domain) struct RestoredTopic {
-    pub(in crate::domain) id: TopicId,
-    pub(in crate::domain) path: TopicPath,
-    pub(in crate::domain) specification: Specification,
-    pub(in crate::domain) added: Index,
-    pub(in crate::domain) version: Index,
-    pub(in crate::domain) value: Option<Bytes>,
-    pub(in crate::domain) stream: Option<StreamHold>,
-    pub(in crate::domain) headers: Headers,
-    pub(in crate::domain) derivation: u8,
+pub(crate) struct RestoredTopic {
+    pub(crate) id: TopicId,
+    pub(crate) path: TopicPath,
+    pub(crate) specification: Specification,
+    pub(crate) added: Index,
+    pub(crate) version: Index,
+    pub(crate) value: Option<Bytes>,
+    pub(crate) stream: Option<StreamHold>,
+    pub(crate) headers: Headers,
+    pub(crate) derivation: u8,
 }
 
 impl Default for TopicTree {
@@ -170,7 +170,7 @@ impl TopicTree {
     }
 
     /// The path of a topic for messages; its identifier if it does not exist.
-    pub(in crate::domain) fn name_of(&self, id: TopicId) -> String {
+    pub(crate) fn name_of(&self, id: TopicId) -> String {
         self.get(id).map_or_else(|| format!("topic {id}"), |topic| topic.info().path.to_string())
     }
 
@@ -181,7 +181,7 @@ impl TopicTree {
     }
 
     /// The same, to be changed.
-    pub(in crate::domain) fn removals_mut(&mut self) -> &mut RemovalTable {
+    pub(crate) fn removals_mut(&mut self) -> &mut RemovalTable {
         &mut self.removals
     }
 
@@ -192,7 +192,7 @@ impl TopicTree {
     }
 
     /// The same, to be changed.
-    pub(in crate::domain) fn remotes_mut(&mut self) -> &mut RemoteTable {
+    pub(crate) fn remotes_mut(&mut self) -> &mut RemoteTable {
         &mut self.remotes
     }
 
@@ -203,12 +203,12 @@ impl TopicTree {
     }
 
     /// The same, to be changed.
-    pub(in crate::domain) fn of_messages_mut(&mut self) -> &mut MessageTopics {
+    pub(crate) fn of_messages_mut(&mut self) -> &mut MessageTopics {
         &mut self.of_messages
     }
 
     /// The same in path order, with their principals.
-    pub(in crate::domain) fn message_topics(&self) -> impl Iterator<Item = (TopicId, &str)> {
+    pub(crate) fn message_topics(&self) -> impl Iterator<Item = (TopicId, &str)> {
         let ids = self.by_path.iter().map(|entry| entry.0.id);
         ids.filter_map(|id| Some((id, self.of_messages.principal_of(id)?)))
             .take(self.of_messages.len())
@@ -221,7 +221,7 @@ impl TopicTree {
     }
 
     /// Adds a remote server of a snapshot, after the topics; false if there cannot be such a one.
-    pub(in crate::domain) fn restore_remote(&mut self, remote: Remote) -> bool {
+    pub(crate) fn restore_remote(&mut self, remote: Remote) -> bool {
         let topics = self.copied(&remote.definition.branch);
         self.remotes.restore(Remote { topics, ..remote })
     }
@@ -233,7 +233,7 @@ impl TopicTree {
     }
 
     /// Bytes of the values of all topics that views have made.
-    pub(in crate::domain) fn reference_bytes(&self) -> usize {
+    pub(crate) fn reference_bytes(&self) -> usize {
         self.reference_bytes
     }
 
@@ -244,12 +244,12 @@ impl TopicTree {
     }
 
     /// The identifier that the next topic will have.
-    pub(in crate::domain) fn next_id(&self) -> u64 {
+    pub(crate) fn next_id(&self) -> u64 {
         self.next_id
     }
 
     /// Computes the part's share of the state hash from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let of_messages = self.message_topics().map(|(id, by)| message_topics::item_of(id, by));
         let sum: ItemSum = self.iter().flat_map(Topic::items).chain(of_messages).collect();
         sum.value()
@@ -259,7 +259,7 @@ impl TopicTree {
     }
 
     /// Checks the invariants of both orders and of every topic; gives the first that is broken.
-    pub(in crate::domain) fn check(&self) -> Result<(), &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         for entry in &self.by_path {
             let info = &entry.0;
             let topic = self.by_id.get(info.id.0).ok_or("a path leads to no topic")?;
@@ -308,7 +308,7 @@ impl TopicTree {
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum
             .value()
             .wrapping_add(item(ItemKind::TopicCounter, [self.next_id]))
@@ -318,7 +318,7 @@ impl TopicTree {
     }
 
     /// Adds a topic at a path that has none.
-    pub(in crate::domain) fn add(
+    pub(crate) fn add(
         &mut self,
         path: TopicPath,
         specification: Specification,
@@ -334,7 +334,7 @@ impl TopicTree {
 
     /// Adds a topic that a view has made, with its first value if it retains values; `derivation` views are between it and
     /// a topic that clients write. None: there is a topic at the path. One search finds that out and the place.
-    pub(in crate::domain) fn add_reference(
+    pub(crate) fn add_reference(
         &mut self,
         path: TopicPath,
         specification: Specification,
@@ -359,7 +359,7 @@ impl TopicTree {
 
     /// Stores a published value, if the topic retains values, with its digest and its headers. The newest
     /// stream stays valid only if the value came through it.
-    pub(in crate::domain) fn publish(
+    pub(crate) fn publish(
         &mut self,
         id: TopicId,
         value: Option<Bytes>,
@@ -380,7 +380,7 @@ impl TopicTree {
     }
 
     /// Appends an event to a topic that is a time series.
-    pub(in crate::domain) fn append_event(
+    pub(crate) fn append_event(
         &mut self,
         id: TopicId,
         new: NewEvent<'_>,
@@ -391,24 +391,19 @@ impl TopicTree {
     }
 
     /// Adds an event of a snapshot; false if the topic cannot have it.
-    pub(in crate::domain) fn restore_event(
-        &mut self,
-        id: TopicId,
-        sequence: u64,
-        new: NewEvent<'_>,
-    ) -> bool {
+    pub(crate) fn restore_event(&mut self, id: TopicId, sequence: u64, new: NewEvent<'_>) -> bool {
         let mut is_legal = false;
         self.change(id, |topic| is_legal = topic.restore_event(sequence, new));
         is_legal
     }
 
     /// Opens an update stream in place of any other, or ends the open one.
-    pub(in crate::domain) fn set_stream(&mut self, id: TopicId, stream: Option<StreamHold>) {
+    pub(crate) fn set_stream(&mut self, id: TopicId, stream: Option<StreamHold>) {
         self.change(id, |topic| topic.set_stream(stream));
     }
 
     /// Removes a topic.
-    pub(in crate::domain) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
+    pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
         let topic = self.by_id.remove(id.0)?;
         self.reference_bytes -= reference_bytes(&topic);
         self.of_high_priority -= high_priority(&topic);
@@ -423,7 +418,7 @@ impl TopicTree {
     }
 
     /// Adds a topic of a snapshot; false if its path or identifier exists already, and the tree is not to be used then.
-    pub(in crate::domain) fn restore(&mut self, topic: RestoredTopic) -> bool {
+    pub(crate) fn restore(&mut self, topic: RestoredTopic) -> bool {
         let RestoredTopic { id, path, specification, added, version, value, .. } = topic;
         let RestoredTopic { stream, headers, derivation, .. } = topic;
         if self.get(id).is_some() {
@@ -437,7 +432,7 @@ impl TopicTree {
     }
 
     /// Sets the identifier that the next topic will have, from a snapshot.
-    pub(in crate::domain) fn restore_next_id(&mut self, next_id: u64) {
+    pub(crate) fn restore_next_id(&mut self, next_id: u64) {
         self.next_id = next_id;
     }
 
@@ -476,7 +471,7 @@ fn high_priority(topic: &Topic) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::topic::specification::TopicType;
+    use crate::topic::specification::TopicType;
 
     fn path(text: &str) -> TopicPath {
         TopicPath::parse(text).unwrap()

@@ -8,17 +8,16 @@ use std::sync::Arc;
 use bytes::BufMut;
 use imbl::OrdMap;
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, Lineage, Position};
-use crate::domain::limits::{self, REMOTE_ADDRESSES_MAX, REMOTE_NAME_BYTES_MAX};
-use crate::domain::node::address::NodeAddress;
-use crate::domain::outcome::Rejection;
-use crate::domain::selector::{Selector, SelectorError};
-use crate::domain::topic::path::TopicPath;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, Lineage, Position};
+use crate::limits::{self, REMOTE_ADDRESSES_MAX, REMOTE_NAME_BYTES_MAX};
+use crate::node::address::NodeAddress;
+use crate::outcome::Rejection;
+use crate::selector::{Selector, SelectorError};
+use crate::topic::path::TopicPath;
 
 /// Copied topics of one remote server. So few in unit tests that the limit is reached.
-pub(in crate::domain) const TOPICS_MAX: usize =
-    if cfg!(test) { 20 } else { limits::REMOTE_TOPICS_MAX };
+pub(crate) const TOPICS_MAX: usize = if cfg!(test) { 20 } else { limits::REMOTE_TOPICS_MAX };
 
 /// Which topics of another cluster are copied, where to, and how to connect to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +179,7 @@ impl RemoteTable {
 
     /// Adds a remote server, or replaces the one of its name, which must have the same branch. `is_free`: there is no
     /// topic in the branch, but for those of views. False: it is the same.
-    pub(in crate::domain) fn put(
+    pub(crate) fn put(
         &mut self,
         definition: RemoteDefinition,
         put: Index,
@@ -222,18 +221,13 @@ impl RemoteTable {
     }
 
     /// A run of the link begins: its steps are counted from this number.
-    pub(in crate::domain) fn begin(&mut self, name: &str, steps: u64) {
+    pub(crate) fn begin(&mut self, name: &str, steps: u64) {
         let Some(former) = self.remotes.get(name).cloned() else { return };
         self.change(&former, Remote { steps, ..former.clone() });
     }
 
     /// The next step of the link has been applied.
-    pub(in crate::domain) fn advance(
-        &mut self,
-        name: &str,
-        position: Option<SourcePosition>,
-        topics: usize,
-    ) {
+    pub(crate) fn advance(&mut self, name: &str, position: Option<SourcePosition>, topics: usize) {
         let Some(former) = self.remotes.get(name).cloned() else { return };
         let is_reset = former.position.is_some() && position.is_none();
         let (steps, resets) = (former.steps + 1, former.resets + u64::from(is_reset));
@@ -241,7 +235,7 @@ impl RemoteTable {
     }
 
     /// The remote server is being removed, and has this many topics left. Without any it is gone.
-    pub(in crate::domain) fn withdraw(&mut self, name: &str, topics: usize) {
+    pub(crate) fn withdraw(&mut self, name: &str, topics: usize) {
         let Some(former) = self.remotes.get(name).cloned() else { return };
         if topics > 0 {
             self.change(&former, Remote { is_leaving: true, topics, ..former.clone() });
@@ -253,7 +247,7 @@ impl RemoteTable {
     }
 
     /// Adds a remote server of a snapshot; false if there cannot be such a one.
-    pub(in crate::domain) fn restore(&mut self, remote: Remote) -> bool {
+    pub(crate) fn restore(&mut self, remote: Remote) -> bool {
         let RemoteDefinition { name, branch, .. } = &*remote.definition;
         let inside = self.branches.get_next(branch);
         let is_around = inside.is_some_and(|(inside, _)| inside.is_in_branch(branch));
@@ -281,12 +275,12 @@ impl RemoteTable {
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum.value()
     }
 
     /// The same, computed from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         self.iter().map(Remote::item).collect::<ItemSum>().value()
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::domain::hash::{ItemKind, ItemSum, digest, item};
-use crate::domain::id::{Index, SessionId, TopicId};
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
+use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::id::{Index, SessionId, TopicId};
+use crate::limits;
+use crate::outcome::Rejection;
 
 /// What is recorded of one topic's policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl RemovalTable {
     }
 
     /// Whether there is room for one more.
-    pub(in crate::domain) fn check_room(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_room(&self) -> Result<(), Rejection> {
         match self.len() < limits::REMOVAL_POLICIES_MAX {
             true => Ok(()),
             false => Err(Rejection::TooMany),
@@ -122,7 +122,7 @@ impl RemovalTable {
     }
 
     /// Another session has added the topic too. `is_open` tells which sessions have not ended.
-    pub(in crate::domain) fn join(
+    pub(crate) fn join(
         &mut self,
         topic: TopicId,
         session: SessionId,
@@ -152,7 +152,7 @@ impl RemovalTable {
     }
 
     /// A client has opened a newer session, which takes the place of the former one.
-    pub(in crate::domain) fn replace(&mut self, former: SessionId, newer: SessionId) {
+    pub(crate) fn replace(&mut self, former: SessionId, newer: SessionId) {
         let own = self.by_session.range((former, TopicId(0))..);
         let own = own.take_while(|(session, _)| *session == former).map(|(_, topic)| *topic);
         for topic in own.collect::<Vec<_>>() {
@@ -167,7 +167,7 @@ impl RemovalTable {
     }
 
     /// Records a change of conditions.
-    pub(in crate::domain) fn note(&mut self, note: &RemovalNote, log_time_ms: u64) {
+    pub(crate) fn note(&mut self, note: &RemovalNote, log_time_ms: u64) {
         let Some(record) = self.records.get_mut(&note.topic) else { return };
         if note.hold.len() != record.since_ms.len() {
             return;
@@ -185,7 +185,7 @@ impl RemovalTable {
     }
 
     /// The topic is gone.
-    pub(in crate::domain) fn remove(&mut self, topic: TopicId) {
+    pub(crate) fn remove(&mut self, topic: TopicId) {
         if let Some(record) = self.records.remove(&topic) {
             self.sum.remove(record.item(topic));
             for session in record.sessions {
@@ -195,7 +195,7 @@ impl RemovalTable {
     }
 
     /// Adds a record; false if there is one.
-    pub(in crate::domain) fn insert(&mut self, topic: TopicId, record: RemovalRecord) -> bool {
+    pub(crate) fn insert(&mut self, topic: TopicId, record: RemovalRecord) -> bool {
         if self.records.contains_key(&topic) {
             return false;
         }
@@ -206,12 +206,12 @@ impl RemovalTable {
     }
 
     /// The part's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.sum.value()
     }
 
     /// The same, computed from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let items = self.records.iter().map(|(topic, record)| record.item(*topic));
         items.collect::<ItemSum>().value()
     }

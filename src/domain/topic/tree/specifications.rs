@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 use imbl::OrdMap;
 
-use crate::domain::topic::specification::Specification;
+use crate::topic::specification::Specification;
 
 /// The specifications in use, by their canonical bytes.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +66,7 @@ impl Specifications {
 }
 
 /// One byte sequence per specification, for sharing and for the state hash.
-pub(in crate::domain::topic) fn canonical(specification: &Specification) -> Vec<u8> {
+pub(in crate::topic) fn canonical(specification: &Specification) -> Vec<u8> {
     /// Room for a few properties, so that the vector seldom grows: it is made twice for each topic that is added or loaded.
     const BYTES: usize = 128;
     let mut bytes = Vec::with_capacity(BYTES);

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Derivation, PUBLISHED_PER_WORK, is_kept, note};
-use crate::domain::effect::Effect;
-use crate::domain::limits::VIEW_EXPANDED_MAX;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::{DigestedValue, Topic};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::views::map::{Mapped, Missing};
-use crate::domain::views::table::{Claim, Claimed, Occasion, Outputs, PassedValue, View};
-use crate::domain::views::timing::Reading;
+use crate::effect::Effect;
+use crate::limits::VIEW_EXPANDED_MAX;
+use crate::security::permission::PathPermission;
+use crate::topic::headers::Headers;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::record::{DigestedValue, Topic};
+use crate::topic::specification::TopicType;
+use crate::views::map::{Mapped, Missing};
+use crate::views::table::{Claim, Claimed, Occasion, Outputs, PassedValue, View};
+use crate::views::timing::Reading;
 
 impl Derivation<'_, '_> {
     /// Changes the reference topics of a source to those of its reading, or as the reason says why there are none.

@@ -4,16 +4,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::Derivation;
-use crate::domain::id::Index;
-use crate::domain::limits::PAGE_VISITS_MAX;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::views::map::Missing;
-use crate::domain::views::table::{
-    Occasion, Outputs, Postponed, Progress, ViewDefinition, comparisons,
-};
-use crate::domain::views::timing::{Reading, Waiting, WaitingChange, Window};
+use crate::id::Index;
+use crate::limits::PAGE_VISITS_MAX;
+use crate::security::permission::PathPermission;
+use crate::topic::path::TopicPath;
+use crate::topic::path_range::PathRange;
+use crate::views::map::Missing;
+use crate::views::table::{Occasion, Outputs, Postponed, Progress, ViewDefinition, comparisons};
+use crate::views::timing::{Reading, Waiting, WaitingChange, Window};
 
 /// Sources that a view is applied to before its progress is recorded: few, since those that the work does not suffice for
 /// are looked for again.

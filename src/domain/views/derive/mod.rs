@@ -18,18 +18,18 @@ use std::sync::Arc;
 use super::map::{Look, Missing, Source, SourceValue, Work};
 use super::table::{Occasion, PassedValue, Postponed, View, ViewTable, comparisons};
 use super::timing::Reading;
-use crate::domain::context::{Context, Effects};
-use crate::domain::effect::Effect;
-use crate::domain::id::TopicId;
-use crate::domain::limits::VIEW_CHAIN_MAX;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::revisions::VersionedStore;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::tree::TopicTree;
-use crate::domain::topic::value::to_json;
+use crate::context::{Context, Effects};
+use crate::effect::Effect;
+use crate::id::TopicId;
+use crate::limits::VIEW_CHAIN_MAX;
+use crate::security::permission::PathPermission;
+use crate::security::revisions::VersionedStore;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::specification::TopicType;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::to_json;
 
 /// Bytes that are read and copied for one unit of work.
 const BYTES_PER_WORK: usize = 1_024;
@@ -44,7 +44,7 @@ const UPDATES_PER_SEARCH: usize = 32;
 
 /// What a command does for the views beside passing its own changes to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain) enum CatchUp {
+pub(crate) enum CatchUp {
     Nothing,
     /// It continues what earlier commands have left, with the work that its entry may still do.
     WithinEntry,
@@ -69,7 +69,7 @@ struct Derivation<'a, 'e> {
 }
 
 /// Passes what a command has done to topics to the views, and continues what earlier ones have left if it is to.
-pub(in crate::domain) fn derive(
+pub(crate) fn derive(
     topics: &mut TopicTree,
     views: &mut ViewTable,
     security: &VersionedStore,
@@ -286,11 +286,11 @@ fn note(
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{Fixture, path, plain, set, string, update};
-    use crate::domain::command::{AddTopic, Command, PutView};
-    use crate::domain::machine::Machine;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::views::tests::{ADMIN, finish, fixture, put};
+    use crate::apply::fixture::{Fixture, path, plain, set, string, update};
+    use crate::command::{AddTopic, Command, PutView};
+    use crate::machine::Machine;
+    use crate::topic::specification::TopicType;
+    use crate::views::tests::{ADMIN, finish, fixture, put};
 
     /// 320 views, each of which selects one of the topics `a/x0`, `a/x1` and so on. All of these are compared with the
     /// expressions of all, since they may end with any letters.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{BYTES_PER_WORK, Derivation, UPDATES_PER_SEARCH, is_kept};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::record::DigestedValue;
-use crate::domain::views::map::{SourceValue, Work};
-use crate::domain::views::table::{Claim, Occasion, Outputs, PassedValue, Passing, Turn};
+use crate::topic::headers::Headers;
+use crate::topic::record::DigestedValue;
+use crate::views::map::{SourceValue, Work};
+use crate::views::table::{Claim, Occasion, Outputs, PassedValue, Passing, Turn};
 
 impl Derivation<'_, '_> {
     /// Passes values to the views in their order, until there are none or the work is done.
@@ -97,22 +97,20 @@ impl Derivation<'_, '_> {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::apply::fixture::{
-        Fixture, ONE, json, path, plain, set, string, update, with,
-    };
-    use crate::domain::command::archive::StoredCommand;
-    use crate::domain::command::{
+    use crate::apply::fixture::{Fixture, ONE, json, path, plain, set, string, update, with};
+    use crate::command::archive::StoredCommand;
+    use crate::command::{
         AddTopic, AnyUpdate, ApplyRemote, Command, DeriveTopics, PutRemote, RemoteChange,
         RemoveTopics, SetByPath, SetTopic, UpdateWith,
     };
-    use crate::domain::constraint::Constraint;
-    use crate::domain::effect::Effect;
-    use crate::domain::id::Index;
-    use crate::domain::machine::Machine;
-    use crate::domain::outcome::Outcome;
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::domain::topic::update_options::UpdateOptions;
-    use crate::domain::views::tests::{ADMIN, finish, fixture, put};
+    use crate::constraint::Constraint;
+    use crate::effect::Effect;
+    use crate::id::Index;
+    use crate::machine::Machine;
+    use crate::outcome::Outcome;
+    use crate::topic::specification::{Specification, TopicType};
+    use crate::topic::update_options::UpdateOptions;
+    use crate::views::tests::{ADMIN, finish, fixture, put};
 
     /// Of topics that keep no value.
     fn unkept(topic_type: TopicType) -> Specification {

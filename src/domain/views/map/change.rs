@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::{Look, Missing, Work};
-use crate::domain::limits::{JSON_DEPTH_MAX, VALUE_BYTES_MAX, VIEW_MATCHED_BYTES_MAX};
-use crate::domain::topic::json::{Pointer, Scan, Token, Tree};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::decimal::Decimal;
-use crate::domain::views::map::paths::{Branch, branches};
-use crate::domain::views::specification::{
+use crate::limits::{JSON_DEPTH_MAX, VALUE_BYTES_MAX, VIEW_MATCHED_BYTES_MAX};
+use crate::topic::json::{Pointer, Scan, Token, Tree};
+use crate::topic::path::TopicPath;
+use crate::views::decimal::Decimal;
+use crate::views::map::paths::{Branch, branches};
+use crate::views::specification::{
     Arithmetic, Calculation, Condition, Format, Insertion, Operand, Operation, Origin,
     PatchOperation, Process, Relation, Transformation, ViewSpecification,
 };

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::{Missing, SourceValue};
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::topic::json::{Scan, Token, unescape};
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value::{double, from_text, int64, own, to_json, to_text};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::topic::json::{Scan, Token, unescape};
+use crate::topic::specification::TopicType;
+use crate::topic::value::{double, from_text, int64, own, to_json, to_text};
 
 /// The value in another type; none is the null value, or none yet.
 pub(super) fn convert(

@@ -14,11 +14,11 @@ use self::change::changed;
 use self::convert::convert;
 use self::paths::{Branch, branches};
 use super::specification::ViewSpecification;
-use crate::domain::limits;
-use crate::domain::topic::json;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value::own;
+use crate::limits;
+use crate::topic::json;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::TopicType;
+use crate::topic::value::own;
 
 /// The value of a source topic.
 #[derive(Debug, Clone, Copy)]

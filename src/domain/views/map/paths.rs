@@ -1,10 +1,10 @@
 //! The paths of reference topics, and the part of the value that belongs to each.
 
 use super::{Missing, Work};
-use crate::domain::limits;
-use crate::domain::topic::json::{Pointer, Scan, Token, children, unescape};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::specification::{Fragment, ViewOptions};
+use crate::limits;
+use crate::topic::json::{Pointer, Scan, Token, children, unescape};
+use crate::topic::path::TopicPath;
+use crate::views::specification::{Fragment, ViewOptions};
 
 /// A path that is being put together, and the part of the value that its next directive reads.
 #[derive(Debug, Clone)]

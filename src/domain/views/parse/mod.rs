@@ -8,11 +8,11 @@ mod template;
 use self::options::options;
 use self::process::{Steps, constant, patch, process};
 pub use self::reader::ViewError;
-use self::reader::{Parsed, Reader, is_letter};
+use self::reader::{Parsed, Reader, ViewReader as _, is_letter, with_what_is_there};
 use self::template::template;
 use super::specification::{Insertion, Transformation, ViewSpecification};
-use crate::domain::limits;
-use crate::domain::selector::Selector;
+use crate::limits;
+use crate::selector::Selector;
 
 impl ViewSpecification {
     /// Reads a specification of at most [`limits::VIEW_BYTES_MAX`].
@@ -20,7 +20,7 @@ impl ViewSpecification {
     /// # Errors
     /// The first thing that is wrong with the text.
     pub fn parse(text: &str) -> Result<Self, ViewError> {
-        Self::read(text).map_err(|error| error.with_what_is_there(text))
+        Self::read(text).map_err(|error| with_what_is_there(error, text))
     }
 
     fn read(text: &str) -> Result<Self, ViewError> {

@@ -1,9 +1,9 @@
 //! Reads the options at the end of a specification.
 
-use super::reader::{Parsed, Reader};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType, inherited_keys};
-use crate::domain::views::specification::{Throttle, ViewOptions};
+use super::reader::{Parsed, Reader, ViewReader as _};
+use crate::topic::path::TopicPath;
+use crate::topic::specification::{Specification, TopicType, inherited_keys};
+use crate::views::specification::{Throttle, ViewOptions};
 
 /// The longest delay, and the longest period of a throttle.
 const PERIOD_MS_MAX: u64 = 7 * 24 * 3_600_000;

@@ -1,11 +1,11 @@
 //! Reads transformations: patches and processes.
 
-use super::reader::{Parsed, Quoted, Reader};
-use crate::domain::limits::SELECTOR_COMPILED_BYTES_MAX;
-use crate::domain::selector::whole_value;
-use crate::domain::topic::json::{Pointer, Tree};
-use crate::domain::views::decimal::{Decimal, Rounding};
-use crate::domain::views::specification::{
+use super::reader::{Parsed, Quoted, Reader, ViewReader as _};
+use crate::limits::SELECTOR_COMPILED_BYTES_MAX;
+use crate::selector::whole_value;
+use crate::topic::json::{Pointer, Tree};
+use crate::views::decimal::{Decimal, Rounding};
+use crate::views::specification::{
     Arithmetic, Calculation, Condition, Constant, Format, Operand, Operation, Origin,
     PatchOperation, Process, Relation,
 };

@@ -1,27 +1,22 @@
 //! The words, numbers, quotes and pointers of a view's specification.
 
-pub use crate::domain::reader::TextError as ViewError;
-pub(super) use crate::domain::reader::{Parsed, Reader};
-use crate::domain::topic::json::Pointer;
+pub use crate::reader::TextError as ViewError;
+pub(super) use crate::reader::{Parsed, Reader};
+use crate::topic::json::Pointer;
 
 /// Characters of the specification that an error repeats.
 const SHOWN_MAX: usize = 40;
 
-impl ViewError {
-    /// Adds the word that was found in place of what was expected.
-    pub(super) fn with_what_is_there(mut self, specification: &str) -> Self {
-        if self.text.starts_with("expected ") {
-            let ahead = specification.get(self.at..).unwrap_or("").trim_start();
-            let word = ahead.split(char::is_whitespace).next().unwrap_or("");
-            let word: String = word.chars().take(SHOWN_MAX).collect();
-            self.text += &if word.is_empty() {
-                ", not the end".to_owned()
-            } else {
-                format!(", not {word:?}")
-            };
-        }
-        self
+/// Adds the word that was found in place of what was expected.
+pub(super) fn with_what_is_there(mut error: ViewError, specification: &str) -> ViewError {
+    if error.text.starts_with("expected ") {
+        let ahead = specification.get(error.at..).unwrap_or("").trim_start();
+        let word = ahead.split(char::is_whitespace).next().unwrap_or("");
+        let word: String = word.chars().take(SHOWN_MAX).collect();
+        error.text +=
+            &if word.is_empty() { ", not the end".to_owned() } else { format!(", not {word:?}") };
     }
+    error
 }
 
 /// A text in quotes, and where it begins.
@@ -30,16 +25,39 @@ pub(super) struct Quoted {
     pub(super) text: String,
 }
 
-impl<'a> Reader<'a> {
+/// The words that the language of views adds to the text reader.
+pub(super) trait ViewReader<'a> {
     /// Reads a text that was in quotes.
-    pub(super) fn inside(quoted: &'a Quoted) -> Self {
+    fn inside(quoted: &'a Quoted) -> Self;
+
+    /// A number without a sign.
+    fn number<T: std::str::FromStr>(&mut self, what: &str) -> Parsed<T>;
+
+    /// A text in quotes. Only a backslash before the same quote is left out: what is inside has its own rules.
+    fn quoted(&mut self, what: &str) -> Parsed<Quoted>;
+
+    /// A text in quotes in which a backslash makes any character a part of it.
+    fn plain_text(&mut self, what: &str) -> Parsed<String>;
+
+    /// A parameter: up to a comma or a closing parenthesis, which a backslash makes a part of it. White space before it
+    /// is left out.
+    fn parameter(&mut self) -> Parsed<Quoted>;
+
+    /// A JSON pointer as a parameter; nothing is the whole value.
+    fn pointer(&mut self) -> Parsed<Pointer>;
+
+    /// A JSON pointer up to white space or a closing parenthesis.
+    fn pointer_word(&mut self) -> Parsed<Pointer>;
+}
+
+impl<'a> ViewReader<'a> for Reader<'a> {
+    fn inside(quoted: &'a Quoted) -> Self {
         let mut reader = Self::new(&quoted.text, is_letter);
         reader.offset = quoted.at;
         reader
     }
 
-    /// A number without a sign.
-    pub(super) fn number<T: std::str::FromStr>(&mut self, what: &str) -> Parsed<T> {
+    fn number<T: std::str::FromStr>(&mut self, what: &str) -> Parsed<T> {
         let word = self.word();
         let number = word.bytes().all(|digit| digit.is_ascii_digit()).then(|| word.parse().ok());
         let number =
@@ -48,8 +66,7 @@ impl<'a> Reader<'a> {
         Ok(number)
     }
 
-    /// A text in quotes. Only a backslash before the same quote is left out: what is inside has its own rules.
-    pub(super) fn quoted(&mut self, what: &str) -> Parsed<Quoted> {
+    fn quoted(&mut self, what: &str) -> Parsed<Quoted> {
         if !self.is_quoted() {
             return Err(self.error(self.at, format!("expected {what} in quotes")));
         }
@@ -72,8 +89,7 @@ impl<'a> Reader<'a> {
         Err(self.error(start, "the text has no closing quote"))
     }
 
-    /// A text in quotes in which a backslash makes any character a part of it.
-    pub(super) fn plain_text(&mut self, what: &str) -> Parsed<String> {
+    fn plain_text(&mut self, what: &str) -> Parsed<String> {
         let quoted = self.quoted(what)?.text;
         let (mut text, mut letters) = (String::with_capacity(quoted.len()), quoted.chars());
         while let Some(letter) = letters.next() {
@@ -82,9 +98,7 @@ impl<'a> Reader<'a> {
         Ok(text)
     }
 
-    /// A parameter: up to a comma or a closing parenthesis, which a backslash makes a part of it. White space before it
-    /// is left out.
-    pub(super) fn parameter(&mut self) -> Parsed<Quoted> {
+    fn parameter(&mut self) -> Parsed<Quoted> {
         self.rest();
         let (start, mut text) = (self.at, String::new());
         loop {
@@ -101,14 +115,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A JSON pointer as a parameter; nothing is the whole value.
-    pub(super) fn pointer(&mut self) -> Parsed<Pointer> {
+    fn pointer(&mut self) -> Parsed<Pointer> {
         let Quoted { at, text } = self.parameter()?;
         pointer(at, &text)
     }
 
-    /// A JSON pointer up to white space or a closing parenthesis.
-    pub(super) fn pointer_word(&mut self) -> Parsed<Pointer> {
+    fn pointer_word(&mut self) -> Parsed<Pointer> {
         let rest = self.rest();
         let start = self.at;
         let is_over = |letter: char| letter.is_whitespace() || letter == ')';
@@ -124,7 +136,7 @@ pub(super) fn is_letter(letter: char) -> bool {
 }
 
 fn pointer(at: usize, text: &str) -> Parsed<Pointer> {
-    text.parse().map_err(|error: crate::domain::topic::json::PointerError| ViewError {
+    text.parse().map_err(|error: crate::topic::json::PointerError| ViewError {
         at,
         text: error.to_string(),
     })

@@ -1,8 +1,8 @@
 //! Reads the path of reference topics.
 
-use super::reader::{Parsed, Reader};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::specification::Fragment;
+use super::reader::{Parsed, Reader, ViewReader as _};
+use crate::topic::path::TopicPath;
+use crate::views::specification::Fragment;
 
 /// A path with directives, in quotes or up to white space. Only that of reference topics can expand values.
 pub(super) fn template(reader: &mut Reader<'_>, can_expand: bool) -> Parsed<Vec<Fragment>> {

@@ -4,17 +4,17 @@ use imbl::OrdSet;
 
 use super::items::outputs_item;
 use super::{Claim, Claimed, Contest, Outputs, View, ViewTable};
-use crate::domain::topic::path::TopicPath;
+use crate::topic::path::TopicPath;
 
 impl ViewTable {
     /// Whether there is room for one more reference topic of a view.
-    pub(in crate::domain::views) fn has_room(&self, number: u64) -> bool {
+    pub(in crate::views) fn has_room(&self, number: u64) -> bool {
         let of_view = self.views.get(&number).map_or(0, View::references);
         self.references < self.limits.references && of_view < self.limits.references_of_view
     }
 
     /// Records what a view makes of a source; none: nothing.
-    pub(in crate::domain) fn set_outputs(
+    pub(crate) fn set_outputs(
         &mut self,
         number: u64,
         source: &TopicPath,
@@ -38,18 +38,18 @@ impl ViewTable {
     }
 
     /// The one that has a path, if no topic is there that clients write.
-    pub(in crate::domain) fn holder(&self, path: &TopicPath) -> Option<&Claim> {
+    pub(crate) fn holder(&self, path: &TopicPath) -> Option<&Claim> {
         self.claims.get(path).map(|contest| &contest.first)
     }
 
     /// All that want a path, the one that has it first.
-    pub(in crate::domain) fn claims(&self, path: &TopicPath) -> impl Iterator<Item = &Claim> {
+    pub(crate) fn claims(&self, path: &TopicPath) -> impl Iterator<Item = &Claim> {
         let contest = self.claims.get(path).into_iter();
         contest.flat_map(|Contest { first, others }| std::iter::once(first).chain(others))
     }
 
     /// A view wants a path.
-    pub(in crate::domain) fn claim(&mut self, path: &TopicPath, claim: Claim) -> Claimed {
+    pub(crate) fn claim(&mut self, path: &TopicPath, claim: Claim) -> Claimed {
         let alone = Contest { first: claim.clone(), others: OrdSet::new() };
         // One search, if nobody else wants it.
         let Some(Contest { first, mut others }) = self.claims.insert(path.clone(), alone) else {
@@ -65,7 +65,7 @@ impl ViewTable {
     }
 
     /// It no longer wants it. True: it had it.
-    pub(in crate::domain::views) fn release(&mut self, path: &TopicPath, claim: &Claim) -> bool {
+    pub(in crate::views) fn release(&mut self, path: &TopicPath, claim: &Claim) -> bool {
         let Some(contest) = self.claims.get_mut(path) else { return false };
         if contest.first != *claim {
             contest.others.remove(claim);

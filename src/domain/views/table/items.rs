@@ -1,13 +1,13 @@
 //! What views add to the state hash.
 
 use super::{Outputs, Postponed, View, ViewDefinition, ViewTable};
-use crate::domain::hash::{ItemKind, digest, item};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::timing::{Waiting, WaitingChange, Window};
+use crate::hash::{ItemKind, digest, item};
+use crate::topic::path::TopicPath;
+use crate::views::timing::{Waiting, WaitingChange, Window};
 
 impl ViewTable {
     /// The table's share of the state hash.
-    pub(in crate::domain) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         match self.newest {
             0 => 0,
             newest => {
@@ -18,7 +18,7 @@ impl ViewTable {
     }
 
     /// The same, computed from nothing.
-    pub(in crate::domain) fn recomputed_hash(&self) -> u64 {
+    pub(crate) fn recomputed_hash(&self) -> u64 {
         let outputs = self.all().flat_map(|(number, view)| {
             view.sources.iter().map(move |(source, one)| outputs_item(number, source, one))
         });

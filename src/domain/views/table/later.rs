@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::items::{postponed_item, waiting_item};
 use super::{Postponed, Progress, ViewTable};
-use crate::domain::id::Index;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::timing::{Reading, Waiting, WaitingChange};
+use crate::id::Index;
+use crate::topic::path::TopicPath;
+use crate::views::timing::{Reading, Waiting, WaitingChange};
 
 impl ViewTable {
     /// Views have not been applied to all topics, or not been given all values yet: the leader proposes commands that do.
@@ -37,12 +37,12 @@ impl ViewTable {
     }
 
     /// Whether a topic is waiting to be passed to the views.
-    pub(in crate::domain) fn is_postponed(&self, place: &(u8, TopicPath)) -> bool {
+    pub(crate) fn is_postponed(&self, place: &(u8, TopicPath)) -> bool {
         self.backlog.contains_key(place)
     }
 
     /// A changed topic is to be passed to the views later. If there are too many, all views are applied to all topics again.
-    pub(in crate::domain) fn postpone(&mut self, place: (u8, TopicPath), postponed: Postponed) {
+    pub(crate) fn postpone(&mut self, place: (u8, TopicPath), postponed: Postponed) {
         let before = self.backlog.get(&place).copied();
         let postponed = match before {
             Some(before) => {
@@ -67,21 +67,19 @@ impl ViewTable {
     }
 
     /// Takes out the next of them.
-    pub(in crate::domain::views) fn next_postponed(
-        &mut self,
-    ) -> Option<((u8, TopicPath), Postponed)> {
+    pub(in crate::views) fn next_postponed(&mut self) -> Option<((u8, TopicPath), Postponed)> {
         let place = self.backlog.get_min()?.0.clone();
         let postponed = self.backlog.remove(&place)?;
         self.sum.remove(postponed_item(&place, postponed));
         Some((place, postponed))
     }
 
-    pub(in crate::domain) fn backlog(&self) -> impl Iterator<Item = (&(u8, TopicPath), Postponed)> {
+    pub(crate) fn backlog(&self) -> impl Iterator<Item = (&(u8, TopicPath), Postponed)> {
         self.backlog.iter().map(|(place, postponed)| (place, *postponed))
     }
 
     /// Records a change that is due at a log time; false if there is no room.
-    pub(in crate::domain::views) fn wait(&mut self, due_ms: u64, waiting: Waiting) -> bool {
+    pub(in crate::views) fn wait(&mut self, due_ms: u64, waiting: Waiting) -> bool {
         if *self.bytes_like(&waiting.change) + waiting.bytes() > self.limits.waiting_bytes {
             return false;
         }
@@ -98,7 +96,7 @@ impl ViewTable {
     }
 
     /// Whether the reference topics of a source show this reading, or will when the changes that wait have followed.
-    pub(in crate::domain::views) fn expects(
+    pub(in crate::views) fn expects(
         &self,
         view: u64,
         put: Index,
@@ -115,11 +113,7 @@ impl ViewTable {
     }
 
     /// Records a change under its number; false if there is one.
-    pub(in crate::domain) fn restore_waiting(
-        &mut self,
-        place: (u64, u64),
-        waiting: Waiting,
-    ) -> bool {
+    pub(crate) fn restore_waiting(&mut self, place: (u64, u64), waiting: Waiting) -> bool {
         if place.1 > self.newest_waiting || self.waiting.contains_key(&place) {
             return false;
         }
@@ -133,7 +127,7 @@ impl ViewTable {
     }
 
     /// Takes out the next change that is due.
-    pub(in crate::domain::views) fn next_waiting(&mut self, log_time_ms: u64) -> Option<Waiting> {
+    pub(in crate::views) fn next_waiting(&mut self, log_time_ms: u64) -> Option<Waiting> {
         let place = self.waiting.get_min()?.0;
         if place.0 > log_time_ms {
             return None;
@@ -148,12 +142,12 @@ impl ViewTable {
         Some(waiting)
     }
 
-    pub(in crate::domain) fn waiting(&self) -> impl Iterator<Item = ((u64, u64), &Waiting)> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = ((u64, u64), &Waiting)> {
         self.waiting.iter().map(|(place, waiting)| (*place, waiting))
     }
 
     /// The next view that has something to do, from a number on.
-    pub(in crate::domain::views) fn unfinished_from(&self, number: u64) -> Option<u64> {
+    pub(in crate::views) fn unfinished_from(&self, number: u64) -> Option<u64> {
         self.unfinished.range(number..).copied().find(|number| self.can_continue(*number))
     }
 }

@@ -13,19 +13,19 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-pub(in crate::domain) use self::passing::{PassedValue, Passing, Turn};
+pub(crate) use self::passing::{PassedValue, Passing, Turn};
 use self::selectors::ViewSelectors;
 pub(super) use self::selectors::comparisons;
 use self::view_limits::ViewLimits;
 use super::specification::ViewSpecification;
 use super::timing::{Reading, Waiting, Window};
-use crate::domain::hash::ItemSum;
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::revisions::VersionedStore;
-use crate::domain::security::rights::Rights;
-use crate::domain::topic::path::TopicPath;
+use crate::hash::ItemSum;
+use crate::id::Index;
+use crate::limits;
+use crate::outcome::Rejection;
+use crate::security::revisions::VersionedStore;
+use crate::security::rights::Rights;
+use crate::topic::path::TopicPath;
 
 /// What never changes until the view is put again.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,22 +55,22 @@ pub struct View {
 
 /// What a view makes of one source.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) struct Outputs {
+pub(crate) struct Outputs {
     /// How many views are between the reference topics and a topic that clients write.
-    pub(in crate::domain) depth: u8,
+    pub(crate) depth: u8,
     /// The command that had put the view then.
-    pub(in crate::domain) put: Index,
+    pub(crate) put: Index,
     /// The paths that it wants, at least one.
-    pub(in crate::domain) paths: Arc<[TopicPath]>,
+    pub(crate) paths: Arc<[TopicPath]>,
     /// Of a view with a throttle.
-    pub(in crate::domain) window: Option<Window>,
+    pub(crate) window: Option<Window>,
     /// Of a view with a delay: the change that they show, and the command that had put the view.
-    pub(in crate::domain) shown: Option<(Index, Arc<Reading>)>,
+    pub(crate) shown: Option<(Index, Arc<Reading>)>,
 }
 
 /// How far a view has been applied to the topics that were there before it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::domain) enum Progress {
+pub(crate) enum Progress {
     /// To all of them.
     #[default]
     Complete,
@@ -85,15 +85,15 @@ pub(in crate::domain) enum Progress {
 /// A view that wants a path for a source. The first of those who want it has it, unless a topic is there that clients
 /// write: the shorter chain of views, then the older view, then the first source in path order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::domain) struct Claim {
-    pub(in crate::domain) depth: u8,
-    pub(in crate::domain) view: u64,
-    pub(in crate::domain) source: TopicPath,
+pub(crate) struct Claim {
+    pub(crate) depth: u8,
+    pub(crate) view: u64,
+    pub(crate) source: TopicPath,
 }
 
 /// What a view gets that wants a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::domain) enum Claimed {
+pub(crate) enum Claimed {
     /// The path: nobody else wants it.
     Alone,
     /// The path, in place of another one.
@@ -111,20 +111,20 @@ struct Contest {
 
 /// Why views are applied to a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::domain) struct Occasion {
+pub(crate) struct Occasion {
     /// Another topic is at its path, or it is not known what has changed.
-    pub(in crate::domain) is_new: bool,
+    pub(crate) is_new: bool,
     /// It has a new value, which reference topics publish also if they do not keep it.
-    pub(in crate::domain) has_value: bool,
+    pub(crate) has_value: bool,
 }
 
 /// A changed topic that has not been passed to all views.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::domain) struct Postponed {
-    pub(in crate::domain) next: u64,
+pub(crate) struct Postponed {
+    pub(crate) next: u64,
     /// It has changed since: all views follow once more.
-    pub(in crate::domain) again: bool,
-    pub(in crate::domain) occasion: Occasion,
+    pub(crate) again: bool,
+    pub(crate) occasion: Occasion,
 }
 
 /// All views.
@@ -214,12 +214,12 @@ impl View {
     }
 
     /// How far it has been applied.
-    pub(in crate::domain) fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
     /// What it has made of each source.
-    pub(in crate::domain) fn outputs(&self) -> impl Iterator<Item = (&TopicPath, &Outputs)> {
+    pub(crate) fn outputs(&self) -> impl Iterator<Item = (&TopicPath, &Outputs)> {
         self.sources.iter()
     }
 }
@@ -239,13 +239,13 @@ impl Occasion {
 
 impl Postponed {
     /// All but the next view as bits: 1 again, 2 another topic, 4 a new value.
-    pub(in crate::domain) fn flags(self) -> u8 {
+    pub(crate) fn flags(self) -> u8 {
         let Occasion { is_new, has_value } = self.occasion;
         u8::from(self.again) | u8::from(is_new) << 1 | u8::from(has_value) << 2
     }
 
     /// The same from these bits.
-    pub(in crate::domain) fn from_flags(next: u64, flags: u8) -> Self {
+    pub(crate) fn from_flags(next: u64, flags: u8) -> Self {
         let occasion = Occasion { is_new: flags & 2 != 0, has_value: flags & 4 != 0 };
         Self { next, again: flags & 1 != 0, occasion }
     }
@@ -253,7 +253,7 @@ impl Postponed {
 
 impl Progress {
     /// Its number in snapshots, and its path.
-    pub(in crate::domain) fn parts(&self) -> (u8, Option<&TopicPath>) {
+    pub(crate) fn parts(&self) -> (u8, Option<&TopicPath>) {
         match self {
             Self::Complete => (0, None),
             Self::Sources(after) => (1, after.as_ref()),
@@ -263,7 +263,7 @@ impl Progress {
     }
 
     /// The same from its parts.
-    pub(in crate::domain) fn from_parts(number: u8, path: Option<TopicPath>) -> Option<Self> {
+    pub(crate) fn from_parts(number: u8, path: Option<TopicPath>) -> Option<Self> {
         match (number, path) {
             (0, None) => Some(Self::Complete),
             (1, path) => Some(Self::Sources(path)),
@@ -277,7 +277,7 @@ impl Progress {
 impl ViewTable {
     /// Replaces the limits by ones that tests reach.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub(in crate::domain) fn lower_limits(&mut self) {
+    pub(crate) fn lower_limits(&mut self) {
         self.limits = ViewLimits::LOW;
     }
 
@@ -293,7 +293,7 @@ impl ViewTable {
     }
 
     /// All views and what is recorded of them.
-    pub(in crate::domain) fn all(&self) -> impl Iterator<Item = (u64, &View)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u64, &View)> {
         self.views.iter().map(|(number, view)| (*number, view))
     }
 
@@ -310,7 +310,7 @@ impl ViewTable {
     }
 
     /// Whether the selector of a view matches this path.
-    pub(in crate::domain) fn selects(&self, path: &TopicPath) -> bool {
+    pub(crate) fn selects(&self, path: &TopicPath) -> bool {
         !self.selectors.compare(path).is_empty()
     }
 
@@ -319,7 +319,7 @@ impl ViewTable {
     }
 
     /// Adds a view, or replaces the one of the same name, which keeps its precedence. False: it is the same.
-    pub(in crate::domain) fn put(
+    pub(crate) fn put(
         &mut self,
         mut definition: ViewDefinition,
         security: &VersionedStore,
@@ -354,7 +354,7 @@ impl ViewTable {
     }
 
     /// Begins to remove the view of a name; false if there is none.
-    pub(in crate::domain) fn remove(&mut self, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, name: &str) -> bool {
         let Some(view) = self.named(name).cloned() else { return false };
         self.take(view.definition.number);
         self.insert(View { progress: Progress::Leaving, ..view });
@@ -362,7 +362,7 @@ impl ViewTable {
     }
 
     /// Adds a view with what is recorded of it, but for its claims.
-    pub(in crate::domain) fn insert(&mut self, view: View) {
+    pub(crate) fn insert(&mut self, view: View) {
         let number = view.definition.number;
         self.sum.add(view.item());
         self.bytes += bytes_of(&view.definition);
@@ -439,12 +439,12 @@ impl ViewTable {
     }
 
     /// Records how many bytes the values of all reference topics have.
-    pub(in crate::domain) fn set_reference_bytes(&mut self, bytes: usize) {
+    pub(crate) fn set_reference_bytes(&mut self, bytes: usize) {
         self.reference_bytes = bytes;
     }
 
     /// Looks up what the roles of the views may do, if the rules have changed; views with other rights are applied anew.
-    pub(in crate::domain) fn follow_rights(&mut self, security: &VersionedStore) {
+    pub(crate) fn follow_rights(&mut self, security: &VersionedStore) {
         if self.rights_version == security.rights_version() {
             return;
         }

@@ -7,50 +7,50 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ViewTable;
-use crate::domain::hash::{ItemKind, digest, item};
-use crate::domain::id::Index;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
+use crate::hash::{ItemKind, digest, item};
+use crate::id::Index;
+use crate::topic::headers::Headers;
+use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
 
 /// Estimated memory of a value on its way without its bytes.
 const PASSING_BYTES: usize = 200;
 
 /// A value that its topic does not keep.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::domain) struct PassedValue {
+pub(crate) struct PassedValue {
     /// The command that has published it.
-    pub(in crate::domain) at: Index,
-    pub(in crate::domain) value: Option<Bytes>,
-    pub(in crate::domain) headers: Headers,
+    pub(crate) at: Index,
+    pub(crate) value: Option<Bytes>,
+    pub(crate) headers: Headers,
     /// The topic keeps the value that it had.
-    pub(in crate::domain) is_transient: bool,
+    pub(crate) is_transient: bool,
     /// So that the bytes are read once, however many views there are.
     value_digest: u64,
 }
 
 /// A value that some views have not been given yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::domain) struct Passing {
+pub(crate) struct Passing {
     /// The next view, or a number before it.
-    pub(in crate::domain) next: u64,
-    pub(in crate::domain) value: Arc<PassedValue>,
+    pub(crate) next: u64,
+    pub(crate) value: Arc<PassedValue>,
 }
 
 /// When a value is passed on: the first of all is the next. What reference topics publish of it comes before its other
 /// views, so that only few of its copies wait.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::domain) struct Turn {
+pub(crate) struct Turn {
     /// It rises with each value, and is the same for what reference topics publish of it.
-    pub(in crate::domain) number: u64,
+    pub(crate) number: u64,
     /// How many views are between the topic and one that clients write.
-    pub(in crate::domain) depth: Reverse<u8>,
-    pub(in crate::domain) topic: TopicPath,
+    pub(crate) depth: Reverse<u8>,
+    pub(crate) topic: TopicPath,
 }
 
 impl PassedValue {
     /// A value that was published by the command `at`.
-    pub(in crate::domain) fn new(
+    pub(crate) fn new(
         at: Index,
         value: Option<Bytes>,
         headers: Headers,
@@ -89,7 +89,7 @@ impl Passing {
 impl ViewTable {
     /// A value that its topic does not keep is to be passed to the views: in the turn of the one that it was made of, or
     /// as the last. If there is no room, the oldest values are left out: the newest reaches all views.
-    pub(in crate::domain::views) fn pass_on(
+    pub(in crate::views) fn pass_on(
         &mut self,
         topic: &TopicInfo,
         number: Option<u64>,
@@ -114,14 +114,14 @@ impl ViewTable {
 
     /// The next value and its next view. None also while its topic is to be passed to the views: its reference topics may
     /// not be there yet.
-    pub(in crate::domain::views) fn next_passing(&self) -> Option<(Turn, Passing)> {
+    pub(in crate::views) fn next_passing(&self) -> Option<(Turn, Passing)> {
         let (turn, passing) = self.passing.get_min()?;
         let is_postponed = self.is_postponed(&(turn.depth.0, turn.topic.clone()));
         (!is_postponed).then(|| (turn.clone(), passing.clone()))
     }
 
     /// Records which view is the next one that gets a value; none: all have it.
-    pub(in crate::domain::views) fn set_passing(&mut self, turn: &Turn, passing: Option<Passing>) {
+    pub(in crate::views) fn set_passing(&mut self, turn: &Turn, passing: Option<Passing>) {
         let former = match passing {
             Some(passing) => {
                 self.sum.add(passing.item(turn));
@@ -136,12 +136,12 @@ impl ViewTable {
         }
     }
 
-    pub(in crate::domain) fn passing(&self) -> impl Iterator<Item = (&Turn, &Passing)> {
+    pub(crate) fn passing(&self) -> impl Iterator<Item = (&Turn, &Passing)> {
         self.passing.iter()
     }
 
     /// Adds one of a snapshot; false if it comes twice, or there cannot be such a one.
-    pub(in crate::domain) fn restore_passing(&mut self, turn: &Turn, passing: Passing) -> bool {
+    pub(crate) fn restore_passing(&mut self, turn: &Turn, passing: Passing) -> bool {
         let is_old = turn.number <= self.newest_waiting && passing.next <= self.newest;
         if !is_old || self.passing.contains_key(turn) {
             return false;

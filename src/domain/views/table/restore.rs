@@ -5,24 +5,24 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::{Claim, Outputs, Progress, View, ViewDefinition, ViewTable};
-use crate::domain::security::revisions::VersionedStore;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::tree::TopicTree;
+use crate::security::revisions::VersionedStore;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::tree::TopicTree;
 
 impl ViewTable {
     /// The numbers of the newest view and of the newest waiting change.
-    pub(in crate::domain) fn newest(&self) -> (u64, u64) {
+    pub(crate) fn newest(&self) -> (u64, u64) {
         (self.newest, self.newest_waiting)
     }
 
     /// Sets the numbers of the newest view and of the newest waiting change, from a snapshot.
-    pub(in crate::domain) fn restore_newest(&mut self, newest: (u64, u64)) {
+    pub(crate) fn restore_newest(&mut self, newest: (u64, u64)) {
         (self.newest, self.newest_waiting) = newest;
     }
 
     /// A view of a snapshot, without its outputs; its rights follow. False if there is one of its number or name.
-    pub(in crate::domain) fn restore(
+    pub(crate) fn restore(
         &mut self,
         definition: ViewDefinition,
         progress: Progress,
@@ -39,7 +39,7 @@ impl ViewTable {
     }
 
     /// What a view of a snapshot has made of a source; false if there is no such view, or it comes twice.
-    pub(in crate::domain) fn restore_outputs(
+    pub(crate) fn restore_outputs(
         &mut self,
         number: u64,
         source: &TopicPath,
@@ -54,7 +54,7 @@ impl ViewTable {
     }
 
     /// Looks up the rights of views of a snapshot.
-    pub(in crate::domain) fn restore_rights(&mut self, security: &VersionedStore) {
+    pub(crate) fn restore_rights(&mut self, security: &VersionedStore) {
         self.rights_version = security.rights_version();
         let numbers: Vec<u64> = self.views.keys().copied().collect();
         for number in numbers {
@@ -66,7 +66,7 @@ impl ViewTable {
 
     /// The same views before they were applied to any topic.
     #[cfg(test)]
-    pub(in crate::domain) fn anew(&self) -> Self {
+    pub(crate) fn anew(&self) -> Self {
         let mut anew = Self { newest: self.newest, limits: self.limits, ..Self::default() };
         for view in self.iter() {
             let ViewDefinition { number, name, specification, principal, roles, put } =
@@ -85,7 +85,7 @@ impl ViewTable {
     }
 
     /// Checks what must hold between views and claims; gives the first thing that does not.
-    pub(in crate::domain) fn check(&self, topics: &TopicTree) -> Result<(), &'static str> {
+    pub(crate) fn check(&self, topics: &TopicTree) -> Result<(), &'static str> {
         let mut wanted = 0;
         for (number, view) in self.all() {
             let mut of_view = 0;

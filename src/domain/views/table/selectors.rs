@@ -5,10 +5,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::ViewLimits;
-use crate::domain::id::TopicId;
-use crate::domain::selector::Selector;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::TopicTree;
+use crate::id::TopicId;
+use crate::selector::Selector;
+use crate::topic::path::TopicPath;
+use crate::topic::tree::TopicTree;
 
 /// Estimated memory of compiled expressions whose comparison takes as long as that of a plain selector, in bytes.
 const COMPILED_PER_COMPARISON: usize = 256;
@@ -28,7 +28,7 @@ const LIST_BYTES: usize = 64;
 /// A topic takes 48 bytes. Topics with the same views share their list, of 8 bytes for each view. One that few selectors
 /// can select takes nothing, so a view of a million topics costs nothing here.
 #[derive(Debug, Clone, Default)]
-pub(in crate::domain::views) struct ViewSelectors {
+pub(in crate::views) struct ViewSelectors {
     /// By the number of the view, with the selector's place in `order`.
     selectors: OrdMap<u64, (u64, Selector)>,
     /// The views in the order in which they got their selectors.
@@ -76,7 +76,7 @@ struct Remembered {
 }
 
 /// With how many plain selectors a path could be compared instead of this one.
-pub(in crate::domain::views) fn comparisons(selector: &Selector) -> usize {
+pub(in crate::views) fn comparisons(selector: &Selector) -> usize {
     1 + selector.compiled_bytes() / COMPILED_PER_COMPARISON
 }
 
@@ -116,7 +116,7 @@ impl ViewSelectors {
     }
 
     /// How many comparisons it takes to find the views that select the topic at a path. Zero: there is none.
-    pub(in crate::domain::views) fn comparisons(&self, path: &TopicPath) -> usize {
+    pub(in crate::views) fn comparisons(&self, path: &TopicPath) -> usize {
         self.candidates(path.as_str()).map(|candidates| candidates.comparisons).sum()
     }
 
@@ -131,7 +131,7 @@ impl ViewSelectors {
 
     /// The views that select the topic at a path, from a number on and at most `limit`, in the order of precedence. None:
     /// there is no topic, and nothing is remembered.
-    pub(in crate::domain::views) fn selecting(
+    pub(in crate::views) fn selecting(
         &mut self,
         path: &TopicPath,
         topic: Option<TopicId>,
@@ -150,7 +150,7 @@ impl ViewSelectors {
     }
 
     /// All views that select the topic at a path, in the order of precedence.
-    pub(in crate::domain::views) fn compare(&self, path: &TopicPath) -> Vec<u64> {
+    pub(in crate::views) fn compare(&self, path: &TopicPath) -> Vec<u64> {
         let mut found: Vec<u64> = Vec::new();
         for candidates in self.candidates(path.as_str()) {
             found.extend(candidates.views.iter().filter(|view| self.selects(**view, path)));
@@ -208,7 +208,7 @@ impl ViewSelectors {
     }
 
     /// Forgets a topic that has been removed.
-    pub(in crate::domain::views) fn forget(&mut self, topic: TopicId) {
+    pub(in crate::views) fn forget(&mut self, topic: TopicId) {
         let Some(Remembered { views, .. }) = self.remembered.remove(&topic) else { return };
         match self.lists.get(&views).copied() {
             Some(topics) if topics > 1 => {
@@ -304,8 +304,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::domain::apply::fixture::path;
-    use crate::domain::command::samples::Choices;
+    use crate::apply::fixture::path;
+    use crate::command::samples::Choices;
 
     proptest! {
         /// Whatever is put, removed and remembered before.

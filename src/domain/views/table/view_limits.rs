@@ -1,22 +1,22 @@
 //! The limits of views that tests cannot reach in a short time, and so replace.
 
-use crate::domain::limits;
+use crate::limits;
 
 /// Not part of the state hash or of snapshots: every node has the default, whose constants say what
 /// each limit counts.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::domain::views) struct ViewLimits {
+pub(in crate::views) struct ViewLimits {
     pub(super) references_of_view: usize,
     pub(super) references: usize,
-    pub(in crate::domain::views) reference_bytes: usize,
+    pub(in crate::views) reference_bytes: usize,
     pub(super) waiting_bytes: usize,
     pub(super) backlog: usize,
-    pub(in crate::domain::views) command_work: usize,
+    pub(in crate::views) command_work: usize,
     pub(super) entry_work: usize,
     pub(super) remembered_bytes: usize,
     /// Comparisons that are made again for each change of a topic, since a search for their result
     /// takes as long.
-    pub(in crate::domain::views) few_comparisons: usize,
+    pub(in crate::views) few_comparisons: usize,
 }
 
 impl Default for ViewLimits {

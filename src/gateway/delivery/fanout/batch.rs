@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::domain::id::{Index, TopicId};
-use crate::domain::topic::info::TopicInfo;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::item::{ENCODINGS_MAX, Encoding, Item};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::replica::Block;
+use crate::delivery::item::{ENCODINGS_MAX, Encoding, Item};
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::id::{Index, TopicId};
+use quorate_domain::topic::info::TopicInfo;
+use quorate_replication::replica::Block;
+use quorate_runtime::entropy::HashMap;
 
 /// The items that one block holds for sessions of this node, in position order. They are encoded when
 /// the first session of a front takes them, once for each front.
@@ -219,12 +219,12 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::effect::{Effect, Event};
-    use crate::domain::id::Position;
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::info::TopicInfo;
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::{Specification, TopicType};
+    use quorate_domain::effect::{Effect, Event};
+    use quorate_domain::id::Position;
+    use quorate_domain::topic::headers::Headers;
+    use quorate_domain::topic::info::TopicInfo;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
 
     /// Two letters for each value.
     const LETTERS: Encoding = Encoding::new(1, |buffer, item| {

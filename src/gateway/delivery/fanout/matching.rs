@@ -10,11 +10,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::domain::id::TopicId;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::interest::Interest;
+use crate::delivery::interest::Interest;
+use quorate_domain::id::TopicId;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::entropy::HashMap;
 
 /// A group of sessions of equal interest; numbers rise and are not used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -201,10 +201,10 @@ impl Sets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::Index;
-    use crate::domain::selector::{Selections, Selector};
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::gateway::delivery::interest::Listener;
+    use crate::delivery::interest::Listener;
+    use quorate_domain::id::Index;
+    use quorate_domain::selector::{Selections, Selector};
+    use quorate_domain::topic::specification::{Specification, TopicType};
 
     fn selections(entries: &[(bool, &str)]) -> Arc<Selections> {
         let mut selections = Selections::default();

@@ -7,10 +7,10 @@
 
 pub mod batch;
 pub mod matching;
-pub(in crate::gateway) mod of_worker;
+pub(crate) mod of_worker;
 pub mod outbox;
 pub mod session_queue;
-pub(in crate::gateway) mod task;
+pub(crate) mod task;
 mod wanted_items;
 
 use std::collections::BTreeMap;
@@ -20,15 +20,15 @@ use self::batch::{Base, Batch, BlockItems};
 use self::matching::{GroupId, SubscriberIndex};
 use self::outbox::Outbox;
 use self::session_queue::{Pushed, ReadOrder};
-use crate::domain::effect::{ChangedSession, Effect};
-use crate::domain::id::{Position, SessionId, TopicId};
-use crate::domain::topic::info::TopicInfo;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::journal_cursor::revocation::Concerned;
-use crate::protocol::value_delta::VALUE_BYTES_MIN;
-use crate::replica::Block;
-use crate::telemetry::{event, metrics};
+use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::revocation::Concerned;
+use quorate_domain::effect::{ChangedSession, Effect};
+use quorate_domain::id::{Position, SessionId, TopicId};
+use quorate_domain::topic::info::TopicInfo;
+use quorate_protocol::value_delta::VALUE_BYTES_MIN;
+use quorate_replication::replica::Block;
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Groups without members that are kept, since their sessions are likely to return.
 const EMPTY_GROUPS_MAX: usize = 256;
@@ -362,19 +362,19 @@ fn place_key(outbox: &Arc<Outbox>) -> (SessionId, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::effect::Event;
-    use crate::domain::id::Index;
-    use crate::domain::limits::{LISTENERS_MAX, PATH_BYTES_MAX};
-    use crate::domain::selector::{Selections, Selector};
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::gateway::delivery::fanout::batch::BlockItem;
-    use crate::gateway::delivery::fanout::session_queue::{
+    use crate::delivery::fanout::batch::BlockItem;
+    use crate::delivery::fanout::session_queue::{
         Next, QUEUE_EVENTS_MAX, QUEUE_MARK_BYTES_MAX, SessionQueue,
     };
-    use crate::gateway::delivery::interest::Listener;
-    use crate::gateway::delivery::item::Encoding;
-    use crate::gateway::delivery::write_buffer::WriteBuffer;
+    use crate::delivery::interest::Listener;
+    use crate::delivery::item::Encoding;
+    use crate::delivery::write_buffer::WriteBuffer;
+    use quorate_domain::effect::Event;
+    use quorate_domain::id::Index;
+    use quorate_domain::limits::{LISTENERS_MAX, PATH_BYTES_MAX};
+    use quorate_domain::selector::{Selections, Selector};
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
 
     const NOTHING: Encoding = Encoding::new(1, |_, _| {});
 

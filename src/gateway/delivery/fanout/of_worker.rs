@@ -10,7 +10,7 @@ use super::{Fanout, Joined};
 
 /// The fan-out of one log to the sessions of one worker. Only that worker's tasks take its lock, so none waits for it.
 #[derive(Debug)]
-pub(in crate::gateway) struct WorkerFanout {
+pub(crate) struct WorkerFanout {
     fanout: Mutex<Fanout>,
     /// Wakes the task of a fan-out that was paused.
     resumed: Notify,
@@ -18,23 +18,18 @@ pub(in crate::gateway) struct WorkerFanout {
 
 impl WorkerFanout {
     /// A fan-out that begins after `entry`.
-    pub(in crate::gateway) fn new(entry: u64) -> Self {
+    pub(crate) fn new(entry: u64) -> Self {
         Self { fanout: Mutex::new(Fanout::new(entry)), resumed: Notify::new() }
     }
 
     /// The fan-out; for a moment only, and before any queue.
-    pub(in crate::gateway) fn lock(&self) -> MutexGuard<'_, Fanout> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Fanout> {
         // A panic in a task ends the node: an inconsistent fan-out is not used.
         self.fanout.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// As [`Fanout::join`]; wakes the task if the fan-out was paused.
-    pub(in crate::gateway) fn join(
-        &self,
-        outbox: &Arc<Outbox>,
-        order: &ReadOrder,
-        entry: u64,
-    ) -> Joined {
+    pub(crate) fn join(&self, outbox: &Arc<Outbox>, order: &ReadOrder, entry: u64) -> Joined {
         let mut fanout = self.lock();
         let was_paused = fanout.is_paused;
         let joined = fanout.join(outbox, order, entry);

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::domain::id::SessionId;
-use crate::gateway::delivery::fanout::session_queue::SessionQueue;
+use crate::delivery::fanout::session_queue::SessionQueue;
+use quorate_domain::id::SessionId;
 
 /// One session's queue, its lock and the wake-up of its event source.
 ///

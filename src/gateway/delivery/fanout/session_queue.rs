@@ -14,13 +14,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::session::delivery_settings::{DeliverySettings, SessionConflation};
-use crate::entropy::HashMap;
-use crate::gateway::delivery::fanout::batch::Batch;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::interest_transition::InterestTransition;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
+use crate::delivery::fanout::batch::Batch;
+use crate::delivery::interest::Interest;
+use crate::delivery::interest_transition::InterestTransition;
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::id::{Index, Position, TopicId};
+use quorate_domain::session::delivery_settings::{DeliverySettings, SessionConflation};
+use quorate_runtime::entropy::HashMap;
 
 /// Events that wait for a live session; with one more it has to catch up.
 pub const QUEUE_EVENTS_MAX: usize = 4_096;
@@ -150,7 +150,7 @@ impl SessionQueue {
 
     /// The same with another bound.
     #[must_use]
-    pub(in crate::gateway) fn bounded(self, events_max: usize) -> Self {
+    pub(crate) fn bounded(self, events_max: usize) -> Self {
         Self { events_max, ..self }
     }
 
@@ -440,7 +440,7 @@ impl SessionQueue {
 
     /// Separate changes of interest that are ahead.
     #[must_use]
-    pub(in crate::gateway) fn transitions_ahead(&self) -> usize {
+    pub(crate) fn transitions_ahead(&self) -> usize {
         self.switches.len()
     }
 

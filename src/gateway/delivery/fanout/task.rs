@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use super::Changes;
-use crate::domain::id::Position;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::log::Log;
-use crate::replica::Read;
-use crate::supervisor::StopSignal;
+use crate::context::GatewayContext;
+use crate::log::Log;
+use quorate_domain::id::Position;
+use quorate_replication::replica::Read;
+use quorate_runtime::supervisor::StopSignal;
 
 /// Blocks fanned out before other tasks of the thread run.
 const BLOCKS_PER_TURN: usize = 64;
 
 /// Runs until `stop`.
-pub(in crate::gateway) async fn run(
+pub(crate) async fn run(
     context: Arc<GatewayContext>,
     log: Log,
     worker: usize,

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::domain::effect::{Effect, Event};
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::specification::Conflation;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::fanout::batch::{BatchDraft, BlockItem};
-use crate::gateway::delivery::fanout::matching::GroupId;
-use crate::gateway::delivery::fanout::{Changes, Fanout};
-use crate::gateway::delivery::item::{notified_listeners, topic_of};
-use crate::replica::Block;
+use crate::delivery::fanout::batch::{BatchDraft, BlockItem};
+use crate::delivery::fanout::matching::GroupId;
+use crate::delivery::fanout::{Changes, Fanout};
+use crate::delivery::item::{notified_listeners, topic_of};
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::specification::Conflation;
+use quorate_replication::replica::Block;
+use quorate_runtime::entropy::HashMap;
 
 /// Estimated bytes of the notifications of one block, which are kept encoded while a session has not taken it. Sessions
 /// with listeners for which there is no room read the block from the journal.

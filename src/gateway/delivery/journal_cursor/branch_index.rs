@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::domain::effect::Effect;
-use crate::domain::id::Position;
-use crate::entropy::HashMap;
-use crate::replica::{Block, Journal, Read};
-use crate::replication::Replication;
-use crate::supervisor::Supervisor;
+use quorate_domain::effect::Effect;
+use quorate_domain::id::Position;
+use quorate_replication::Replication;
+use quorate_replication::replica::{Block, Journal, Read};
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Branches that are remembered, in 21 MB. At the limit the older half is forgotten.
 const INDEXED_BRANCHES_MAX: usize = 400_000;
@@ -25,7 +25,7 @@ const EVENTS_PER_STEP: usize = 1_024;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
-pub(in crate::gateway) struct BranchIndex {
+pub(crate) struct BranchIndex {
     journal: Journal,
     indexed: Mutex<Indexed>,
 }
@@ -43,10 +43,7 @@ struct Indexed {
 
 impl BranchIndex {
     /// Begins with the events in memory, and follows the journal until the group stops.
-    pub(in crate::gateway) fn start(
-        replication: &Replication,
-        supervisor: &Supervisor,
-    ) -> Arc<Self> {
+    pub(crate) fn start(replication: &Replication, supervisor: &Supervisor) -> Arc<Self> {
         let index =
             Arc::new(Self { journal: replication.journal().clone(), indexed: Mutex::default() });
         let followed = Arc::clone(&index);
@@ -94,7 +91,7 @@ impl BranchIndex {
     }
 
     /// A later position up to which no value follows `after` in these branches, if one is known.
-    pub(in crate::gateway) fn quiet_until<'a>(
+    pub(crate) fn quiet_until<'a>(
         &self,
         branches: impl Iterator<Item = &'a str>,
         after: Position,
@@ -170,7 +167,7 @@ impl Indexed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::Index;
+    use quorate_domain::id::Index;
 
     fn quiet(indexed: &Indexed, branches: &[&str], after: u64) -> Option<u64> {
         let until = indexed.quiet_until(branches.iter().copied(), Position::end_of_entry(after));

@@ -1,12 +1,12 @@
 //! Conflation: whether a session that catches up is sent a value, by the policies of the session and of the topic.
 
 use super::UNSUBSCRIBED_TOPICS_MAX;
-use crate::domain::effect::Event;
-use crate::domain::machine::Machine;
-use crate::domain::session::delivery_settings::SessionConflation;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::specification::Conflation;
-use crate::gateway::delivery::fanout::session_queue::ReadOrder;
+use crate::delivery::fanout::session_queue::ReadOrder;
+use quorate_domain::effect::Event;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::delivery_settings::SessionConflation;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::specification::Conflation;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Conflated {

@@ -1,38 +1,38 @@
 //! Filters blocks of the journal for a session that catches up: its interest, without values that a newer
 //! one follows where the topic's conflation policy allows that.
 
-pub(in crate::gateway) mod branch_index;
+pub(crate) mod branch_index;
 mod conflation;
-pub(in crate::gateway) mod past_edits;
-pub(in crate::gateway) mod revocation;
+pub mod past_edits;
+pub(crate) mod revocation;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::{Position, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::topic::info::TopicInfo;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::fanout::session_queue::ReadOrder;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::item::{Item, notified_listeners, topic_of};
-use crate::gateway::delivery::journal_cursor::conflation::{Conflated, conflate};
-use crate::gateway::delivery::journal_cursor::past_edits::PastEdits;
-use crate::gateway::delivery::journal_cursor::revocation::Revocation;
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::protocol::delivery::UnsubscribeReason;
-use crate::replica::Block;
+use crate::delivery::fanout::session_queue::ReadOrder;
+use crate::delivery::interest::Interest;
+use crate::delivery::item::{Item, notified_listeners, topic_of};
+use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
+use crate::delivery::journal_cursor::past_edits::PastEdits;
+use crate::delivery::journal_cursor::revocation::Revocation;
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Position, TopicId};
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_protocol::delivery::UnsubscribeReason;
+use quorate_replication::replica::Block;
+use quorate_runtime::entropy::HashMap;
 
 /// Topics for which a reader remembers whether the session wants them.
 const REMEMBERED_TOPICS_MAX: usize = 65_536;
 /// Topics that a session is unsubscribed from since it is too slow for them, and that it has not selected again. Of
 /// further ones it receives the newest value.
-pub(in crate::gateway) const UNSUBSCRIBED_TOPICS_MAX: usize = 65_536;
+pub(crate) const UNSUBSCRIBED_TOPICS_MAX: usize = 65_536;
 
 /// One session's reader.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct JournalCursor {
+pub(crate) struct JournalCursor {
     wanted: HashMap<TopicId, bool>,
     /// The interest that `wanted` is about.
     interest: Arc<Interest>,
@@ -46,27 +46,27 @@ pub(in crate::gateway) struct JournalCursor {
 
 /// How far one read has come.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct Progress {
+pub(crate) struct Progress {
     /// Everything up to here is in the buffer or not wanted.
-    pub(in crate::gateway) to: Position,
+    pub(crate) to: Position,
     /// Values that were left out.
-    pub(in crate::gateway) skipped: u64,
+    pub(crate) skipped: u64,
     /// Topics that the session is unsubscribed from since it is too slow for them.
-    pub(in crate::gateway) unsubscribed: BTreeSet<TopicId>,
+    pub(crate) unsubscribed: BTreeSet<TopicId>,
     /// The next event may have revoked access, and the session has not queued its change of interest.
-    pub(in crate::gateway) awaits_change: bool,
+    pub(crate) awaits_change: bool,
 }
 
 impl JournalCursor {
     /// A reader for a session that starts in the past: until `position` it announces a topic that
     /// is gone by now before its first event, since no bulk stream can.
     #[must_use]
-    pub(in crate::gateway) fn replaying_until(position: Position) -> Self {
+    pub(crate) fn replaying_until(position: Position) -> Self {
         Self { announce_until: Some(position), ..Self::default() }
     }
 
     /// The session is live: its memory is released.
-    pub(in crate::gateway) fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         self.wanted = HashMap::default();
         self.interest = Arc::default();
         self.past = PastEdits::default();
@@ -74,7 +74,7 @@ impl JournalCursor {
 
     /// Carries out an order on `blocks`, which follow its position without a gap, until the buffer is
     /// full. `view` has applied at least the last block.
-    pub(in crate::gateway) fn read(
+    pub(crate) fn read(
         &mut self,
         order: &ReadOrder,
         blocks: &[Arc<Block>],

@@ -6,15 +6,15 @@
 
 use std::sync::Arc;
 
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::security::disclosure::may_read_edited;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::topic::info::TopicInfo;
-use crate::entropy::HashMap;
-use crate::gateway::delivery::interest::Interest;
-use crate::replica::{Block, JournalReader, Read};
+use crate::delivery::interest::Interest;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Index, Position, TopicId};
+use quorate_domain::security::disclosure::may_read_edited;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_replication::replica::{Block, JournalReader, Read};
+use quorate_runtime::entropy::HashMap;
 
 /// Edited events that are remembered for one session. If there are more, it receives no past events of time series.
 const EDITED_MAX: usize = 65_536;
@@ -23,7 +23,7 @@ const BLOCKS_PER_READ: usize = 256;
 
 /// What one session may receive of the past.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct PastEdits {
+pub struct PastEdits {
     /// The command that opened the session: events before it are past.
     opened: Index,
     rights: Arc<Rights>,
@@ -53,18 +53,18 @@ struct SeriesEvent {
 impl PastEdits {
     /// For a session that was opened by this command.
     #[must_use]
-    pub(in crate::gateway) fn before(opened: Index) -> Self {
+    pub fn before(opened: Index) -> Self {
         Self { opened, ..Self::default() }
     }
 
     /// Whether events after a position are past.
     #[must_use]
-    pub(in crate::gateway) fn concern(&self, after: Position) -> bool {
+    pub(crate) fn concern(&self, after: Position) -> bool {
         after.index < self.opened
     }
 
     /// Prepares for these blocks, whose events the session receives from `after` on, with these rights.
-    pub(in crate::gateway) async fn prepare(
+    pub async fn prepare(
         &mut self,
         after: Position,
         blocks: &[Arc<Block>],
@@ -85,12 +85,7 @@ impl PastEdits {
 
     /// Whether an event is left out for a session of this interest.
     #[must_use]
-    pub(in crate::gateway) fn hide(
-        &self,
-        event: &Event,
-        topic: &TopicInfo,
-        interest: &Interest,
-    ) -> bool {
+    pub fn hide(&self, event: &Event, topic: &TopicInfo, interest: &Interest) -> bool {
         if !self.is_past(event) {
             return false;
         }
@@ -157,9 +152,9 @@ impl SeriesEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::path::TopicPath;
-    use crate::domain::topic::specification::{Specification, TopicType};
+    use quorate_domain::topic::headers::Headers;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
 
     fn event(entry: u64, sequence: u64, original: Option<u64>) -> Event {
         let series = Specification::new(TopicType::String, [("TIME_SERIES", "true")]).unwrap();

@@ -5,22 +5,22 @@
 //! passes such an event only if it knows what the session may see afterwards: the newest state shows no difference, or
 //! the change of interest is queued. Until that change it withholds the topics that the change takes away.
 
-use crate::domain::effect::{Effect, Event, SessionChange};
-use crate::domain::id::{Index, SessionId};
-use crate::domain::topic::info::TopicInfo;
-use crate::gateway::delivery::fanout::session_queue::ReadOrder;
-use crate::gateway::delivery::interest::Interest;
+use crate::delivery::fanout::session_queue::ReadOrder;
+use crate::delivery::interest::Interest;
+use quorate_domain::effect::{Effect, Event, SessionChange};
+use quorate_domain::id::{Index, SessionId};
+use quorate_domain::topic::info::TopicInfo;
 
 /// The sessions whose access an event may change: their permissions, their trees, or that they are open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) enum Concerned {
+pub(crate) enum Concerned {
     All,
     One(SessionId),
 }
 
 impl Concerned {
     /// `None` for an event that changes nobody's access.
-    pub(in crate::gateway) fn by(effect: &Effect) -> Option<Self> {
+    pub(crate) fn by(effect: &Effect) -> Option<Self> {
         match effect {
             Effect::Configuration | Effect::BranchMappings { .. } => Some(Self::All),
             Effect::Session(changed) => match changed.change {
@@ -42,7 +42,7 @@ impl Concerned {
 
 /// What one session's reader knows of a change of the session's access.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct Revocation {
+pub(crate) struct Revocation {
     /// The session, while its access ahead differs from that at the cursor.
     pending: Option<SessionId>,
     /// The first command before the next change of interest that may have revoked access.
@@ -51,17 +51,12 @@ pub(in crate::gateway) struct Revocation {
 
 impl Revocation {
     /// To be called before each read. `ahead`: the interest after the next change of it, or else in the newest state.
-    pub(in crate::gateway) fn prepare(
-        &mut self,
-        session: SessionId,
-        order: &ReadOrder,
-        ahead: &Interest,
-    ) {
+    pub(crate) fn prepare(&mut self, session: SessionId, order: &ReadOrder, ahead: &Interest) {
         self.pending = (!order.interest.has_access_of(ahead)).then_some(session);
     }
 
     /// Whether the access ahead differs.
-    pub(in crate::gateway) fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
 
@@ -94,7 +89,7 @@ impl Revocation {
     }
 
     /// The reader has reached a change of interest. Gives the command after which events were withheld.
-    pub(in crate::gateway) fn end(&mut self) -> Option<Index> {
+    pub(crate) fn end(&mut self) -> Option<Index> {
         std::mem::take(self).since
     }
 }

@@ -7,21 +7,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::clock::milliseconds;
-use crate::domain::id::SessionId;
-use crate::domain::limits::CALL_PROPERTIES_BYTES_MAX;
-use crate::domain::machine::Machine;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::session::filter::{Filtered as _, FilteredSession};
-use crate::domain::session::handlers::HandlerKind;
-use crate::domain::session::record::Session;
-use crate::domain::session::state::SessionState;
-use crate::gateway::context::{GatewayContext, REQUEST_TIMEOUT_MAX};
-use crate::gateway::session::credentials::rights_cache::RightsCache;
-use crate::protocol::read::requests::{CallAnswer, CallOutcome, ForwardedCall, SessionCall};
-use crate::replication::{CallPurpose, PeerFault};
+use crate::context::{GatewayContext, REQUEST_TIMEOUT_MAX};
 use crate::routing::Candidate;
+use crate::session::credentials::rights_cache::RightsCache;
+use quorate_domain::id::SessionId;
+use quorate_domain::limits::CALL_PROPERTIES_BYTES_MAX;
+use quorate_domain::machine::Machine;
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::permission::{GlobalPermission, PathPermission};
+use quorate_domain::session::filter::{Filtered as _, FilteredSession};
+use quorate_domain::session::handlers::HandlerKind;
+use quorate_domain::session::record::Session;
+use quorate_domain::session::state::SessionState;
+use quorate_protocol::read::requests::{CallAnswer, CallOutcome, ForwardedCall, SessionCall};
+use quorate_replication::{CallPurpose, PeerFault};
+use quorate_runtime::clock::milliseconds;
 
 /// How often a node that waits for a client of another one looks whether that client is still connected there.
 const CONNECTED_INTERVAL: Duration = Duration::from_millis(100);
@@ -146,7 +146,7 @@ pub(super) fn check_sender(
 }
 
 /// Whether a session may receive a call in this state, and its sender may send it.
-pub(in crate::gateway) fn is_permitted(
+pub(crate) fn is_permitted(
     known: &RightsCache,
     view: &Machine,
     session: SessionId,
@@ -316,7 +316,7 @@ async fn call_here(
 }
 
 /// Lets the other members call clients that are connected here.
-pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
+pub(crate) fn serve_members(context: &Arc<GatewayContext>) {
     // The context holds what holds this.
     let gateway = Arc::downgrade(context);
     context.replication.calls().handle(CallPurpose::Call, move |question| {
@@ -342,11 +342,11 @@ async fn answer(context: &GatewayContext, question: &Bytes) -> Option<CallOutcom
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{Command, OpenSession};
-    use crate::domain::id::{NodeId, Origin};
-    use crate::protocol::read::requests::{MissingTopics, RequestCall};
-    use crate::protocol::topic::WireValue;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{Command, OpenSession};
+    use quorate_domain::id::{NodeId, Origin};
+    use quorate_protocol::read::requests::{MissingTopics, RequestCall};
+    use quorate_protocol::topic::WireValue;
 
     #[test]
     fn a_call_needs_the_present_rights_of_both_sides() {

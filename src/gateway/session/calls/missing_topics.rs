@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::deliver::{Handled, PathCall, to_handler};
-use crate::domain::id::SessionId;
-use crate::domain::machine::Machine;
-use crate::domain::selector::Selector;
-use crate::domain::session::filter::FilteredSession;
-use crate::domain::session::handlers::HandlerKind;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::topic_walk::TopicWalk;
-use crate::protocol::read::requests::{MissingTopics, SessionCall};
+use crate::context::GatewayContext;
+use crate::delivery::topic_walk::TopicWalk;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
+use quorate_domain::selector::Selector;
+use quorate_domain::session::filter::FilteredSession;
+use quorate_domain::session::handlers::HandlerKind;
+use quorate_protocol::read::requests::{MissingTopics, SessionCall};
 
 /// How long the handlers may take to receive all notifications of a selection.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,11 +27,7 @@ fn are_handled(context: &GatewayContext) -> bool {
 
 /// Sessions have subscribed to topics. If these are missing, who handles that is notified for each session. Selections
 /// over the node's limit are left out: clients may select more than handlers take.
-pub(in crate::gateway) fn selected(
-    context: &Arc<GatewayContext>,
-    sessions: Vec<SessionId>,
-    selector: &str,
-) {
+pub(crate) fn selected(context: &Arc<GatewayContext>, sessions: Vec<SessionId>, selector: &str) {
     if !are_handled(context) {
         return;
     }

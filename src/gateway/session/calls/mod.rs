@@ -1,7 +1,7 @@
 //! What nodes ask of clients, wherever those are connected: to decide on credentials, to answer requests, to take
 //! notifications.
 
-pub(in crate::gateway) mod deliver;
-pub(in crate::gateway) mod missing_topics;
-pub(in crate::gateway) mod pending;
-pub(in crate::gateway) mod requests;
+pub(crate) mod deliver;
+pub(crate) mod missing_topics;
+pub(crate) mod pending;
+pub(crate) mod requests;

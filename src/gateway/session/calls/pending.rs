@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 
-use crate::domain::id::SessionId;
+use quorate_domain::id::SessionId;
 
 /// Calls that wait for one client under one name. Those of a handler's credentials wait outside for room; requests are
 /// refused.
@@ -17,7 +17,7 @@ type Mailbox = (SessionId, String);
 
 /// Questions `Q` that wait for answers `A`, by mailbox.
 #[derive(Debug)]
-pub(in crate::gateway) struct PendingCalls<Q, A> {
+pub(crate) struct PendingCalls<Q, A> {
     mailboxes: Mutex<BTreeMap<Mailbox, VecDeque<Pending<Q, A>>>>,
     /// Notified when a question has come.
     arrived: Notify,
@@ -33,14 +33,14 @@ struct Pending<Q, A> {
 
 /// The client's connection has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) struct Unanswered {
+pub(crate) struct Unanswered {
     /// The client may have received the question.
-    pub(in crate::gateway) was_taken: bool,
+    pub(crate) was_taken: bool,
 }
 
 /// A question that waits. Its place is free again when this is dropped.
 #[derive(Debug)]
-pub(in crate::gateway) struct Asked<'a, Q, A> {
+pub(crate) struct Asked<'a, Q, A> {
     pending: &'a PendingCalls<Q, A>,
     mailbox: Mailbox,
     id: u64,
@@ -49,7 +49,7 @@ pub(in crate::gateway) struct Asked<'a, Q, A> {
 
 impl<Q, A> Asked<'_, Q, A> {
     /// Waits for the answer. Takes as long as the client does.
-    pub(in crate::gateway) async fn answer(mut self) -> Result<A, Unanswered> {
+    pub(crate) async fn answer(mut self) -> Result<A, Unanswered> {
         // The sender is only dropped with the whole table.
         (&mut self.answer).await.unwrap_or(Err(Unanswered { was_taken: true }))
     }
@@ -70,7 +70,7 @@ impl<Q, A> Default for PendingCalls<Q, A> {
 
 impl<Q, A> PendingCalls<Q, A> {
     /// Puts a question into a mailbox. None: too many wait there.
-    pub(in crate::gateway) fn ask(
+    pub(crate) fn ask(
         &self,
         session: SessionId,
         name: &str,
@@ -92,25 +92,19 @@ impl<Q, A> PendingCalls<Q, A> {
     }
 
     /// The oldest question that the client has not received yet.
-    pub(in crate::gateway) fn next(&self, session: SessionId, name: &str) -> Option<(u64, Q)> {
+    pub(crate) fn next(&self, session: SessionId, name: &str) -> Option<(u64, Q)> {
         let mut mailboxes = self.lock();
         let waiting = mailboxes.get_mut(&(session, name.to_owned()))?;
         waiting.iter_mut().find_map(|pending| Some((pending.id, pending.question.take()?)))
     }
 
     /// Completes when a question comes after this call.
-    pub(in crate::gateway) fn arrived(&self) -> Notified<'_> {
+    pub(crate) fn arrived(&self) -> Notified<'_> {
         self.arrived.notified()
     }
 
     /// Passes an answer on; false if nobody waits for it any more.
-    pub(in crate::gateway) fn answer(
-        &self,
-        session: SessionId,
-        name: &str,
-        id: u64,
-        answer: A,
-    ) -> bool {
+    pub(crate) fn answer(&self, session: SessionId, name: &str, id: u64, answer: A) -> bool {
         let mailbox = (session, name.to_owned());
         let was_taken = self.lock().get(&mailbox).is_some_and(|waiting| {
             waiting.iter().any(|pending| pending.id == id && pending.question.is_none())
@@ -121,7 +115,7 @@ impl<Q, A> PendingCalls<Q, A> {
     }
 
     /// The client does not receive a question after all, though it was taken for it.
-    pub(in crate::gateway) fn withhold(&self, session: SessionId, name: &str, id: u64) {
+    pub(crate) fn withhold(&self, session: SessionId, name: &str, id: u64) {
         if let Some(pending) = self.remove(&(session, name.to_owned()), id) {
             // Who has asked may have stopped waiting.
             let _ = pending.answer.send(Err(Unanswered { was_taken: false }));
@@ -129,7 +123,7 @@ impl<Q, A> PendingCalls<Q, A> {
     }
 
     /// The client's connection has ended: nothing in this mailbox will be answered.
-    pub(in crate::gateway) fn end(&self, session: SessionId, name: &str) {
+    pub(crate) fn end(&self, session: SessionId, name: &str) {
         let waiting = self.lock().remove(&(session, name.to_owned()));
         for Pending { question, answer, .. } in waiting.into_iter().flatten() {
             // Who has asked may have stopped waiting.

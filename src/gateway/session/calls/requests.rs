@@ -6,23 +6,23 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::deliver::{Handled, PathCall, check_sender, to_handler, to_session};
-use crate::domain::id::SessionId;
-use crate::domain::limits::RECIPIENTS_MAX;
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::session::filter::{FilteredSession, SessionFilter};
-use crate::domain::session::handlers::HandlerKind;
-use crate::domain::session::record::Session;
-use crate::domain::session::state::SessionState;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::refusal::RETRY_MS;
-use crate::gateway::session::request::reads::{Reader, refused};
-use crate::gateway::session::request::translate::{self, InvalidRequest};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::protocol::read::requests::{
+use crate::context::GatewayContext;
+use crate::session::refusal::RETRY_MS;
+use crate::session::request::reads::{Reader, refused};
+use crate::session::request::translate::{self, InvalidRequest};
+use quorate_domain::id::SessionId;
+use quorate_domain::limits::RECIPIENTS_MAX;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::session::filter::{FilteredSession, SessionFilter};
+use quorate_domain::session::handlers::HandlerKind;
+use quorate_domain::session::record::Session;
+use quorate_domain::session::state::SessionState;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::requests::{
     CallAnswer, CallOutcome, Recipients, RecipientsQuery, RequestCall, SendRequest, SessionCall,
 };
 
@@ -35,7 +35,7 @@ const REASON_LETTERS_MAX: usize = 1_024;
 
 /// Sends a request and waits for its answer, at most for `patience`. A refusal with a time for a retry means that nobody
 /// has received it.
-pub(in crate::gateway) async fn send(
+pub(crate) async fn send(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     asked: &SendRequest,
@@ -168,7 +168,7 @@ fn response(answer: CallAnswer) -> Result<Answer, Answer> {
 }
 
 /// An answer as its sender may receive it: a value that is none of its type is no answer.
-pub(in crate::gateway) fn checked(answer: CallAnswer) -> CallAnswer {
+pub(crate) fn checked(answer: CallAnswer) -> CallAnswer {
     let CallAnswer::Value(value) = answer else { return answer };
     match translate::typed_value(value.clone()) {
         Ok(_) => CallAnswer::Value(value),
@@ -179,7 +179,7 @@ pub(in crate::gateway) fn checked(answer: CallAnswer) -> CallAnswer {
 }
 
 /// All connected sessions that a filter selects, evaluated in a separate thread.
-pub(in crate::gateway) async fn recipients(
+pub(crate) async fn recipients(
     context: &Arc<GatewayContext>,
     query: &RecipientsQuery,
     view: Machine,
@@ -213,10 +213,10 @@ fn connected(view: &Machine, filter: &SessionFilter, max: usize) -> Option<Vec<S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{Command, DetachSession, OpenSession};
-    use crate::domain::id::{NodeId, Origin};
-    use crate::protocol::topic::WireValue;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{Command, DetachSession, OpenSession};
+    use quorate_domain::id::{NodeId, Origin};
+    use quorate_protocol::topic::WireValue;
 
     #[test]
     fn a_filter_selects_a_bounded_number_of_sessions() {

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::security::script::AnonymousPolicy;
-use crate::domain::security::store::{SYSTEM_HANDLER, SecurityStore};
-use crate::domain::session::filter::{Filtered, roles_property};
-use crate::domain::session::profile::{EXPIRY_TIME, normalized};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::credentials::control_handler;
-use crate::gateway::session::credentials::password::Verdict;
-use crate::gateway::session::credentials::secret::{Secret, hexadecimal};
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
-use crate::telemetry::{event, metrics};
+use crate::context::GatewayContext;
+use crate::session::credentials::control_handler;
+use crate::session::credentials::password::Verdict;
+use crate::session::credentials::secret::{Secret, hexadecimal};
+use crate::session::open::ClientAddress;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::security::script::AnonymousPolicy;
+use quorate_domain::security::store::{SYSTEM_HANDLER, SecurityStore};
+use quorate_domain::session::filter::{Filtered, roles_property};
+use quorate_domain::session::profile::{EXPIRY_TIME, normalized};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Shortest delay of the answer to a wrong password.
 const WRONG_CREDENTIALS_DELAY: Duration = Duration::from_millis(200);
@@ -29,13 +29,13 @@ const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
 
 /// Who a client is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct Authenticated {
+pub struct Authenticated {
     /// Empty is anonymous.
-    pub(in crate::gateway) principal: String,
+    pub principal: String,
     /// The roles of its session, sorted.
-    pub(in crate::gateway) roles: Vec<String>,
+    pub roles: Vec<String>,
     /// Properties of its session, in place of those that the client has chosen.
-    pub(in crate::gateway) properties: BTreeMap<String, String>,
+    pub properties: BTreeMap<String, String>,
 }
 
 /// As a session that it would open now, without properties of its choice.
@@ -64,7 +64,7 @@ struct Attempt<'a> {
 }
 
 /// Who a client with these credentials is, as this node's own state and the handlers know it.
-pub(in crate::gateway) async fn authenticate(
+pub async fn authenticate(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     credentials: &Credentials,
@@ -204,7 +204,7 @@ impl Attempt<'_> {
             return Err(too_often(wait));
         }
         Ok(ShownCredentials {
-            id: crate::entropy::number()
+            id: quorate_runtime::entropy::number()
                 .map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?,
             principal: self.principal.to_owned(),
             password: self.password.map(str::to_owned),

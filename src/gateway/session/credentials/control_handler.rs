@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::clock::milliseconds;
-use crate::domain::id::{Index, NodeId, SessionId};
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::session::locks::AUTHENTICATOR;
-use crate::domain::session::state::SessionState;
-use crate::gateway::context::GatewayContext;
-use crate::protocol::read::authentication::{CredentialsVerdict, HandlerCall, ShownCredentials};
-use crate::replication::CallPurpose;
+use crate::context::GatewayContext;
+use quorate_domain::id::{Index, NodeId, SessionId};
+use quorate_domain::security::permission::GlobalPermission;
+use quorate_domain::session::locks::AUTHENTICATOR;
+use quorate_domain::session::state::SessionState;
+use quorate_protocol::read::authentication::{CredentialsVerdict, HandlerCall, ShownCredentials};
+use quorate_replication::CallPurpose;
+use quorate_runtime::clock::milliseconds;
 
 /// How often a node that waits for a handler looks whether another session has taken its place.
 const HOLDER_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,7 +29,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(5);
 struct Holder {
     session: SessionId,
     host: NodeId,
-    /// Since when, see [`Lock::sequence`](crate::domain::session::locks::Lock::sequence).
+    /// Since when, see [`Lock::sequence`](quorate_domain::session::locks::Lock::sequence).
     sequence: Index,
 }
 
@@ -124,7 +124,7 @@ async fn decide(
 }
 
 /// Lets the other members ask handlers that are connected here.
-pub(in crate::gateway) fn serve_members(context: &Arc<GatewayContext>) {
+pub(crate) fn serve_members(context: &Arc<GatewayContext>) {
     // The context holds what holds this.
     let gateway = Arc::downgrade(context);
     context.replication.calls().handle(CallPurpose::Authenticate, move |question| {

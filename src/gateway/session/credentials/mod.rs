@@ -1,11 +1,11 @@
 //! Who a client is: passwords, authentication handlers, and the secrets that resume sessions.
 
-pub(in crate::gateway) mod authenticate;
-pub(in crate::gateway) mod control_handler;
-pub(in crate::gateway) mod password;
-pub(in crate::gateway) mod refusal_audit;
-pub(in crate::gateway) mod rights_cache;
-pub(in crate::gateway) mod secret;
+pub mod authenticate;
+pub(crate) mod control_handler;
+pub(crate) mod password;
+pub(crate) mod refusal_audit;
+pub mod rights_cache;
+pub mod secret;
 
 pub use secret::NoEntropy;
 mod password_throttle;

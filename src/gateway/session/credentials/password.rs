@@ -19,12 +19,12 @@ use argon2::{Algorithm, Argon2, Block, Params, Version};
 use ring::hmac;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::clock::Clock;
-use crate::domain::limits::PASSWORD_BYTES_MAX;
-use crate::gateway::session::credentials::password_throttle::PasswordThrottle;
-use crate::gateway::session::credentials::secret::NoEntropy;
-use crate::replication::hash_password;
-use crate::supervisor::Supervisor;
+use crate::session::credentials::password_throttle::PasswordThrottle;
+use crate::session::credentials::secret::NoEntropy;
+use quorate_domain::limits::PASSWORD_BYTES_MAX;
+use quorate_replication::hash_password;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Checks that run at once.
 const RUNNING_MAX: usize = 1;
@@ -44,7 +44,7 @@ const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA\
 
 /// The checker.
 #[derive(Debug)]
-pub(in crate::gateway) struct Passwords {
+pub(crate) struct Passwords {
     key: hmac::Key,
     clock: Clock,
     running: Semaphore,
@@ -66,7 +66,7 @@ struct Turn<'a> {
 
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) enum Verdict {
+pub(crate) enum Verdict {
     /// It is the principal's password.
     Right,
     /// It is not, or there is no such principal.
@@ -86,7 +86,7 @@ const LANES_MAX: u32 = 4;
 
 /// Why a new password was not hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::gateway) enum NotHashed {
+pub(crate) enum NotHashed {
     /// It is empty or too long.
     #[error("a password has 1 to {} bytes", PASSWORD_BYTES_MAX)]
     Illegal,
@@ -100,9 +100,9 @@ impl Passwords {
     ///
     /// # Errors
     /// [`NoEntropy`].
-    pub(in crate::gateway) fn new(clock: Clock) -> Result<Self, NoEntropy> {
+    pub(crate) fn new(clock: Clock) -> Result<Self, NoEntropy> {
         let mut key = [0; 32];
-        crate::entropy::fill(&mut key).map_err(|_| NoEntropy)?;
+        quorate_runtime::entropy::fill(&mut key).map_err(|_| NoEntropy)?;
         Ok(Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             clock,
@@ -121,7 +121,7 @@ impl Passwords {
     ///
     /// If the caller is dropped, the check is completed all the same, unless the node stops: its thread cannot be stopped,
     /// and the next check has to wait for it.
-    pub(in crate::gateway) async fn check(
+    pub(crate) async fn check(
         self: &Arc<Self>,
         supervisor: &Supervisor,
         from: Option<IpAddr>,
@@ -226,7 +226,7 @@ impl Passwords {
     ///
     /// # Errors
     /// [`NotHashed`].
-    pub(in crate::gateway) async fn hash(
+    pub(crate) async fn hash(
         &self,
         supervisor: &Supervisor,
         password: &str,
@@ -261,7 +261,7 @@ impl Passwords {
 
 /// Whether a password can be checked against this hash, and in a time and memory that the node can spare.
 #[must_use]
-pub(in crate::gateway) fn is_usable(hash: &str) -> bool {
+pub(crate) fn is_usable(hash: &str) -> bool {
     let Ok(parsed) = PasswordHash::new(hash) else { return false };
     let is_bounded = |parameters: Params| {
         parameters.m_cost() <= MEMORY_KIB_MAX
@@ -307,7 +307,7 @@ mod tests {
     use argon2::password_hash::{PasswordHasher, SaltString};
 
     use super::*;
-    use crate::gateway::session::credentials::password_throttle::{WAIT_MAX, WRONG};
+    use crate::session::credentials::password_throttle::{WAIT_MAX, WRONG};
 
     fn hash(password: &str) -> String {
         let salt = SaltString::encode_b64(&[3; 16]).unwrap();

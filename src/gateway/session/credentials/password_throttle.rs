@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
 
 /// Wrong passwords of one address; one more password is not checked, unless it was correct before.
 pub(super) const WRONG: Quota = Quota { count: 8, per_s: 1 };

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::domain::command::{Command, RecordAudit};
-use crate::domain::limits::AUDIT_NOTES_MAX;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::gateway::context::GatewayContext;
-use crate::supervisor::StopSignal;
+use crate::context::GatewayContext;
+use quorate_domain::command::{Command, RecordAudit};
+use quorate_domain::limits::AUDIT_NOTES_MAX;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::audit::{AuditAct, AuditNote};
+use quorate_runtime::supervisor::StopSignal;
 
 /// Between two reports.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const OTHERS: &str = "others";
 
 /// Refusals since the last report.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct Refusals(Mutex<BTreeMap<Refused, u32>>);
+pub(crate) struct Refusals(Mutex<BTreeMap<Refused, u32>>);
 
 /// Whose credentials were refused, and where they came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ struct Refused {
 
 impl Refusals {
     /// Counts a refusal.
-    pub(in crate::gateway) fn count(&self, kind: &'static str, principal: &str, address: &str) {
+    pub(crate) fn count(&self, kind: &'static str, principal: &str, address: &str) {
         let (principal, address) = (principal.to_owned(), address.to_owned());
         let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut refused = Refused { kind, principal, address };
@@ -61,7 +61,7 @@ impl Refusals {
 }
 
 /// Reports refusals until `stop`.
-pub(in crate::gateway) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
+pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
     let mut turn = tokio::time::interval(PERIOD);
     turn.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

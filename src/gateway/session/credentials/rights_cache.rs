@@ -2,19 +2,19 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::rights::{KnownRights, Rights};
-use crate::domain::security::store::ROLE_TOPIC_CONTROL;
-use crate::domain::session::record::Session;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::rights::{KnownRights, Rights};
+use quorate_domain::security::store::ROLE_TOPIC_CONTROL;
+use quorate_domain::session::record::Session;
 
 /// The rights of the sets of roles that sessions have, by one version of the rules.
 #[derive(Debug, Default)]
-pub(in crate::gateway) struct RightsCache(Mutex<KnownRights>);
+pub struct RightsCache(Mutex<KnownRights>);
 
 impl RightsCache {
     /// What a session may do in this state.
-    pub(in crate::gateway) fn of(&self, view: &Machine, session: &Session) -> Arc<Rights> {
+    pub fn of(&self, view: &Machine, session: &Session) -> Arc<Rights> {
         let is_former = view.configuration().feature_level() < FeatureLevel::SECURITY
             && session.profile().has_former_rights();
         if is_former {
@@ -26,7 +26,7 @@ impl RightsCache {
     }
 
     /// What a session with these roles may do in this state.
-    pub(in crate::gateway) fn of_roles(&self, view: &Machine, roles: &[String]) -> Arc<Rights> {
+    pub(crate) fn of_roles(&self, view: &Machine, roles: &[String]) -> Arc<Rights> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.of(view.configuration().security(), roles)
     }

@@ -4,8 +4,8 @@
 
 use ring::digest;
 
-use crate::domain::id::SessionId;
-use crate::protocol::handshake::SECRET_BYTES;
+use quorate_domain::id::SessionId;
+use quorate_protocol::handshake::SECRET_BYTES;
 
 /// The operating system gave no random bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -14,28 +14,28 @@ pub struct NoEntropy;
 
 /// What resumes a session.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct Secret([u8; SECRET_BYTES]);
+pub struct Secret([u8; SECRET_BYTES]);
 
 impl Secret {
     /// A new one.
     ///
     /// # Errors
     /// [`NoEntropy`].
-    pub(in crate::gateway) fn draw() -> Result<Self, NoEntropy> {
+    pub fn draw() -> Result<Self, NoEntropy> {
         let mut bytes = [0; SECRET_BYTES];
-        crate::entropy::fill(&mut bytes).map_err(|_| NoEntropy)?;
+        quorate_runtime::entropy::fill(&mut bytes).map_err(|_| NoEntropy)?;
         Ok(Self(bytes))
     }
 
     /// One that a client showed.
     #[must_use]
-    pub(in crate::gateway) fn shown(bytes: [u8; SECRET_BYTES]) -> Self {
+    pub(crate) fn shown(bytes: [u8; SECRET_BYTES]) -> Self {
         Self(bytes)
     }
 
     /// One that a client showed as hexadecimal digits.
     #[must_use]
-    pub(in crate::gateway) fn read(text: &str) -> Option<Self> {
+    pub fn read(text: &str) -> Option<Self> {
         let mut bytes = [0; SECRET_BYTES];
         if text.len() != 2 * SECRET_BYTES || !text.is_ascii() {
             return None;
@@ -48,13 +48,13 @@ impl Secret {
 
     /// The bytes, for the client alone.
     #[must_use]
-    pub(in crate::gateway) fn reveal(&self) -> [u8; SECRET_BYTES] {
+    pub fn reveal(&self) -> [u8; SECRET_BYTES] {
         self.0
     }
 
     /// SHA-256. A secret has 256 random bits, so a fast hash is enough.
     #[must_use]
-    pub(in crate::gateway) fn hash(&self) -> [u8; 32] {
+    pub fn hash(&self) -> [u8; 32] {
         let digest = digest::digest(&digest::SHA256, &self.0);
         let mut hash = [0; 32];
         hash.copy_from_slice(digest.as_ref());
@@ -70,7 +70,7 @@ impl std::fmt::Debug for Secret {
 
 /// Bytes as hexadecimal digits.
 #[must_use]
-pub(in crate::gateway) fn hexadecimal(bytes: &[u8]) -> String {
+pub fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -78,9 +78,9 @@ pub(in crate::gateway) fn hexadecimal(bytes: &[u8]) -> String {
 ///
 /// # Errors
 /// [`NoEntropy`].
-pub(in crate::gateway) fn draw_session_id() -> Result<SessionId, NoEntropy> {
+pub fn draw_session_id() -> Result<SessionId, NoEntropy> {
     let mut bytes = [0; 8];
-    crate::entropy::fill(&mut bytes).map_err(|_| NoEntropy)?;
+    quorate_runtime::entropy::fill(&mut bytes).map_err(|_| NoEntropy)?;
     Ok(SessionId((u64::from_le_bytes(bytes) >> 1).max(1)))
 }
 

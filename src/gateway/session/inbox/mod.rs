@@ -9,14 +9,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use self::node_changes::{NodeChange, NodeChanges};
-use crate::domain::id::Lineage;
-use crate::domain::machine::Answered;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::registry::{Ending, Notice, Registration};
-use crate::gateway::session::request::reads::ReadDone;
-use crate::gateway::session::service::SessionEvent;
-use crate::protocol::ErrorCode;
-use crate::supervisor::StopSignal;
+use crate::context::GatewayContext;
+use crate::session::registry::{Ending, Notice, Registration};
+use crate::session::request::reads::ReadDone;
+use crate::session::service::SessionEvent;
+use quorate_domain::id::Lineage;
+use quorate_domain::machine::Answered;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::supervisor::StopSignal;
 
 /// The last part of a connection's time on a stopping node, in which no more answers are awaited: the
 /// client receives those that it has been sent, and closes.
@@ -129,7 +129,7 @@ async fn next_batch(answers: &mut Option<mpsc::Receiver<Vec<Answered>>>) -> Opti
 }
 
 /// Waits until `time`; for ever if it is `None`.
-pub(in crate::gateway) async fn wait_until(time: Option<Instant>) {
+pub async fn wait_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,

@@ -8,8 +8,8 @@ use std::fmt;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, SelectAll};
 
-use crate::domain::id::Lineage;
-use crate::gateway::context::GatewayContext;
+use crate::context::GatewayContext;
+use quorate_domain::id::Lineage;
 
 /// One change of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,22 +10,22 @@ use super::{
     Admitted, Claimed, ClientAddress, Front, Opened, admit, attach, catch_up, check_host,
     check_node, open_new, outcome_of, propose,
 };
-use crate::domain::command::{CloseSession, Command, MoveSession, Reauthenticate};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::{Position, SessionId};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::session::messaging::Messaging;
-use crate::domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
-use crate::domain::session::record::{Host, Session};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::journal_cursor::branch_index::BranchIndex;
-use crate::gateway::delivery::subscriber::StartMode;
-use crate::gateway::session::credentials::secret::Secret;
-use crate::gateway::session::detach;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{Hello, Verdict};
+use crate::context::GatewayContext;
+use crate::delivery::journal_cursor::branch_index::BranchIndex;
+use crate::delivery::subscriber::StartMode;
+use crate::session::credentials::secret::Secret;
+use crate::session::detach;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::command::{CloseSession, Command, MoveSession, Reauthenticate};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::{Position, SessionId};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::session::messaging::Messaging;
+use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
+use quorate_domain::session::record::{Host, Session};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{Hello, Verdict};
 
 /// The fixed property that names the protocol of such a client. It resumes no session of another one.
 const PROTOCOL: &str = "$Protocol";
@@ -41,29 +41,29 @@ const HANDOVER_POLL: Duration = Duration::from_millis(10);
 
 /// What such a client asks for.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::gateway) struct Identity<'a> {
-    pub(in crate::gateway) protocol: &'static str,
+pub struct Identity<'a> {
+    pub protocol: &'static str,
     /// `None`: nobody takes the session over.
-    pub(in crate::gateway) client_id: Option<&'a str>,
+    pub client_id: Option<&'a str>,
     /// False: a former session ends.
-    pub(in crate::gateway) resumes: bool,
+    pub resumes: bool,
 }
 
 /// The session of a client, and what became of the former one.
 #[derive(Debug)]
-pub(in crate::gateway) struct Identified {
-    pub(in crate::gateway) opened: Opened,
+pub struct Identified {
+    pub opened: Opened,
     /// For a session that is resumed with all its messages: the position at which this connection has begun.
-    pub(in crate::gateway) resumed_at: Option<Position>,
+    pub resumed_at: Option<Position>,
     /// Another connection had the identifier.
-    pub(in crate::gateway) took_over: bool,
+    pub took_over: bool,
 }
 
 /// The will of a former session that its client lets end here is published before this returns.
 ///
 /// # Errors
 /// [`OpenRefused`]; after [`ErrorCode::ClientIdBusy`] another attempt may succeed.
-pub(in crate::gateway) async fn open(
+pub async fn open(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,

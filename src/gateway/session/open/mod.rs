@@ -1,10 +1,10 @@
 //! Opens a session, or moves one to this connection: credentials or secret in, a [`Session`] and its
 //! [`Inbox`] out.
 
-pub(in crate::gateway) mod by_client_id;
+pub mod by_client_id;
 mod rebalance;
 
-pub(in crate::gateway) use rebalance::open_movable;
+pub use rebalance::open_movable;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,31 +14,31 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::clock::milliseconds;
-use crate::domain::command::{Command, MoveSession, OpenSession};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::{Lineage, SessionId};
-use crate::domain::limits::{CLIENT_ID_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::session::delivery_settings::DeliverySettings;
-use crate::domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, granted};
-use crate::gateway::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, READS_MAX};
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::subscriber::{StartMode, Subscriber};
-use crate::gateway::log::Log;
-use crate::gateway::session::credentials::authenticate::{Authenticated, authenticate};
-use crate::gateway::session::credentials::secret::{self, Secret};
-use crate::gateway::session::detach;
-use crate::gateway::session::inbox::Inbox;
-use crate::gateway::session::local_log::{self, AttachedLocally, SessionCommands};
-use crate::gateway::session::refusal::{self, OpenRefused};
-use crate::gateway::session::resume::{start_in_the_past, start_resumed, wait_for};
-use crate::gateway::session::service::{Attached, Events, Session};
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::{
+use crate::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, READS_MAX};
+use crate::delivery::item::Encoding;
+use crate::delivery::subscriber::{StartMode, Subscriber};
+use crate::log::Log;
+use crate::session::credentials::authenticate::{Authenticated, authenticate};
+use crate::session::credentials::secret::{self, Secret};
+use crate::session::detach;
+use crate::session::inbox::Inbox;
+use crate::session::local_log::{self, AttachedLocally, SessionCommands};
+use crate::session::refusal::{self, OpenRefused};
+use crate::session::resume::{start_in_the_past, start_resumed, wait_for};
+use crate::session::service::{Attached, Events, Session};
+use quorate_domain::command::{Command, MoveSession, OpenSession};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::{Lineage, SessionId};
+use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::session::delivery_settings::DeliverySettings;
+use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, granted};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::{
     CALLS, CONTINUES, Hello, LOCAL_LOGS, Resume, SessionLimits, Verdict, Welcome,
 };
+use quorate_runtime::clock::milliseconds;
 
 /// Where a client connects from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,7 +87,7 @@ struct Claimed {
 ///
 /// # Errors
 /// [`OpenRefused`] says why, and when to try again.
-pub(in crate::gateway) async fn open(
+pub async fn open(
     context: &Arc<GatewayContext>,
     client: ClientAddress,
     hello: &Hello,

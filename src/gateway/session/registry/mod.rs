@@ -13,18 +13,18 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use registration::LockNews;
-pub(in crate::gateway) use registration::{Notice, Registration};
+pub(crate) use registration::{Notice, Registration};
 
-use crate::domain::effect::{ChangedSession, SessionChange};
-use crate::domain::id::{NodeId, SessionId};
-use crate::domain::machine::Machine;
-use crate::domain::session::profile::Profile;
-use crate::domain::session::record::Session;
-use crate::domain::session::trees::SessionTree;
-use crate::entropy::HashMap;
-use crate::gateway::session::calls::pending::{Asked, PendingCalls};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::requests::{CallAnswer, CallOutcome, SessionCall};
+use crate::session::calls::pending::{Asked, PendingCalls};
+use quorate_domain::effect::{ChangedSession, SessionChange};
+use quorate_domain::id::{NodeId, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::session::profile::Profile;
+use quorate_domain::session::record::Session;
+use quorate_domain::session::trees::SessionTree;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::requests::{CallAnswer, CallOutcome, SessionCall};
+use quorate_runtime::entropy::HashMap;
 
 /// Clients are asked to use another node in steps of this length.
 const LEAVE_INTERVAL: Duration = Duration::from_millis(20);
@@ -36,7 +36,7 @@ const CALLS: &str = "";
 
 /// The sessions whose connections this node holds.
 #[derive(Debug)]
-pub(in crate::gateway) struct Registry {
+pub struct Registry {
     node: NodeId,
     sessions: Mutex<HashMap<SessionId, Entry>>,
     sessions_max: usize,
@@ -104,7 +104,7 @@ pub struct Ending {
 impl Registry {
     /// An empty registry of the node `node`.
     #[must_use]
-    pub(in crate::gateway) fn new(node: NodeId, sessions_max: usize) -> Self {
+    pub(crate) fn new(node: NodeId, sessions_max: usize) -> Self {
         Self {
             node,
             sessions: Mutex::default(),
@@ -112,14 +112,14 @@ impl Registry {
             emptied: Notify::new(),
             calls: PendingCalls::default(),
             // A client may answer a call of another node or an earlier start. JavaScript reads 53 bits.
-            next_call: AtomicU64::new(crate::entropy::number().unwrap_or(1) >> 12),
+            next_call: AtomicU64::new(quorate_runtime::entropy::number().unwrap_or(1) >> 12),
         }
     }
 
     /// Asks every client to use another node, all of them `within` this time, and waits until none is left, or none has
     /// left for [`LEAVE_SILENCE`]: no other node may be there. One after the other: the node that takes them over serves
     /// each without a pause.
-    pub(in crate::gateway) async fn leave(&self, within: Duration) {
+    pub(crate) async fn leave(&self, within: Duration) {
         let steps = within.as_millis() / LEAVE_INTERVAL.as_millis();
         let most = self.len() / usize::try_from(steps).unwrap_or(1).max(1) + 1;
         let (mut left, mut silence) = (usize::MAX, Duration::ZERO);
@@ -143,31 +143,31 @@ impl Registry {
     }
 
     /// The client of this session is being asked to use another node.
-    pub(in crate::gateway) fn is_leaving(&self, session: SessionId) -> bool {
+    pub(crate) fn is_leaving(&self, session: SessionId) -> bool {
         self.lock().get(&session).is_some_and(|entry| entry.news.borrow().is_leaving())
     }
 
     /// Sessions connected here.
     #[must_use]
-    pub(in crate::gateway) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.lock().len()
     }
 
     /// A connection of this session is here.
-    pub(in crate::gateway) fn has(&self, session: SessionId) -> bool {
+    pub(crate) fn has(&self, session: SessionId) -> bool {
         self.lock().contains_key(&session)
     }
 
     /// The node holds as many sessions as it may.
     #[must_use]
-    pub(in crate::gateway) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.len() >= self.sessions_max
     }
 
     /// Registers a connection of a session; an earlier one of a lower epoch is ended. None: a connection of
     /// this or a higher epoch is registered already.
     #[must_use]
-    pub(in crate::gateway) fn register(
+    pub(crate) fn register(
         self: &Arc<Self>,
         session: SessionId,
         epoch: u32,
@@ -199,11 +199,7 @@ impl Registry {
 
     /// The tree in which a session sees topics in this state; none: the topic tree. That of a session which is connected
     /// here is remembered, since to find it takes a comparison with the filters of all branch mappings.
-    pub(in crate::gateway) fn tree_of(
-        &self,
-        view: &Machine,
-        session: &Session,
-    ) -> Option<Arc<SessionTree>> {
+    pub(crate) fn tree_of(&self, view: &Machine, session: &Session) -> Option<Arc<SessionTree>> {
         let (trees, profile) = (view.configuration().trees(), session.profile());
         if trees.is_empty() {
             return None;
@@ -227,7 +223,7 @@ impl Registry {
     ///
     /// # Errors
     /// [`CallOutcome`]: it has not received it.
-    pub(in crate::gateway) fn call(
+    pub(crate) fn call(
         &self,
         session: SessionId,
         call: SessionCall,
@@ -249,7 +245,7 @@ impl Registry {
     }
 
     /// The next call that the client of a session has not received yet, and its number.
-    pub(in crate::gateway) fn next_call(&self, session: SessionId) -> Option<(u64, SessionCall)> {
+    pub(crate) fn next_call(&self, session: SessionId) -> Option<(u64, SessionCall)> {
         let next = self.calls.next(session, CALLS)?;
         if let Some(entry) = self.lock().get(&session) {
             // There may be others.
@@ -259,23 +255,19 @@ impl Registry {
     }
 
     /// The client of a session does not receive a call after all.
-    pub(in crate::gateway) fn withhold(&self, session: SessionId, call: u64) {
+    pub(crate) fn withhold(&self, session: SessionId, call: u64) {
         self.calls.withhold(session, CALLS, call);
     }
 
     /// The client of a session has answered a call.
-    pub(in crate::gateway) fn answered(&self, session: SessionId, call: u64, answer: CallAnswer) {
+    pub(crate) fn answered(&self, session: SessionId, call: u64, answer: CallAnswer) {
         // Nobody waits for one that took too long.
         let _waited = self.calls.answer(session, CALLS, call, answer);
     }
 
     /// A session changed in the log: its connection here is ended if the session is elsewhere now. `view`
     /// returns the newest state, for what the change does not contain.
-    pub(in crate::gateway) fn changed(
-        &self,
-        changed: &ChangedSession,
-        view: impl FnOnce() -> Machine,
-    ) {
+    pub(crate) fn changed(&self, changed: &ChangedSession, view: impl FnOnce() -> Machine) {
         let ChangedSession { session, epoch, profile, change, .. } = changed;
         let sessions = self.lock();
         let Some(entry) = sessions.get(session) else { return };
@@ -295,7 +287,7 @@ impl Registry {
                 }
             }
             SessionChange::Closed(reason) => entry.end(Ending {
-                code: crate::gateway::session::refusal::close_reason(*reason),
+                code: crate::session::refusal::close_reason(*reason),
                 retry_ms: 0,
                 already_recorded: true,
             }),
@@ -305,26 +297,26 @@ impl Registry {
     }
 
     /// What this session receives may have been changed by others.
-    pub(in crate::gateway) fn selected(&self, session: SessionId) {
+    pub(crate) fn selected(&self, session: SessionId) {
         if let Some(entry) = self.lock().get(&session) {
             entry.record_changed();
         }
     }
 
     /// What sessions may do may have changed.
-    pub(in crate::gateway) fn all_may_have_changed(&self) {
+    pub(crate) fn all_may_have_changed(&self) {
         self.lock().values().for_each(Entry::record_changed);
     }
 
     /// A session that waited for a lock holds it now.
-    pub(in crate::gateway) fn locked(&self, session: SessionId) {
+    pub(crate) fn locked(&self, session: SessionId) {
         if let Some(entry) = self.lock().get(&session) {
             entry.news.send_modify(|news| news.locks = news.locks.wrapping_add(1));
         }
     }
 
     /// For a wait until the session gets a lock; none if it is not connected here.
-    pub(in crate::gateway) fn locks(&self, session: SessionId) -> Option<LockNews> {
+    pub(crate) fn locks(&self, session: SessionId) -> Option<LockNews> {
         self.lock().get(&session).map(|entry| {
             let news = entry.news.subscribe();
             let seen = news.borrow().locks;
@@ -334,7 +326,7 @@ impl Registry {
 
     /// Compares every connection here with the newest state, after changes of sessions were missed, and ends
     /// those whose session is elsewhere or closed.
-    pub(in crate::gateway) fn compare_all(&self, view: impl FnOnce() -> Machine) {
+    pub(crate) fn compare_all(&self, view: impl FnOnce() -> Machine) {
         // The state is taken under the lock, so that it is newer than each registration.
         let sessions = self.lock();
         let view = view();
@@ -393,7 +385,7 @@ impl Ending {
     }
 
     /// Others wait for the client, and it sends nothing. If it was only paused, it resumes.
-    pub(in crate::gateway) fn silent() -> Self {
+    pub(crate) fn silent() -> Self {
         Self { code: ErrorCode::Deadline, retry_ms: 0, already_recorded: false }
     }
 

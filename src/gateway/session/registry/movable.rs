@@ -3,25 +3,25 @@
 use tokio::time::Instant;
 
 use super::Registry;
-use crate::domain::id::SessionId;
+use quorate_domain::id::SessionId;
 
 impl Registry {
     /// The client of this session may be asked once on its present connection.
-    pub(in crate::gateway) fn set_movable(&self, session: SessionId, now: Instant) {
+    pub(crate) fn set_movable(&self, session: SessionId, now: Instant) {
         if let Some(entry) = self.lock().get_mut(&session) {
             entry.movable_since = Some(now);
         }
     }
 
     /// It is not to be asked on its present connection.
-    pub(in crate::gateway) fn pin(&self, session: SessionId) {
+    pub(crate) fn pin(&self, session: SessionId) {
         if let Some(entry) = self.lock().get_mut(&session) {
             entry.movable_since = None;
         }
     }
 
     /// The sessions that may be asked, in the order of their arrival.
-    pub(in crate::gateway) fn movable(&self) -> Vec<SessionId> {
+    pub(crate) fn movable(&self) -> Vec<SessionId> {
         let mut movable: Vec<_> = self
             .lock()
             .iter()
@@ -32,7 +32,7 @@ impl Registry {
     }
 
     /// Asks a client to use another node, if it still may be asked.
-    pub(in crate::gateway) fn ask_to_move(&self, session: SessionId) {
+    pub(crate) fn ask_to_move(&self, session: SessionId) {
         if let Some(entry) = self.lock().get_mut(&session)
             && entry.movable_since.take().is_some()
         {
@@ -41,7 +41,7 @@ impl Registry {
     }
 
     /// Withdraws that from a client which is still here. A drain is not affected.
-    pub(in crate::gateway) fn let_stay(&self, session: SessionId) {
+    pub(crate) fn let_stay(&self, session: SessionId) {
         if let Some(entry) = self.lock().get(&session) {
             entry.news.send_if_modified(|news| std::mem::take(&mut news.rebalance));
         }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
 use super::{CALLS, Ending, News, Registry};
-use crate::domain::id::SessionId;
+use quorate_domain::id::SessionId;
 
 /// One connection's entry in the registry; removed when this is dropped.
 #[derive(Debug)]
-pub(in crate::gateway) struct Registration {
+pub(crate) struct Registration {
     pub(super) registry: Arc<Registry>,
     pub(super) session: SessionId,
     pub(super) news: watch::Receiver<News>,
@@ -22,7 +22,7 @@ pub(in crate::gateway) struct Registration {
 
 /// Something that a connection has to deal with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::gateway) enum Notice {
+pub(crate) enum Notice {
     /// It is to end.
     Ended(Ending),
     /// The session's roles, delivery or selections may have changed: the newest state has them.
@@ -33,7 +33,7 @@ pub(in crate::gateway) enum Notice {
 
 impl Registration {
     /// The client of this connection answers calls.
-    pub(in crate::gateway) fn take_calls(&self) {
+    pub(crate) fn take_calls(&self) {
         if let Some(entry) = self.registry.lock().get_mut(&self.session)
             && Arc::ptr_eq(&entry.called, &self.called)
         {
@@ -42,17 +42,17 @@ impl Registration {
     }
 
     /// Notified when the client has a call to answer.
-    pub(in crate::gateway) fn called(&self) -> Arc<Notify> {
+    pub(crate) fn called(&self) -> Arc<Notify> {
         Arc::clone(&self.called)
     }
 
     /// Why the connection is to end, if it is.
-    pub(in crate::gateway) fn ended(&self) -> Option<Ending> {
+    pub(crate) fn ended(&self) -> Option<Ending> {
         self.news.borrow().ending
     }
 
     /// Waits for the next notice. Cancel-safe.
-    pub(in crate::gateway) async fn notice(&mut self) -> Notice {
+    pub(crate) async fn notice(&mut self) -> Notice {
         loop {
             let news @ News { ending, record, .. } = *self.news.borrow_and_update();
             if let Some(ending) = ending {
@@ -88,14 +88,14 @@ impl Drop for Registration {
 
 /// Says when a session may have got a lock for which it waited.
 #[derive(Debug)]
-pub(in crate::gateway) struct LockNews {
+pub(crate) struct LockNews {
     pub(super) news: watch::Receiver<News>,
     pub(super) seen: u32,
 }
 
 impl LockNews {
     /// Waits until then; false when the connection is over. Cancel-safe.
-    pub(in crate::gateway) async fn changed(&mut self) -> bool {
+    pub(crate) async fn changed(&mut self) -> bool {
         let seen = self.seen;
         match self.news.wait_for(|news| news.locks != seen).await {
             Ok(news) => {

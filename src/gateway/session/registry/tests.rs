@@ -3,10 +3,10 @@
 use futures::FutureExt;
 
 use super::*;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{CloseSession, Command, DetachSession, MoveSession, OpenSession};
-use crate::domain::effect::CloseReason;
-use crate::domain::id::Origin;
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::{CloseSession, Command, DetachSession, MoveSession, OpenSession};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::Origin;
 
 const HERE: NodeId = NodeId(1);
 const SESSION: SessionId = SessionId(7);

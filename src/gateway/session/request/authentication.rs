@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::command::{Command, Reauthenticate};
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::session::locks::AUTHENTICATOR;
-use crate::domain::session::profile::{ProfileChange, granted};
-use crate::domain::session::record::Session;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::credentials::authenticate::{Authenticated, authenticate};
-use crate::gateway::session::refusal::OpenRefused;
-use crate::gateway::session::request::reads::{Reader, configured, not_proposed, refused};
-use crate::protocol::ErrorCode;
-use crate::protocol::handshake::Credentials;
-use crate::protocol::read::Answer;
-use crate::protocol::read::authentication::{
+use crate::context::GatewayContext;
+use crate::session::credentials::authenticate::{Authenticated, authenticate};
+use crate::session::refusal::OpenRefused;
+use crate::session::request::reads::{Reader, configured, not_proposed, refused};
+use quorate_domain::command::{Command, Reauthenticate};
+use quorate_domain::id::SessionId;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::session::locks::AUTHENTICATOR;
+use quorate_domain::session::profile::{ProfileChange, granted};
+use quorate_domain::session::record::Session;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::handshake::Credentials;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::authentication::{
     Allowance, CredentialsDecision, CredentialsVerdict, CredentialsWait,
 };
 

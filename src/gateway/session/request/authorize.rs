@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use crate::domain::id::SessionId;
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::security::disclosure::{Asker, may_read_edited};
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::security::rights::Rights;
-use crate::domain::selector::Selector;
-use crate::domain::session::filter::SessionFilter;
-use crate::domain::topic::series::range::SeriesQuery;
-use crate::domain::views::ViewSpecification;
-use crate::gateway::session::credentials::rights_cache::RightsCache;
-use crate::gateway::session::request::reads::{Reader, has_ended, refused};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::metrics::NodeDetail;
-use crate::protocol::read::requests::{RecipientsQuery, SendRequest};
-use crate::protocol::read::series::TimeSeriesRead;
-use crate::protocol::read::views::ViewTrial;
-use crate::protocol::read::{Answer, Fetch, History, Query};
+use crate::session::credentials::rights_cache::RightsCache;
+use crate::session::request::reads::{Reader, has_ended, refused};
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::disclosure::{Asker, may_read_edited};
+use quorate_domain::security::permission::{GlobalPermission, PathPermission};
+use quorate_domain::security::rights::Rights;
+use quorate_domain::selector::Selector;
+use quorate_domain::session::filter::SessionFilter;
+use quorate_domain::topic::series::range::SeriesQuery;
+use quorate_domain::views::ViewSpecification;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::metrics::NodeDetail;
+use quorate_protocol::read::requests::{RecipientsQuery, SendRequest};
+use quorate_protocol::read::series::TimeSeriesRead;
+use quorate_protocol::read::views::ViewTrial;
+use quorate_protocol::read::{Answer, Fetch, History, Query};
 
 /// What the reader may do in this state. The rights that its session knows may be former ones.
 ///
@@ -159,8 +159,8 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::domain::id::Index;
-    use crate::gateway::session::open::ClientAddress;
+    use crate::session::open::ClientAddress;
+    use quorate_domain::id::Index;
 
     #[test]
     fn a_session_that_has_ended_has_no_rights() {

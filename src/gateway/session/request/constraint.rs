@@ -2,23 +2,21 @@
 
 use std::slice::Iter;
 
-use crate::domain::constraint::{Constraint, JsonCondition, Operator, Scalar};
-use crate::domain::limits;
-use crate::domain::topic::json::Pointer;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::TopicType;
-use crate::domain::topic::value;
-use crate::gateway::session::request::translate::InvalidRequest;
-use crate::protocol::ErrorCode;
-use crate::protocol::topic::{self as wire, ConstraintNode, WireValue};
+use crate::session::request::translate::InvalidRequest;
+use quorate_domain::constraint::{Constraint, JsonCondition, Operator, Scalar};
+use quorate_domain::limits;
+use quorate_domain::topic::json::Pointer;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::TopicType;
+use quorate_domain::topic::value;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::topic::{self as wire, ConstraintNode, WireValue};
 
 /// The constraint of a list of nodes; an empty list always holds.
 ///
 /// # Errors
 /// [`InvalidRequest`] names what is wrong.
-pub(in crate::gateway) fn constraint(
-    nodes: &[ConstraintNode],
-) -> Result<Constraint, InvalidRequest> {
+pub(crate) fn constraint(nodes: &[ConstraintNode]) -> Result<Constraint, InvalidRequest> {
     if nodes.is_empty() {
         return Ok(Constraint::unconstrained());
     }
@@ -132,7 +130,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::constraint::TopicView;
+    use quorate_domain::constraint::TopicView;
 
     fn string(text: &str) -> WireValue {
         let value_type = TopicType::String.code();

@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::domain::fetch::{Candidate, FetchPage, FetchRequest, Fetched, ReadAs};
-use crate::domain::id::TopicId;
-use crate::domain::machine::Machine;
-use crate::domain::security::rights::Rights;
-use crate::domain::selector::Selector;
-use crate::domain::session::trees::{SessionTree, TreeParts};
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::replicated::{Part, ReplicatedTopics};
-use crate::domain::topic::specification::TopicType;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::delivery::item::wire_specification;
-use crate::gateway::session::request::translate::{self, InvalidRequest};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::{Answer, Bound, Fetch, Limit, Row};
-use crate::protocol::topic::WireSpecification;
+use crate::context::GatewayContext;
+use crate::delivery::item::wire_specification;
+use crate::session::request::translate::{self, InvalidRequest};
+use quorate_domain::fetch::{Candidate, FetchPage, FetchRequest, Fetched, ReadAs};
+use quorate_domain::id::TopicId;
+use quorate_domain::machine::Machine;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::selector::Selector;
+use quorate_domain::session::trees::{SessionTree, TreeParts};
+use quorate_domain::topic::path_range::PathRange;
+use quorate_domain::topic::record::Topic;
+use quorate_domain::topic::replicated::{Part, ReplicatedTopics};
+use quorate_domain::topic::specification::TopicType;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{Answer, Bound, Fetch, Limit, Row};
+use quorate_protocol::topic::WireSpecification;
 
 /// A fetch that visits no more topics than this is evaluated in its task; a larger one, and one whose
 /// expressions may take milliseconds, in a separate thread.
@@ -87,7 +87,7 @@ impl AllTopics {
 ///
 /// # Errors
 /// [`InvalidRequest`] names what is wrong with the request, or that too many large ones wait.
-pub(in crate::gateway) async fn rows(
+pub(crate) async fn rows(
     context: &Arc<GatewayContext>,
     rights: &Arc<Rights>,
     tree: Option<Arc<SessionTree>>,
@@ -125,10 +125,10 @@ pub(in crate::gateway) async fn rows(
 }
 
 /// Rows of a fetch that are sent in the reply; more are sent on a bulk stream.
-pub(in crate::gateway) const INLINE_ROWS_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const INLINE_ROWS_BYTES_MAX: usize = 64 * 1024;
 
 /// Estimated bytes of rows in a message.
-pub(in crate::gateway) fn rows_bytes(rows: &[Row]) -> usize {
+pub(crate) fn rows_bytes(rows: &[Row]) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let bytes = |row: &Row| 64 + row.path.len() + length(&row.value) + length(&row.headers);
     rows.iter().map(bytes).sum()
@@ -218,7 +218,7 @@ fn request(fetch: &Fetch) -> Result<FetchRequest, InvalidRequest> {
 
 fn bound(
     bound: &Bound,
-) -> Result<RangeBound<crate::domain::topic::path::TopicPath>, InvalidRequest> {
+) -> Result<RangeBound<quorate_domain::topic::path::TopicPath>, InvalidRequest> {
     let path = translate::path(&bound.path)?;
     Ok(if bound.inclusive { RangeBound::Included(path) } else { RangeBound::Excluded(path) })
 }

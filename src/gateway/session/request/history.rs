@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::domain::machine::Machine;
-use crate::domain::security::disclosure::may_read_edited;
-use crate::domain::security::rights::Rights;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::refusal;
-use crate::gateway::session::request::reads::refused;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::{
+use crate::context::GatewayContext;
+use crate::session::refusal;
+use crate::session::request::reads::refused;
+use quorate_domain::machine::Machine;
+use quorate_domain::security::disclosure::may_read_edited;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{
     Answer, HISTORY_VALUES_MAX, History, HistoryStart, PastUpdate, UpdatePage,
 };
-use crate::replica::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
+use quorate_replication::replica::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
 
 /// The history of a time series includes values that were edited later, and needs the permission to read those.
 ///
@@ -77,19 +77,17 @@ pub(super) async fn page(
             HistoryError::Read(_) => refused(ErrorCode::Internal, &text, Some(refusal::RETRY_MS)),
         }
     })?;
-    Ok(Answer::History(UpdatePage {
-        topic: topic.info().id,
-        topic_type: topic.topic_type().code(),
-        values: page.values.into_iter().map(past_update).collect(),
-        next: page.next,
-        purged_before: page.purged_before,
-    }))
+    let values = page.values.into_iter().map(past_update).collect();
+    let mut answer = UpdatePage::new(topic.info().id, topic.topic_type().code(), values);
+    answer.next = page.next;
+    answer.purged_before = page.purged_before;
+    Ok(Answer::History(answer))
 }
 
 fn past_update(value: PastValue) -> PastUpdate {
     let PastValue { index, wall_time_ms, value, headers } = value;
     let headers = (!headers.is_empty()).then(|| Bytes::copy_from_slice(headers.as_bytes()));
-    PastUpdate { index, wall_time_ms, value, headers }
+    PastUpdate::new(index, wall_time_ms, value, headers)
 }
 
 /// Bytes of a page in a message, roughly.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::id::SessionId;
-use crate::domain::machine::Machine;
-use crate::domain::session::locks::{Lock, LockScope, WRITER};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::request::sessions::NodeNames;
-use crate::protocol::command::LockScope as WireScope;
-use crate::protocol::read::{Answer, ListedLock, LockWait, SESSIONS_MAX};
+use crate::context::GatewayContext;
+use crate::session::request::sessions::NodeNames;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::locks::{Lock, LockScope, WRITER};
+use quorate_protocol::command::LockScope as WireScope;
+use quorate_protocol::read::{Answer, ListedLock, LockWait, SESSIONS_MAX};
 
 /// What a session has of a lock. While it waits for it, this waits as long as the request asks for, at most half
 /// of `patience`, and not while the node stops.
@@ -46,7 +46,7 @@ pub(super) async fn wait(
 }
 
 /// Who writes topics above or below those that a lock of this name protects.
-pub(in crate::gateway::session) fn describe_overlap(view: &Machine, name: &str) -> Option<String> {
+pub(in crate::session) fn describe_overlap(view: &Machine, name: &str) -> Option<String> {
     let (other, lock) = view.sessions().locks().overlapping_writer(name)?;
     let branch = other.strip_prefix(WRITER)?;
     let (names, holder) = (NodeNames::of(view), view.session(lock.holder.session)?);

@@ -1,18 +1,18 @@
 //! Requests of clients: checked, authorized, turned into commands or answered as reads.
 
 mod authentication;
-pub(in crate::gateway) mod authorize;
+pub(crate) mod authorize;
 mod cluster;
 mod constraint;
-pub(in crate::gateway) mod fetch;
+pub(crate) mod fetch;
 mod history;
-pub(in crate::gateway) mod locks;
-pub(in crate::gateway) mod placement;
+pub(crate) mod locks;
+pub(crate) mod placement;
 pub mod reads;
 mod security;
 mod series;
 mod sessions;
-pub(in crate::gateway) mod translate;
+pub(crate) mod translate;
 mod views;
 
 pub use cluster::{status_json, waiting_json};

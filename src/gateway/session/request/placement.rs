@@ -1,17 +1,17 @@
 //! Which log a command belongs to: that of the cluster, or the node's local one.
 
-use crate::domain::command::target::{Access, Target};
-use crate::domain::command::{AcquireLock, Command, PutRemote, PutView};
-use crate::domain::selector::Selector;
-use crate::domain::session::locks::WRITER;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::path_range::PathRange;
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::domain::topic::specification::Specification;
-use crate::domain::views::ViewSpecification;
-use crate::gateway::log::Log;
-use crate::gateway::session::request::translate::InvalidRequest;
-use crate::protocol::ErrorCode;
+use crate::log::Log;
+use crate::session::request::translate::InvalidRequest;
+use quorate_domain::command::target::{Access, Target};
+use quorate_domain::command::{AcquireLock, Command, PutRemote, PutView};
+use quorate_domain::selector::Selector;
+use quorate_domain::session::locks::WRITER;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::path_range::PathRange;
+use quorate_domain::topic::replicated::ReplicatedTopics;
+use quorate_domain::topic::specification::Specification;
+use quorate_domain::views::ViewSpecification;
+use quorate_protocol::ErrorCode;
 
 /// Every node would have other events.
 const NO_TIME_SERIES: &str = "topics that are not replicated cannot be time series";
@@ -20,7 +20,7 @@ const NO_TIME_SERIES: &str = "topics that are not replicated cannot be time seri
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn check(
+pub(crate) fn check(
     command: &Command,
     replicated: &ReplicatedTopics,
     log: Log,
@@ -89,11 +89,7 @@ fn check_local(access: Access<'_>) -> Result<(), InvalidRequest> {
 
 /// Whether a removal may find topics in the log that it was sent for; true for all other commands.
 #[must_use]
-pub(in crate::gateway) fn removes_here(
-    command: &Command,
-    replicated: &ReplicatedTopics,
-    log: Log,
-) -> bool {
+pub(crate) fn removes_here(command: &Command, replicated: &ReplicatedTopics, log: Log) -> bool {
     let Target::Selector(selector) = command.target() else { return true };
     // One that cannot be parsed is refused for that.
     let Ok(selector) = Selector::parse(selector) else { return true };
@@ -151,15 +147,15 @@ fn refused(code: ErrorCode, text: &str) -> Result<(), InvalidRequest> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::{
+    use quorate_domain::command::{
         AddTopic, AppendEvent, RemoveTopics, Select, SetByPath, SetTopic, SetWill, Update,
     };
-    use crate::domain::constraint::Constraint;
-    use crate::domain::id::{Index, TopicId};
-    use crate::domain::session::locks::LockScope;
-    use crate::domain::session::wills::Will;
-    use crate::domain::topic::specification::TopicType;
-    use crate::domain::topic::value::TypedValue;
+    use quorate_domain::constraint::Constraint;
+    use quorate_domain::id::{Index, TopicId};
+    use quorate_domain::session::locks::LockScope;
+    use quorate_domain::session::wills::Will;
+    use quorate_domain::topic::specification::TopicType;
+    use quorate_domain::topic::value::TypedValue;
 
     fn path(text: &str) -> TopicPath {
         TopicPath::parse(text).unwrap()

@@ -6,78 +6,78 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::domain::command::{Command, SetAnonymous, SetPassword};
-use crate::domain::id::{Index, SessionId};
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::security::permission::GlobalPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::session::trees::SessionTree;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::{GatewayContext, READ_TIMEOUT, REQUEST_TIMEOUT_MAX};
-use crate::gateway::delivery::subscriber::Subscriber;
-use crate::gateway::metrics::{definitions, members};
-use crate::gateway::remotes;
-use crate::gateway::session::calls::requests;
-use crate::gateway::session::credentials::authenticate::Authenticated;
-use crate::gateway::session::network_permits::NetworkPermit;
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal;
-use crate::gateway::session::request::cluster::{membership, status_json};
-use crate::gateway::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
-use crate::gateway::session::request::history::page_bytes;
-use crate::gateway::session::request::{
+use crate::context::{GatewayContext, READ_TIMEOUT, REQUEST_TIMEOUT_MAX};
+use crate::delivery::subscriber::Subscriber;
+use crate::metrics::{definitions, members};
+use crate::remotes;
+use crate::session::calls::requests;
+use crate::session::credentials::authenticate::Authenticated;
+use crate::session::network_permits::NetworkPermit;
+use crate::session::open::ClientAddress;
+use crate::session::refusal;
+use crate::session::request::cluster::{membership, status_json};
+use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
+use crate::session::request::history::page_bytes;
+use crate::session::request::{
     authentication, authorize, fetch, history, locks, security, series, sessions, views,
 };
-use crate::protocol::ErrorCode;
-use crate::protocol::read::{
+use quorate_domain::command::{Command, SetAnonymous, SetPassword};
+use quorate_domain::id::{Index, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::security::permission::GlobalPermission;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::session::trees::SessionTree;
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{
     Answer, INLINE_ROWS_MAX, Level, Limit, NewPassword, Query, Read, ReadReply, Row,
 };
-use crate::replica::ProposeError;
-use crate::replication::NodeState;
-use crate::telemetry::metrics;
+use quorate_replication::NodeState;
+use quorate_replication::replica::ProposeError;
+use quorate_runtime::telemetry::metrics;
 
 /// The client that a read is answered for.
 #[derive(Debug, Clone)]
-pub(in crate::gateway) struct Reader {
-    pub(in crate::gateway) session: SessionId,
-    pub(in crate::gateway) rights: Arc<Rights>,
+pub struct Reader {
+    pub session: SessionId,
+    pub rights: Arc<Rights>,
     /// Its principal; empty is anonymous.
-    pub(in crate::gateway) principal: Arc<str>,
+    pub principal: Arc<str>,
     /// Where it was opened from, as text; empty if that is not known.
-    pub(in crate::gateway) address: Arc<str>,
+    pub address: Arc<str>,
     /// Where its client is.
-    pub(in crate::gateway) client: Arc<ClientAddress>,
+    pub client: Arc<ClientAddress>,
     /// Index of its newest answered command: the state that is read is at least as new.
-    pub(in crate::gateway) answered: Index,
+    pub answered: Index,
     /// Permits for fetches.
-    pub(in crate::gateway) fetches: Arc<Semaphore>,
+    pub fetches: Arc<Semaphore>,
     /// The identity of a client that reads topics without a session.
-    pub(in crate::gateway) sessionless: Option<Arc<Authenticated>>,
+    pub sessionless: Option<Arc<Authenticated>>,
     /// The newest entry that the node had applied before it checked the credentials, if they came with the read.
-    pub(in crate::gateway) seen: Option<u64>,
+    pub seen: Option<u64>,
 }
 
 /// A read of a session that is to be answered in a separate task.
 #[derive(Debug)]
 pub struct ReadJob {
-    pub(in crate::gateway) context: Arc<GatewayContext>,
-    pub(in crate::gateway) subscriber: Arc<Subscriber>,
-    pub(in crate::gateway) reader: Reader,
-    pub(in crate::gateway) correlation: u64,
-    pub(in crate::gateway) read: Read,
-    pub(in crate::gateway) permit: Arc<OwnedSemaphorePermit>,
-    pub(in crate::gateway) done: mpsc::Sender<Box<ReadDone>>,
+    pub(crate) context: Arc<GatewayContext>,
+    pub(crate) subscriber: Arc<Subscriber>,
+    pub(crate) reader: Reader,
+    pub(crate) correlation: u64,
+    pub(crate) read: Read,
+    pub(crate) permit: Arc<OwnedSemaphorePermit>,
+    pub(crate) done: mpsc::Sender<Box<ReadDone>>,
 }
 
 /// The answer of a read, and the permits that it holds until the connection takes it, which it does while
 /// little else waits to be sent.
 #[derive(Debug)]
 pub struct ReadDone {
-    pub(in crate::gateway) correlation: u64,
-    pub(in crate::gateway) reply: ReadReply,
+    pub(crate) correlation: u64,
+    pub(crate) reply: ReadReply,
     _permits: (Arc<OwnedSemaphorePermit>, Option<OwnedSemaphorePermit>, Option<NetworkPermit>),
 }
 
@@ -100,7 +100,7 @@ pub struct RowsOrder {
 impl RowsOrder {
     /// The node's permit alone, for a front whose session reads for many clients: one that takes its rows slowly must
     /// not keep the permits of the session from the others.
-    pub(in crate::gateway) fn into_node_permit(self) -> Option<NetworkPermit> {
+    pub fn into_node_permit(self) -> Option<NetworkPermit> {
         let Self { _permits: (_, _, node_permit), .. } = self;
         node_permit
     }
@@ -164,7 +164,7 @@ const REPLY_ROWS_BYTES_MAX: u32 = 512 * 1024;
 
 /// The same read, its rows few enough for one reply.
 #[must_use]
-pub(in crate::gateway) fn in_one_reply(read: &Read) -> Read {
+pub(crate) fn in_one_reply(read: &Read) -> Read {
     let mut read = read.clone();
     if let Query::Fetch(fetch) = &mut read.query {
         let rows_max = INLINE_ROWS_MAX as u32;
@@ -180,23 +180,19 @@ pub(in crate::gateway) fn in_one_reply(read: &Read) -> Read {
 
 /// The result of a read, and the permits of its rows.
 #[derive(Debug)]
-pub(in crate::gateway) struct Found {
+pub struct Found {
     /// The reply, whose answer is replaced when rows are many.
-    pub(in crate::gateway) reply: ReadReply,
+    pub reply: ReadReply,
     /// The state's newest entry.
-    pub(in crate::gateway) entry: u64,
+    pub(crate) entry: u64,
     /// Permit of the session, held until the rows of a fetch have been sent.
-    pub(in crate::gateway) permit: Option<OwnedSemaphorePermit>,
+    pub(crate) permit: Option<OwnedSemaphorePermit>,
     /// Permit of the node for many rows, or a large page of a history.
-    pub(in crate::gateway) node_permit: Option<NetworkPermit>,
+    pub(crate) node_permit: Option<NetworkPermit>,
 }
 
 /// Answers a read. Never fails: a refusal is an answer.
-pub(in crate::gateway) async fn answer(
-    context: &Arc<GatewayContext>,
-    reader: &Reader,
-    read: &Read,
-) -> Found {
+pub async fn answer(context: &Arc<GatewayContext>, reader: &Reader, read: &Read) -> Found {
     let longest = match &read.query {
         Query::Request(_) => REQUEST_TIMEOUT_MAX,
         _ => READ_TIMEOUT,
@@ -557,6 +553,6 @@ pub(super) fn not_proposed(error: ProposeError) -> Answer {
 
 /// A refusal as an answer.
 #[must_use]
-pub(in crate::gateway) fn refused(code: ErrorCode, text: &str, retry_ms: Option<u32>) -> Answer {
+pub(crate) fn refused(code: ErrorCode, text: &str, retry_ms: Option<u32>) -> Answer {
     Answer::Refused { code: code.number(), text: text.to_owned(), retry_ms }
 }

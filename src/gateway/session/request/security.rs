@@ -3,27 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::command::{ChangeSecurity, Command, RecordAudit};
-use crate::domain::limits;
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::audit::{AuditAct, AuditNote};
-use crate::domain::security::permission::{GlobalPermission, PathPermission};
-use crate::domain::security::revisions::{Revision, VersionedStore};
-use crate::domain::security::script::{
+use crate::context::GatewayContext;
+use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
+use crate::session::credentials::secret::{Secret, hexadecimal};
+use crate::session::refusal;
+use crate::session::request::reads::{Reader, asked_by, configure, not_proposed, refused};
+use quorate_domain::command::{ChangeSecurity, Command, RecordAudit};
+use quorate_domain::limits;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::security::audit::{AuditAct, AuditNote};
+use quorate_domain::security::permission::{GlobalPermission, PathPermission};
+use quorate_domain::security::revisions::{Revision, VersionedStore};
+use quorate_domain::security::script::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement,
 };
-use crate::domain::security::store::{ROLE_TOPIC_CONTROL, SecurityStore};
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::credentials::password::{NotHashed, Verdict, is_usable};
-use crate::gateway::session::credentials::secret::{Secret, hexadecimal};
-use crate::gateway::session::refusal;
-use crate::gateway::session::request::reads::{Reader, asked_by, configure, not_proposed, refused};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::protocol::read::security::{
+use quorate_domain::security::store::{ROLE_TOPIC_CONTROL, SecurityStore};
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::security::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage,
     SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
 };

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::domain::limits::{SERIES_PAGE_BYTES_MAX, SERIES_PAGE_EVENTS_MAX};
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::series::events::{Series, SeriesEvent};
-use crate::domain::topic::series::query::{SelectedEvents, SeriesLimit};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::request::reads::refused;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
+use crate::context::GatewayContext;
+use crate::session::request::reads::refused;
+use quorate_domain::limits::{SERIES_PAGE_BYTES_MAX, SERIES_PAGE_EVENTS_MAX};
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::series::events::{Series, SeriesEvent};
+use quorate_domain::topic::series::query::{SelectedEvents, SeriesLimit};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 
 /// A query of a series with no more events is evaluated in its task; another one in a separate thread.
 const INLINE_EVENTS_MAX: usize = 2_000;

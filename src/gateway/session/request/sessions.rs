@@ -5,31 +5,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::effect::{ChangedSession, Effect, Event, SessionChange};
-use crate::domain::id::{NodeId, Position, SessionId};
-use crate::domain::machine::Machine;
-use crate::domain::security::permission::PathPermission;
-use crate::domain::security::rights::Rights;
-use crate::domain::session::filter::{FilteredSession, SessionFilter};
-use crate::domain::session::handlers::HandlerKind;
-use crate::domain::session::profile::Profile;
-use crate::domain::session::record::Session;
-use crate::domain::session::state::SessionState;
-use crate::domain::session::trees::BranchMapping;
-use crate::domain::topic::path::TopicPath;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::refusal;
-use crate::gateway::session::request::reads::refused;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::requests::{
+use crate::context::GatewayContext;
+use crate::session::refusal;
+use crate::session::request::reads::refused;
+use quorate_domain::effect::{ChangedSession, Effect, Event, SessionChange};
+use quorate_domain::id::{NodeId, Position, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::session::filter::{FilteredSession, SessionFilter};
+use quorate_domain::session::handlers::HandlerKind;
+use quorate_domain::session::profile::Profile;
+use quorate_domain::session::record::Session;
+use quorate_domain::session::state::SessionState;
+use quorate_domain::session::trees::BranchMapping;
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::requests::{
     HANDLERS_LISTED_MAX, HandlerKey, HandlerPurpose, ListedHandler,
 };
-use crate::protocol::read::session_trees::{ListedMapping, MappingRow};
-use crate::protocol::read::{
+use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
+use quorate_protocol::read::{
     Answer, FormerProperties, ListedSelection, ListedSession, SELECTIONS_LISTED_MAX, SESSIONS_MAX,
     SessionChanged, SessionEvent, SessionEventPage, SessionInfo, SessionPage,
 };
-use crate::replica::{Block, Read};
+use quorate_replication::replica::{Block, Read};
 
 /// Bytes of texts after which a page ends, though at least one session is in it.
 const PAGE_BYTES: usize = 256 * 1024;
@@ -168,7 +168,7 @@ pub(super) fn branch_mappings(view: &Machine, rights: &Rights, after: Option<&st
     while bytes < PAGE_BYTES
         && let Some(mapping) = rest.next()
     {
-        let row = |row: &crate::domain::session::trees::MappingRow| MappingRow {
+        let row = |row: &quorate_domain::session::trees::MappingRow| MappingRow {
             filter: row.filter().to_owned(),
             target: row.target().to_string(),
         };
@@ -355,9 +355,9 @@ fn change_of(changed: &ChangedSession, names: &NodeNames) -> SessionChanged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{Command, OpenSession};
-    use crate::domain::id::Origin;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{Command, OpenSession};
+    use quorate_domain::id::Origin;
 
     fn open(id: u64, properties: BTreeMap<String, String>) -> Proposal {
         let command = Command::OpenSession(OpenSession {

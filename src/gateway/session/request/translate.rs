@@ -4,46 +4,46 @@ use bytes::Bytes;
 
 use super::constraint::constraint;
 use super::sessions::kind_of;
-use crate::clock::wall_time_text;
-use crate::domain::command::{
+use crate::metrics::definitions;
+use crate::session::request_window::{Note, Selected};
+use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
     OpenStream, OpenTopic, PutBranchMapping, PutRemote, PutView, Refused, RegisterHandler,
     ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView, Select, SessionControl,
     SetByPath, SetTopic, SetWill, Subscribe, Unlisten, UnregisterHandler, Update, UpdateWith,
 };
-use crate::domain::limits;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Rejection;
-use crate::domain::security::authorizer::Denied;
-use crate::domain::selector::Selector;
-use crate::domain::session::locks::{LockScope, WRITER};
-use crate::domain::session::profile::ProfileChange;
-use crate::domain::session::trees::BranchMapping;
-use crate::domain::session::wills::Will;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::tree::remotes::RemoteDefinition;
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::domain::topic::value;
-use crate::domain::topic::value::TypedValue;
-use crate::domain::views::ViewSpecification;
-use crate::gateway::metrics::definitions;
-use crate::gateway::session::request_window::{Note, Selected};
-use crate::protocol::command::{
+use quorate_domain::limits;
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::Rejection;
+use quorate_domain::security::authorizer::Denied;
+use quorate_domain::selector::Selector;
+use quorate_domain::session::locks::{LockScope, WRITER};
+use quorate_domain::session::profile::ProfileChange;
+use quorate_domain::session::trees::BranchMapping;
+use quorate_domain::session::wills::Will;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_domain::topic::tree::remotes::RemoteDefinition;
+use quorate_domain::topic::update_options::UpdateOptions;
+use quorate_domain::topic::value;
+use quorate_domain::topic::value::TypedValue;
+use quorate_domain::views::ViewSpecification;
+use quorate_protocol::command::{
     ClientCommand, LockScope as WireScope, SessionChange, SessionControl as WireControl, WireWill,
 };
-use crate::protocol::read::remotes::WireRemote;
-use crate::protocol::read::session_trees::MappingRow;
-use crate::protocol::topic::{WireSpecification, WireValue};
-use crate::protocol::{DecodeError, ErrorCode};
+use quorate_protocol::read::remotes::WireRemote;
+use quorate_protocol::read::session_trees::MappingRow;
+use quorate_protocol::topic::{WireSpecification, WireValue};
+use quorate_protocol::{DecodeError, ErrorCode};
+use quorate_runtime::clock::wall_time_text;
 
 /// A command that is refused, however often it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct InvalidRequest {
-    pub(in crate::gateway) code: ErrorCode,
+pub(crate) struct InvalidRequest {
+    pub(crate) code: ErrorCode,
     /// The explanation that the client is sent.
-    pub(in crate::gateway) text: String,
+    pub(crate) text: String,
 }
 
 impl InvalidRequest {
@@ -52,43 +52,43 @@ impl InvalidRequest {
     }
 
     /// The session lacks a permission.
-    pub(in crate::gateway) fn denied(denied: Denied) -> Self {
+    pub(crate) fn denied(denied: Denied) -> Self {
         Self::new(ErrorCode::PermissionDenied, denied)
     }
 
     /// The command that uses its number up.
     #[must_use]
-    pub(in crate::gateway) fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         Command::Refused(Refused { code: self.code.number() })
     }
 }
 
 /// A well-formed command. The session's permission is checked before the expensive checks of [`finish`](Self::finish).
 #[derive(Debug)]
-pub(in crate::gateway) struct ParsedCommand {
-    pub(in crate::gateway) command: Command,
+pub(crate) struct ParsedCommand {
+    pub(crate) command: Command,
     /// The bytes of an update record, which are passed on as they were received.
     record: Option<Bytes>,
 }
 
 /// A command that may be proposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::gateway) struct CheckedCommand {
+pub(crate) struct CheckedCommand {
     /// Its bytes, as they are written to the log.
-    pub(in crate::gateway) bytes: Bytes,
+    pub(crate) bytes: Bytes,
     /// Kept by the session until the command is answered.
-    pub(in crate::gateway) note: Option<Note>,
+    pub(crate) note: Option<Note>,
     /// To compile its selector may take milliseconds, here and on every node that applies it.
-    pub(in crate::gateway) is_expensive: bool,
+    pub(crate) is_expensive: bool,
     /// The lowest feature level of a cluster whose log may contain it.
-    pub(in crate::gateway) feature_level: FeatureLevel,
+    pub(crate) feature_level: FeatureLevel,
 }
 
 /// Parses an update record.
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn update(record: Bytes) -> Result<ParsedCommand, InvalidRequest> {
+pub(crate) fn update(record: Bytes) -> Result<ParsedCommand, InvalidRequest> {
     let command = Command::decode(record.clone()).map_err(|error| undecodable(&error))?;
     let value = match &command {
         Command::Update(Update { value, .. }) | Command::SetByPath(SetByPath { value, .. }) => {
@@ -105,7 +105,7 @@ pub(in crate::gateway) fn update(record: Bytes) -> Result<ParsedCommand, Invalid
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn command(
+pub(crate) fn command(
     asked: Result<ClientCommand, DecodeError>,
 ) -> Result<ParsedCommand, InvalidRequest> {
     let asked = asked.map_err(|error| InvalidRequest::new(ErrorCode::Undecodable, error))?;
@@ -113,7 +113,7 @@ pub(in crate::gateway) fn command(
 }
 
 impl ParsedCommand {
-    pub(in crate::gateway) fn of(command: Command) -> Self {
+    pub(crate) fn of(command: Command) -> Self {
         Self { command, record: None }
     }
 
@@ -121,7 +121,7 @@ impl ParsedCommand {
     ///
     /// # Errors
     /// [`InvalidRequest`] names the reason.
-    pub(in crate::gateway) fn finish(self) -> Result<CheckedCommand, InvalidRequest> {
+    pub(crate) fn finish(self) -> Result<CheckedCommand, InvalidRequest> {
         let Self { command, record } = self;
         let feature_level = command.feature_level();
         if let Some(bytes) = record {
@@ -221,7 +221,7 @@ fn check_length(command: &Bytes) -> Result<(), InvalidRequest> {
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn selector(text: &str) -> Result<Selector, InvalidRequest> {
+pub(crate) fn selector(text: &str) -> Result<Selector, InvalidRequest> {
     Selector::parse(text).map_err(|error| InvalidRequest::new(ErrorCode::InvalidSelector, error))
 }
 
@@ -229,7 +229,7 @@ pub(in crate::gateway) fn selector(text: &str) -> Result<Selector, InvalidReques
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn path(text: &str) -> Result<TopicPath, InvalidRequest> {
+pub(crate) fn path(text: &str) -> Result<TopicPath, InvalidRequest> {
     TopicPath::parse(text).map_err(|error| InvalidRequest::new(ErrorCode::InvalidPath, error))
 }
 
@@ -399,7 +399,7 @@ fn control_of(control: WireControl) -> Result<SessionControl, InvalidRequest> {
 }
 
 fn undecodable(error: &CommandError) -> InvalidRequest {
-    InvalidRequest::new(crate::gateway::session::refusal::code(error.rejection()), error)
+    InvalidRequest::new(crate::session::refusal::code(error.rejection()), error)
 }
 
 fn topic_type(code: u8) -> Result<TopicType, InvalidRequest> {
@@ -420,7 +420,7 @@ fn specification(wire: &WireSpecification) -> Result<Specification, InvalidReque
 ///
 /// # Errors
 /// [`InvalidRequest`] names the reason.
-pub(in crate::gateway) fn typed_value(wire: WireValue) -> Result<TypedValue, InvalidRequest> {
+pub(crate) fn typed_value(wire: WireValue) -> Result<TypedValue, InvalidRequest> {
     let value_type = TopicType::from_code(wire.value_type).ok_or_else(|| {
         let text = format!("there is no value type {}", wire.value_type);
         InvalidRequest::new(ErrorCode::IncompatibleValue, text)
@@ -443,7 +443,7 @@ fn check_value(value: &TypedValue) -> Result<(), InvalidRequest> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::topic::{ConstraintNode, Operator};
+    use quorate_protocol::topic::{ConstraintNode, Operator};
 
     #[test]
     fn commands_are_refused_that_the_log_does_not_take() {

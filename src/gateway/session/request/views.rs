@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::machine::Machine;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::views::{Made, Preview, View, ViewSpecification, preview};
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::refusal;
-use crate::gateway::session::request::reads::{Reader, refused};
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::protocol::read::views::{
+use crate::context::GatewayContext;
+use crate::session::refusal;
+use crate::session::request::reads::{Reader, refused};
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::views::{Made, Preview, View, ViewSpecification, preview};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::views::{
     ListedView, PreviewedTopic, TopicExplanation, VIEW_TOPICS_LISTED_MAX, VIEWS_LISTED_MAX,
     ViewClaim, ViewPreview, ViewResult, ViewState, ViewTopic, ViewTrial,
 };

@@ -3,32 +3,30 @@
 use tokio::time::Instant;
 
 use super::{End, INVALID_OR_EXPENSIVE, RequestedCommand, Response, Session};
-use crate::domain::command::Command;
-use crate::domain::command::authorize::{
+use crate::log::Log;
+use crate::session::calls::missing_topics;
+use crate::session::local_log::SessionCommands;
+use crate::session::refusal::{self, Answer, RETRY_MS};
+use crate::session::registry::Ending;
+use crate::session::request::translate::{self, CheckedCommand, InvalidRequest, ParsedCommand};
+use crate::session::request::{locks, placement};
+use crate::session::request_window::{Admission, Note, Selected};
+use quorate_domain::command::Command;
+use quorate_domain::command::authorize::{
     authorize, authorize_removal, is_decided, updates_unknown,
 };
-use crate::domain::command::disclosure::authorize_indirect;
-use crate::domain::id::{Index, LOCAL};
-use crate::domain::machine::Answered;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::domain::security::disclosure::Asker;
-use crate::domain::security::permission::PathPermission;
-use crate::gateway::log::Log;
-use crate::gateway::session::calls::missing_topics;
-use crate::gateway::session::local_log::SessionCommands;
-use crate::gateway::session::refusal::{self, Answer, RETRY_MS};
-use crate::gateway::session::registry::Ending;
-use crate::gateway::session::request::translate::{
-    self, CheckedCommand, InvalidRequest, ParsedCommand,
-};
-use crate::gateway::session::request::{locks, placement};
-use crate::gateway::session::request_window::{Admission, Note, Selected};
-use crate::protocol::ErrorCode;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::server_message::Reply;
-use crate::replica::{NumberedCommand, Refusal};
-use crate::telemetry::metrics;
+use quorate_domain::command::disclosure::authorize_indirect;
+use quorate_domain::id::{Index, LOCAL};
+use quorate_domain::machine::Answered;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_domain::security::disclosure::Asker;
+use quorate_domain::security::permission::PathPermission;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::server_message::Reply;
+use quorate_replication::replica::{NumberedCommand, Refusal};
+use quorate_runtime::telemetry::metrics;
 
 /// Topics that a session is known to be permitted to update; past it the checks begin anew.
 const PERMITTED_MAX: usize = 32_768;

@@ -1,11 +1,11 @@
 //! How a session leaves its connection, and what its client is informed of.
 
 use super::Session;
-use crate::domain::effect::CloseReason;
-use crate::gateway::session::detach;
-use crate::gateway::session::registry::Ending;
-use crate::protocol::ErrorCode;
-use crate::telemetry::{event, metrics};
+use crate::session::detach;
+use crate::session::registry::Ending;
+use quorate_domain::effect::CloseReason;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::telemetry::{event, metrics};
 
 /// Why a session leaves its connection.
 #[derive(Debug)]

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use crate::domain::command::Command;
-use crate::domain::machine::Answered;
-use crate::gateway::session::registry::Ending;
-use crate::gateway::session::request::reads::ReadDone;
-use crate::protocol::DecodeError;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::read::Read;
-use crate::protocol::read::requests::CallAnswer;
+use crate::session::registry::Ending;
+use crate::session::request::reads::ReadDone;
+use quorate_domain::command::Command;
+use quorate_domain::machine::Answered;
+use quorate_protocol::DecodeError;
+use quorate_protocol::command::ClientCommand;
+use quorate_protocol::read::Read;
+use quorate_protocol::read::requests::CallAnswer;
 
 /// Something that a session has to deal with.
 #[derive(Debug)]

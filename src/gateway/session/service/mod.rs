@@ -25,21 +25,21 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use self::reads::ReadPermits;
-use crate::domain::id::{Index, SessionId, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::security::rights::Rights;
-use crate::domain::session::profile::CLIENT_ADDRESS;
-use crate::domain::session::record::Session as Record;
-use crate::gateway::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
-use crate::gateway::session::calls::deliver::is_permitted;
-use crate::gateway::session::calls::requests;
-use crate::gateway::session::local_log::{LocalPart, SessionCommands};
-use crate::gateway::session::open::ClientAddress;
-use crate::gateway::session::refusal::{self, SUSPENDED_RETRY_MS};
-use crate::gateway::session::request::reads::ReadDone;
-use crate::protocol::ErrorCode;
-use crate::protocol::delivery::BY_OTHERS;
-use crate::rate_limit::{Quota, RateLimiter};
+use crate::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
+use crate::session::calls::deliver::is_permitted;
+use crate::session::calls::requests;
+use crate::session::local_log::{LocalPart, SessionCommands};
+use crate::session::open::ClientAddress;
+use crate::session::refusal::{self, SUSPENDED_RETRY_MS};
+use crate::session::request::reads::ReadDone;
+use quorate_domain::id::{Index, SessionId, TopicId};
+use quorate_domain::machine::Machine;
+use quorate_domain::security::rights::Rights;
+use quorate_domain::session::profile::CLIENT_ADDRESS;
+use quorate_domain::session::record::Session as Record;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::delivery::BY_OTHERS;
+use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Invalid requests and expensive selectors of one session. To reject an invalid selector, path or value
 /// costs the node as much as to accept a valid one, and to compile an expression may cost a thousand times

@@ -6,12 +6,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use super::{INVALID_OR_EXPENSIVE, Response, Session};
-use crate::gateway::context::READS_MAX;
-use crate::gateway::session::refusal::RETRY_MS;
-use crate::gateway::session::request::reads::{ReadDone, ReadJob, Reader, refused};
-use crate::protocol::read::{Answer as ReadAnswer, Query, Read, ReadReply};
-use crate::protocol::{DecodeError, ErrorCode};
-use crate::telemetry::metrics;
+use crate::context::READS_MAX;
+use crate::session::refusal::RETRY_MS;
+use crate::session::request::reads::{ReadDone, ReadJob, Reader, refused};
+use quorate_protocol::read::{Answer as ReadAnswer, Query, Read, ReadReply};
+use quorate_protocol::{DecodeError, ErrorCode};
+use quorate_runtime::telemetry::metrics;
 
 /// Permits for the reads of one session, and the way of their answers.
 #[derive(Debug)]

@@ -1,12 +1,12 @@
 //! What a front does for a session: messages to its client, and tasks.
 
-use crate::domain::id::Index;
-use crate::gateway::delivery::event_source::EventSource;
-use crate::gateway::session::request::reads::ReadJob;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::ReadReply;
-use crate::protocol::read::requests::SessionCall;
-use crate::protocol::server_message::{Acknowledged, Reply};
+use crate::delivery::event_source::EventSource;
+use crate::session::request::reads::ReadJob;
+use quorate_domain::id::Index;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::ReadReply;
+use quorate_protocol::read::requests::SessionCall;
+use quorate_protocol::server_message::{Acknowledged, Reply};
 
 /// What a front does for the session.
 #[derive(Debug)]

@@ -4,26 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Response, Session};
-use crate::domain::id::{Index, Position};
-use crate::gateway::delivery::event_source::EventSource;
-use crate::gateway::delivery::item::Encoding;
-use crate::gateway::delivery::journal_cursor::JournalCursor;
-use crate::gateway::delivery::subscriber::Subscriber;
-use crate::protocol::handshake::ResetReason;
+use crate::delivery::event_source::EventSource;
+use crate::delivery::item::Encoding;
+use crate::delivery::journal_cursor::JournalCursor;
+use crate::delivery::subscriber::Subscriber;
+use quorate_domain::id::{Index, Position};
+use quorate_protocol::handshake::ResetReason;
 
 /// The session's subscriptions, and how its events begin.
 #[derive(Debug)]
-pub(in crate::gateway::session) struct Events {
-    pub(in crate::gateway::session) subscriber: Arc<Subscriber>,
+pub(in crate::session) struct Events {
+    pub(in crate::session) subscriber: Arc<Subscriber>,
     /// The position at which events begin with the first selection, if the client asked for past ones.
-    pub(in crate::gateway::session) past: Option<Position>,
+    pub(in crate::session) past: Option<Position>,
     /// The client has the events that another session received up to `past`.
-    pub(in crate::gateway::session) continues: bool,
-    pub(in crate::gateway::session) have_begun: bool,
+    pub(in crate::session) continues: bool,
+    pub(in crate::session) have_begun: bool,
     /// Changes that others have made to its selections and that it follows.
-    pub(in crate::gateway::session) selected_by_others: u32,
-    pub(in crate::gateway::session) heartbeat: Duration,
-    pub(in crate::gateway::session) encoding: Encoding,
+    pub(in crate::session) selected_by_others: u32,
+    pub(in crate::session) heartbeat: Duration,
+    pub(in crate::session) encoding: Encoding,
 }
 
 impl Session {

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use self::world::{Received, World};
-use crate::domain::effect::Effect;
-use crate::domain::id::{Position, TopicId};
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::Conflation;
-use crate::gateway::delivery::fanout::session_queue::Next;
-use crate::gateway::delivery::journal_cursor::{JournalCursor, UNSUBSCRIBED_TOPICS_MAX};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::native::encode::NATIVE;
+use crate::delivery::fanout::session_queue::Next;
+use crate::delivery::journal_cursor::{JournalCursor, UNSUBSCRIBED_TOPICS_MAX};
+use crate::delivery::write_buffer::WriteBuffer;
+use crate::native::encode::NATIVE;
+use quorate_domain::effect::Effect;
+use quorate_domain::id::{Position, TopicId};
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::Conflation;
 
 /// A small bound, so that random schedules reach it.
 const QUEUE_EVENTS: usize = 12;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::id::{Position, TopicId};
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::delivery::{self, BY_OTHERS};
+use quorate_domain::id::{Position, TopicId};
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::delivery::{self, BY_OTHERS};
 
 /// What a client keeps, by the rules of the protocol.
 #[derive(Debug, Default)]

@@ -10,34 +10,34 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use self::client::Client;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::{
+use crate::delivery::fanout::outbox::Outbox;
+use crate::delivery::fanout::session_queue::{Next, SessionQueue};
+use crate::delivery::fanout::{Fanout, Joined};
+use crate::delivery::former_interests::Former;
+use crate::delivery::interest::Interest;
+use crate::delivery::journal_cursor::JournalCursor;
+use crate::delivery::subscriber::{catch_up, follow};
+use crate::delivery::write_buffer::WriteBuffer;
+use crate::native::encode::NATIVE;
+use crate::session::registry::Registry;
+use crate::tests::frames;
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::{
     AddMember, AddTopic, Command, ControlSessions, NodeStarted, OpenSession, PutBranchMapping,
     RemoveTopics, Select, SessionControl, SetByPath,
 };
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::{NodeId, Origin, Position, SessionId};
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::outcome::Outcome;
-use crate::domain::session::profile::ProfileChange;
-use crate::domain::session::trees::TreeChange;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::value::TypedValue;
-use crate::gateway::delivery::fanout::outbox::Outbox;
-use crate::gateway::delivery::fanout::session_queue::{Next, SessionQueue};
-use crate::gateway::delivery::fanout::{Fanout, Joined};
-use crate::gateway::delivery::former_interests::Former;
-use crate::gateway::delivery::interest::Interest;
-use crate::gateway::delivery::journal_cursor::JournalCursor;
-use crate::gateway::delivery::subscriber::{catch_up, follow};
-use crate::gateway::delivery::write_buffer::WriteBuffer;
-use crate::gateway::native::encode::NATIVE;
-use crate::gateway::session::registry::Registry;
-use crate::gateway::tests::frames;
-use crate::protocol::delivery::{self, BY_OTHERS, BulkMessage, EventMessage};
-use crate::replica::Block;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{NodeId, Origin, Position, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::session::profile::ProfileChange;
+use quorate_domain::session::trees::TreeChange;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::specification::{Specification, TopicType};
+use quorate_domain::topic::value::TypedValue;
+use quorate_protocol::delivery::{self, BY_OTHERS, BulkMessage, EventMessage};
+use quorate_replication::replica::Block;
 
 const SESSION: SessionId = SessionId(1);
 const SELECTORS: [&str; 5] = ["?.*//", "?a//", ">a/0", "?c//", "*.*1"];

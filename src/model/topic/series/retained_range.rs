@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use crate::domain::limits::SERIES_EVENTS_MAX;
+use crate::limits::SERIES_EVENTS_MAX;
 
 /// Units of durations, the longest first.
 const UNITS: [(&str, u64); 5] =

@@ -18,7 +18,7 @@ use self::property::{
 };
 pub use self::property::{inherited_keys, is_inherited};
 pub use self::topic_type::{TopicType, TopicTypeError};
-use crate::domain::topic::series::retained_range::RetainedRange;
+use crate::topic::series::retained_range::RetainedRange;
 
 /// What happens to a topic's waiting updates when a session lags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -270,20 +270,22 @@ impl Specification {
 
     /// The same without copies.
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn property_texts(&self) -> impl Iterator<Item = (&str, &str)> {
+    #[doc(hidden)]
+    pub fn property_texts(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties.iter().map(|(key, value)| (*key, &**value))
     }
 
     /// Estimated memory of the properties, in bytes.
     #[cfg(feature = "machine")]
-    pub(in crate::domain) fn property_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn property_bytes(&self) -> usize {
         self.properties.iter().map(|(key, value)| key.len() + value.len()).sum()
     }
 }
 
 #[cfg(feature = "machine")]
 fn check_removal(policy: &str) -> Result<(), SpecificationError> {
-    use crate::domain::removal::RemovalPolicy;
+    use crate::removal::RemovalPolicy;
 
     match RemovalPolicy::parse(policy) {
         Ok(_) => Ok(()),

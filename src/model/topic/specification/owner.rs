@@ -1,6 +1,6 @@
 //! The value of the property `OWNER`.
 
-use crate::domain::limits;
+use crate::limits;
 
 /// `$Principal is "name"`, the name in single or double quotes with backslash escapes.
 pub(super) fn parse_owner(value: &str) -> Option<String> {

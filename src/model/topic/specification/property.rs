@@ -2,8 +2,8 @@
 
 use super::Specification;
 use super::owner::{parse_owner, print_owner};
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::topic::series::retained_range::RetainedRange;
+use crate::node::feature_level::FeatureLevel;
+use crate::topic::series::retained_range::RetainedRange;
 
 /// A property and the texts that it can have, the default first.
 pub(super) struct Property {

@@ -53,7 +53,9 @@ impl TopicType {
         matches!(self, Self::String | Self::Int64 | Self::Double)
     }
 
-    pub(crate) fn is_number(self) -> bool {
+    /// Whether its values are numbers.
+    #[doc(hidden)]
+    pub fn is_number(self) -> bool {
         matches!(self, Self::Int64 | Self::Double)
     }
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use super::source::Place;
 use super::translation::Translation;
 use super::xml::Element;
-use crate::domain::node::address::NodeAddress;
+use quorate_domain::node::address::NodeAddress;
 
 /// Clients get the first connector that is not the one `for_peers`, or else that one. Gives the address at which the
 /// node listens for its peers.

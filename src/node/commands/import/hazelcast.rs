@@ -7,8 +7,8 @@ use super::connectors::address;
 use super::source::Place;
 use super::translation::Translation;
 use super::xml::Element;
-use crate::config::seed_ranges::range_of;
-use crate::domain::node::address::NodeAddress;
+use quorate_domain::node::address::NodeAddress;
+use quorate_runtime::config::seed_ranges::range_of;
 
 const HEARTBEAT_LIMIT: &str = "hazelcast.max.no.heartbeat.seconds";
 /// More than half of the seeds create a cluster, and at most seven nodes do.

@@ -20,11 +20,11 @@ use serde_json::json;
 
 use self::source::Source;
 use self::translation::{Note, Translation};
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::config::new_files;
-use crate::domain::node::name::NodeName;
-use crate::supervisor::ExitCode;
+use quorate_cli::failure::Failure;
+use quorate_cli::output;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::config::new_files;
+use quorate_runtime::supervisor::ExitCode;
 
 const FILES: [&str; 6] = [
     "Server.xml",

@@ -9,7 +9,7 @@ use super::hazelcast::{Discovery, Grid};
 use super::source::Place;
 use super::translation::Translation;
 use super::xml::Element;
-use crate::domain::topic::path::TopicPath;
+use quorate_domain::topic::path::TopicPath;
 
 /// The most that `cluster.expect` allows.
 const EXPECT_MAX: u32 = 7;

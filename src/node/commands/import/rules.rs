@@ -5,14 +5,14 @@ use anyhow::Context as _;
 use super::source::{Place, Source};
 use super::store::{self, FOREIGN_HASH};
 use super::translation::Translation;
-use crate::domain::limits::SCRIPT_BYTES_MAX;
-use crate::domain::security::permission::{
+use crate::hash_password;
+use quorate_domain::limits::SCRIPT_BYTES_MAX;
+use quorate_domain::security::permission::{
     GlobalPermission, GlobalPermissions, PathPermission, PathPermissions,
 };
-use crate::domain::security::script::{Password, Script, ScriptError, ScriptLine, Statement};
-use crate::domain::security::store::{ADMINISTRATOR, SYSTEM_HANDLER, SecurityStore};
-use crate::entropy;
-use crate::node::hash_password;
+use quorate_domain::security::script::{Password, Script, ScriptError, ScriptLine, Statement};
+use quorate_domain::security::store::{ADMINISTRATOR, SYSTEM_HANDLER, SecurityStore};
+use quorate_runtime::entropy;
 
 /// It lets `admin` administer the cluster, whatever the imported roles permit.
 const ADMIN_ROLE: &str = "QUORATE_ADMIN";

@@ -3,8 +3,8 @@
 use super::source::Place;
 use super::translation::Translation;
 use super::xml::Element;
-use crate::domain::node::name::NodeName;
-use crate::domain::security::store::SYSTEM_HANDLER;
+use quorate_domain::node::name::NodeName;
+use quorate_domain::security::store::SYSTEM_HANDLER;
 
 const SYSTEM: &str = "system-authentication-handler";
 const CONTROL: &str = "control-authentication-handler";

@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use crate::cli::failure::Failure;
-use crate::config::text_file;
+use quorate_cli::failure::Failure;
+use quorate_runtime::config::text_file;
 
 const IMPORTED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 

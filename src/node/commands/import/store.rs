@@ -3,7 +3,7 @@
 
 use super::source::Source;
 use super::translation::Translation;
-use crate::domain::security::script::{Script, ScriptLine, quoted};
+use quorate_domain::security::script::{Script, ScriptLine, quoted};
 
 /// How the hash of a password begins; [`read`] puts it in place of one that is marked as `hashed`.
 pub(super) const FOREIGN_HASH: &str = "PBKDF";

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::Value;
 
 use super::source::Place;
-use crate::cli::nodes::configuration::refused;
-use crate::config::{ConfigError, NodeSettings, RunFlags};
-use crate::domain::node::name::NodeName;
+use crate::commands::configuration::refused;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::config::{ConfigError, NodeSettings, RunFlags};
 
 #[derive(Debug, Default)]
 pub(super) struct Translation {

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::{output, runtime};
-use crate::domain::node::name::NodeName;
-use crate::node::{self, Backup, BackupFileError};
-use crate::supervisor::ExitCode;
+use crate::{Backup, BackupFileError};
+use quorate_cli::failure::Failure;
+use quorate_cli::{output, runtime};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::whole_text;
 
@@ -18,7 +18,7 @@ use super::whole_text;
 most 5 s old. The file has every topic with its value, and the hashes of passwords: only its owner may \
 read it."
 )]
-pub(in crate::cli) struct BackupArguments {
+pub struct BackupArguments {
     /// The node's directory.
     dir: PathBuf,
     /// The file to create.
@@ -38,7 +38,7 @@ pub(in crate::cli) struct BackupArguments {
 others with empty directories and this node among their seeds. Sessions are not restored: clients open new \
 ones."
 )]
-pub(in crate::cli) struct RestoreArguments {
+pub struct RestoreArguments {
     /// The backup.
     file: PathBuf,
     /// The node's new directory: it does not exist, or is empty.
@@ -51,16 +51,16 @@ pub(in crate::cli) struct RestoreArguments {
     json: bool,
 }
 
-pub(in crate::cli) fn back_up(arguments: &BackupArguments) -> anyhow::Result<ExitCode> {
-    let made = node::backup(&arguments.dir, &arguments.file, arguments.whole_log);
+pub fn back_up(arguments: &BackupArguments) -> anyhow::Result<ExitCode> {
+    let made = crate::backup(&arguments.dir, &arguments.file, arguments.whole_log);
     let backup = made.map_err(|error| failure(&error))?;
     print(&backup, &format!("{} has", arguments.file.display()), arguments.json);
     Ok(ExitCode::DONE)
 }
 
-pub(in crate::cli) fn restore(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
+pub fn restore(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     let RestoreArguments { file, dir, name, json } = arguments;
-    let restored = runtime::block_on(node::restore(file, dir, name))?;
+    let restored = runtime::block_on(crate::restore(file, dir, name))?;
     let backup = restored.map_err(|error| failure(&error))?;
     print(&backup, &format!("{} is the first node of a new cluster with", dir.display()), *json);
     Ok(ExitCode::DONE)

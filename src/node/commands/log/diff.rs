@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::node::{self, LogDifference};
-use crate::supervisor::ExitCode;
+use crate::LogDifference;
+use quorate_cli::failure::Failure;
+use quorate_cli::output;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::whole_text;
 
@@ -23,7 +23,7 @@ pub(super) struct Diff {
 }
 
 pub(super) fn run(arguments: &Diff) -> anyhow::Result<ExitCode> {
-    let found = node::compare_logs(&arguments.one, &arguments.other);
+    let found = crate::compare_logs(&arguments.one, &arguments.other);
     let found = found.map_err(|error| Failure::with(ExitCode::FAILED, whole_text(&error)))?;
     let (text, json) = match &found {
         LogDifference::None { first, last } => (

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::domain::id::SessionId;
-use crate::domain::topic::path::TopicPath;
-use crate::node::{Explained, OfflineError, Subject, explain};
-use crate::supervisor::ExitCode;
+use crate::{Explained, OfflineError, Subject, explain};
+use quorate_cli::failure::Failure;
+use quorate_cli::output;
+use quorate_domain::id::SessionId;
+use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::whole_text;
 

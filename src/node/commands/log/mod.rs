@@ -4,10 +4,10 @@
 //! The files of a running node change while they are inspected. So a bad result is checked again,
 //! and if it remains, the command reports only that the node is running.
 
-pub(super) mod backup;
+pub mod backup;
 mod diff;
 mod explain;
-pub(super) mod state;
+pub mod state;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,18 +19,18 @@ use quorate_storage::inspect::{
 };
 use serde_json::{Value, json};
 
-use crate::node::{AcceptedLoss, Holder, NodeError, accept_loss, clear_doubts, members};
-use crate::supervisor::ExitCode;
+use crate::{AcceptedLoss, Holder, NodeError, accept_loss, clear_doubts, members};
+use quorate_runtime::supervisor::ExitCode;
 
-use super::failure::Failure;
-use super::{output, runtime};
+use quorate_cli::failure::Failure;
+use quorate_cli::{output, runtime};
 
 /// Most inspections of a running node's directory, and the interval between them.
 const ATTEMPTS_MAX: u32 = 8;
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
+pub struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
 }
@@ -75,7 +75,7 @@ struct Folder {
     json: bool,
 }
 
-pub(super) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match arguments.command {
         Subcommands::Inspect(folder) => {
             let inspecting = || inspect(&real_disk(), &folder.dir);

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::output;
-use crate::cli::topics::fields::{json_headers, json_value, value_in_line};
-use crate::domain::selector::Selector;
-use crate::node::{self, OfflineError};
-use crate::supervisor::ExitCode;
+use crate::OfflineError;
+use quorate_cli::failure::Failure;
+use quorate_cli::output;
+use quorate_cli::topics::fields::{json_headers, json_value, value_in_line};
+use quorate_domain::selector::Selector;
+use quorate_runtime::supervisor::ExitCode;
 
 use super::whole_text;
 
@@ -18,7 +18,7 @@ use super::whole_text;
     after_help = "The log is applied again up to that entry; no file is changed. `quorate log \
 explain` and `quorate topics history` name the entries that changed a topic."
 )]
-pub(in crate::cli) struct Arguments {
+pub struct Arguments {
     /// The node's directory. The node may be running.
     dir: PathBuf,
     /// Which topics.
@@ -38,10 +38,10 @@ fn entry(text: &str) -> Result<u64, String> {
     entry.parse().map_err(|_| "a position is an entry such as 78, or 78.3".to_owned())
 }
 
-pub(in crate::cli) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let selector = Selector::parse(&arguments.selector);
     let selector = selector.map_err(|error| Failure::usage(error.to_string()))?;
-    let state = node::state_after(&arguments.dir, arguments.at).map_err(|error| match error {
+    let state = crate::state_after(&arguments.dir, arguments.at).map_err(|error| match error {
         OfflineError::NotANode { .. } | OfflineError::NoSuchEntry { .. } => {
             Failure::usage(error.to_string())
         }

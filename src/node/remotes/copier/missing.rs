@@ -9,15 +9,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use super::specification::specification_of;
 use super::{Copier, Taken, options};
-use crate::client::{Event, FetchedTopic, Topic};
-use crate::domain::command::RemoteChange;
-use crate::domain::id::Index;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::remotes::SourcePosition;
+use quorate_client::{Event, FetchedTopic, Topic};
+use quorate_domain::command::RemoteChange;
+use quorate_domain::id::Index;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::tree::remotes::SourcePosition;
 
 /// The paths of missing topics in the other cluster.
 #[derive(Debug)]
@@ -61,26 +60,23 @@ impl Missing {
 
 impl Copier {
     /// Whether the missing topics can be fetched now, if there are any.
-    pub(in crate::node::remotes) fn can_copy_missing(&self) -> bool {
+    pub(in crate::remotes) fn can_copy_missing(&self) -> bool {
         self.missing.is_since_over || self.missing.paths.is_empty()
     }
 
     /// The path of the first missing topic, or of the next one after a path.
-    pub(in crate::node::remotes) fn next_missing(
-        &self,
-        after: Option<&TopicPath>,
-    ) -> Option<TopicPath> {
+    pub(in crate::remotes) fn next_missing(&self, after: Option<&TopicPath>) -> Option<TopicPath> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.missing.paths.range::<TopicPath, _>((start, Bound::Unbounded)).next().cloned()
     }
 
     /// Copies a topic that was fetched, if it is missing and its value does not come as an event.
-    pub(in crate::node::remotes) fn copy_missing(&mut self, fetched: FetchedTopic) -> Taken {
+    pub(in crate::remotes) fn copy_missing(&mut self, fetched: FetchedTopic) -> Taken {
         if fetched.version.is_some_and(|version| version > self.missing.since) {
             return Taken::Done;
         }
         let FetchedTopic { path, topic, topic_type, properties, value, headers, .. } = fetched;
-        let topic = Topic { id: topic, path, topic_type, properties: Arc::new(properties) };
+        let topic = Topic::new(topic, path, topic_type, properties);
         let Some(add) = self.add_missing(&topic) else { return Taken::Done };
         if value.is_none() {
             self.push(vec![add], None);

@@ -1,7 +1,7 @@
 //! The type and the properties of a topic's copy.
 
-use crate::client::Topic;
-use crate::domain::topic::specification::{Specification, is_inherited};
+use quorate_client::Topic;
+use quorate_domain::topic::specification::{Specification, is_inherited};
 
 /// The specification of a topic's copy; none if its type is not known here.
 pub(super) fn specification_of(topic: &Topic) -> Option<Specification> {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::domain::command::RemoteChange;
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::tree::remotes::SourcePosition;
+use quorate_domain::command::RemoteChange;
+use quorate_domain::limits::PAGE_ITEMS_MAX;
+use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::tree::remotes::SourcePosition;
 
 /// Bytes of the changes of one step; a single larger value is a step alone.
 pub(super) const STEP_BYTES: usize = 256 * 1024;
@@ -20,9 +20,9 @@ const CHANGE_BYTES: usize = 64;
 
 /// Changes that are applied together, and how far everything is copied then.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(in crate::node::remotes) struct Step {
-    pub(in crate::node::remotes) changes: Vec<RemoteChange>,
-    pub(in crate::node::remotes) position: Option<SourcePosition>,
+pub(in crate::remotes) struct Step {
+    pub(in crate::remotes) changes: Vec<RemoteChange>,
+    pub(in crate::remotes) position: Option<SourcePosition>,
     pub(super) bytes: usize,
     /// The topics that it sets.
     set: BTreeSet<TopicPath>,

@@ -2,19 +2,15 @@ use std::collections::BTreeMap;
 
 use super::steps::{STEP_BYTES, STEPS_BYTES, STEPS_MAX};
 use super::*;
-use crate::client::FetchedTopic;
-use crate::domain::id::{Index, LOCAL};
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::topic::specification::TopicType;
+use quorate_client::FetchedTopic;
+use quorate_domain::id::{Index, LOCAL};
+use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_domain::topic::specification::TopicType;
 
 fn topic(id: u64, path: &str, properties: &[(&str, &str)]) -> Arc<Topic> {
     let properties = properties.iter().map(|(key, value)| ((*key).into(), (*value).into()));
-    Arc::new(Topic {
-        id: TopicId(id),
-        path: TopicPath::parse(path).unwrap(),
-        topic_type: Some(TopicType::String),
-        properties: Arc::new(properties.collect::<BTreeMap<_, _>>()),
-    })
+    let path = TopicPath::parse(path).unwrap();
+    Arc::new(Topic::new(TopicId(id), path, Some(TopicType::String), properties.collect()))
 }
 
 fn at(entry: u64) -> Position {
@@ -33,16 +29,10 @@ fn value(topic: &Arc<Topic>, entry: u64, initial: bool) -> Event {
 }
 
 fn fetched(topic: &Topic, entry: u64) -> FetchedTopic {
-    FetchedTopic {
-        path: topic.path.clone(),
-        topic: topic.id,
-        topic_type: topic.topic_type,
-        properties: BTreeMap::new(),
-        value: Some(Bytes::from(entry.to_string())),
-        version: Some(Index::new(entry, 0)),
-        size: None,
-        headers: Headers::none(),
-    }
+    let mut fetched = FetchedTopic::without_value(topic);
+    fetched.value = Some(Bytes::from(entry.to_string()));
+    fetched.version = Some(Index::new(entry, 0));
+    fetched
 }
 
 fn copier(from: Option<u64>) -> Copier {

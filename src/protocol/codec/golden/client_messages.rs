@@ -5,16 +5,14 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 
 use super::{headers, path, position, recorded, value};
-use crate::domain::id::{Index, LOCAL, Lineage, Position, SessionId, StreamId, TopicId};
-use crate::domain::topic::update_options::UpdateOptions;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::handshake::{
-    Credentials, Hello, LocalPosition, Resume, SessionlessRead, StartFrom,
-};
-use crate::protocol::read::requests::CallAnswer;
-use crate::protocol::read::{Level, Query, Read};
-use crate::protocol::record::{Target, put_record, put_record_with};
-use crate::protocol::{ClientMessage, DecodeError, frame, kind};
+use crate::command::ClientCommand;
+use crate::handshake::{Credentials, Hello, LocalPosition, Resume, SessionlessRead, StartFrom};
+use crate::read::requests::CallAnswer;
+use crate::read::{Level, Query, Read};
+use crate::record::{Target, put_record, put_record_with};
+use crate::{ClientMessage, DecodeError, frame, kind};
+use quorate_model::id::{Index, LOCAL, Lineage, Position, SessionId, StreamId, TopicId};
+use quorate_model::topic::update_options::UpdateOptions;
 
 pub(super) fn client_messages() -> Vec<(String, ClientMessage)> {
     let credentials =

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use super::{headers, path, position, row, specification};
-use crate::domain::id::{Index, Lineage, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::protocol::delivery::{
+use crate::delivery::{
     BulkBegin, BulkMessage, BulkPurpose, Event, EventMessage, NewValue, NotifiedChange,
     UnsubscribeReason,
 };
-use crate::protocol::handshake::ResetReason;
-use crate::protocol::read::Row;
+use crate::handshake::ResetReason;
+use crate::read::Row;
+use quorate_model::id::{Index, Lineage, TopicId};
+use quorate_model::topic::headers::Headers;
 
 pub(super) fn event_messages() -> Vec<(String, EventMessage)> {
     let topic = TopicId(7);

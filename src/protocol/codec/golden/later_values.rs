@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::GOLDEN;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::delivery::EventMessage;
-use crate::protocol::{CborFault, DecodeError, ServerMessage, frame, kind};
+use crate::command::ClientCommand;
+use crate::delivery::EventMessage;
+use crate::{CborFault, DecodeError, ServerMessage, frame, kind};
 
 /// The sample `name` with 23 in the place of a known value, as text.
 fn decoded(name: &str, known: &str, later: &str) -> String {

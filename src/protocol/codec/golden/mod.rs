@@ -17,17 +17,17 @@ use bytes::{Bytes, BytesMut};
 use self::client_messages::{client_messages, resume};
 use self::events::{bulk_messages, event_messages};
 use self::server_messages::server_messages;
-use crate::domain::id::{Index, Position, TopicId};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::protocol::command::ClientCommand;
-use crate::protocol::delivery::{BulkMessage, EventMessage};
-use crate::protocol::handshake::Credentials;
-use crate::protocol::json::golden::native_messages;
-use crate::protocol::read::Row;
-use crate::protocol::server_message::{Acknowledged, Acknowledgement};
-use crate::protocol::topic::{WireSpecification, WireValue};
-use crate::protocol::{ClientMessage, DecodeError, ServerMessage, frame, kind};
+use crate::command::ClientCommand;
+use crate::delivery::{BulkMessage, EventMessage};
+use crate::handshake::Credentials;
+use crate::json::samples::native_messages;
+use crate::read::Row;
+use crate::server_message::{Acknowledged, Acknowledgement};
+use crate::topic::{WireSpecification, WireValue};
+use crate::{ClientMessage, DecodeError, ServerMessage, frame, kind};
+use quorate_model::id::{Index, Position, TopicId};
+use quorate_model::topic::headers::Headers;
+use quorate_model::topic::path::TopicPath;
 
 const GOLDEN: &str = include_str!("../../../../tests/fixtures/protocol/messages.txt");
 
@@ -220,10 +220,10 @@ fn flipped_bytes_never_panic() {
             for change in [1, 0x80, 0xff, 0x20] {
                 let mut changed = bytes.clone();
                 changed[at] ^= change;
-                crate::protocol::fuzzing::client_frames(&changed);
-                crate::protocol::fuzzing::server_frames(&changed);
-                crate::protocol::fuzzing::event_frames(&changed);
-                crate::protocol::fuzzing::bulk_frames(&changed);
+                crate::fuzzing::client_frames(&changed);
+                crate::fuzzing::server_frames(&changed);
+                crate::fuzzing::event_frames(&changed);
+                crate::fuzzing::bulk_frames(&changed);
             }
         }
     }
@@ -231,7 +231,7 @@ fn flipped_bytes_never_panic() {
 
 #[test]
 fn acknowledgements_join_into_runs() {
-    use crate::protocol::server_message::AcknowledgementWriter;
+    use crate::server_message::AcknowledgementWriter;
     let mut writer = AcknowledgementWriter::default();
     let mut buffer = BytesMut::new();
     writer.put(&mut buffer);

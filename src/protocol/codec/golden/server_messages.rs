@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::{path, position, recorded, value};
-use crate::domain::id::{ClusterId, Index, Lineage, SessionId, StreamId, TopicId};
-use crate::domain::topic::replicated::ReplicatedTopics;
-use crate::protocol::handshake::{
+use crate::handshake::{
     LocalBranches, NodeAddress, Refused, ResetReason, SessionLimits, Verdict, Welcome,
 };
-use crate::protocol::read::requests::{MissingTopics, RequestCall, SessionCall};
-use crate::protocol::server_message::{Acknowledged, Acknowledgement, Reply};
-use crate::protocol::{ErrorCode, ServerMessage, kind};
+use crate::read::requests::{MissingTopics, RequestCall, SessionCall};
+use crate::server_message::{Acknowledged, Acknowledgement, Reply};
+use crate::{ErrorCode, ServerMessage, kind};
+use quorate_model::id::{ClusterId, Index, Lineage, SessionId, StreamId, TopicId};
+use quorate_model::topic::replicated::ReplicatedTopics;
 
 pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
     let reply = |reply| ServerMessage::Reply { request: 259, index: Index(6), reply };

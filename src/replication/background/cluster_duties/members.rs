@@ -7,14 +7,14 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::{ClusterDuties, PATIENCE, POLL_INTERVAL};
-use crate::domain::command::{Command, NodeLost, SetMemberRole};
-use crate::domain::id::NodeId;
-use crate::domain::node::members::MemberRole;
-use crate::domain::outcome::Outcome;
-use crate::domain::session::record::Session;
-use crate::replication::core::Core;
-use crate::replication::members::contacts::{self, LIVE_WITHIN};
-use crate::telemetry::event;
+use crate::core::Core;
+use crate::members::contacts::{self, LIVE_WITHIN};
+use quorate_domain::command::{Command, NodeLost, SetMemberRole};
+use quorate_domain::id::NodeId;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::session::record::Session;
+use quorate_runtime::telemetry::event;
 
 /// Longer pauses between two checks mean that the process was suspended. A proposal may delay a check.
 const CHECKED_WITHIN: Duration = Duration::from_secs(30);
@@ -114,7 +114,7 @@ impl ClusterDuties {
 
 impl Core {
     /// Detaches the sessions that the log still assigns to this run of the node.
-    pub(in crate::replication) async fn detach_own_sessions(&self) {
+    pub(crate) async fn detach_own_sessions(&self) {
         let (node, incarnation) = (self.member.id, self.member.incarnation);
         let command = Command::NodeLost(NodeLost { node, incarnation });
         while self.replica.state.view().sessions_hosted_by(node).next().is_some() {

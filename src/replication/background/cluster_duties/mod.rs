@@ -13,16 +13,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::members::Silences;
-use crate::clock::Clock;
 use crate::cluster::Roster;
-use crate::domain::command::Command;
-use crate::domain::outcome::Outcome;
+use crate::core::Core;
+use crate::members::note::Note;
+use crate::members::reconciliation::LogGrowth;
 use crate::replica::pending::Basis;
-use crate::replication::core::Core;
-use crate::replication::members::note::Note;
-use crate::replication::members::reconciliation::LogGrowth;
-use crate::replication::settings::BootstrapSettings;
-use crate::supervisor::{StopSignal, Supervisor};
+use crate::settings::BootstrapSettings;
+use quorate_domain::command::Command;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
 
 /// Interval at which pending duties are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Progress of the bootstrap and of this node's start.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::replication) enum Progress {
+pub(crate) enum Progress {
     /// Not applied yet.
     Waiting,
     /// The bootstrap and this node's start have been applied here.
@@ -45,23 +45,23 @@ pub(in crate::replication) enum Progress {
 
 /// The task.
 #[derive(Debug)]
-pub(in crate::replication) struct ClusterDuties {
-    pub(in crate::replication) core: Arc<Core>,
+pub(crate) struct ClusterDuties {
+    pub(crate) core: Arc<Core>,
     /// The members as the node's directory had them; of a new cluster its founders.
-    pub(in crate::replication) roster: Roster,
-    pub(in crate::replication) settings: BootstrapSettings,
+    pub(crate) roster: Roster,
+    pub(crate) settings: BootstrapSettings,
     /// Whether this node knows of committed entries that the cluster has lost.
-    pub(in crate::replication) lineage_over: Note,
-    pub(in crate::replication) node_lost_timeout: Duration,
-    pub(in crate::replication) dead_member_timeout: Option<Duration>,
-    pub(in crate::replication) progress: watch::Sender<Progress>,
-    pub(in crate::replication) clock: Clock,
-    pub(in crate::replication) supervisor: Supervisor,
+    pub(crate) lineage_over: Note,
+    pub(crate) node_lost_timeout: Duration,
+    pub(crate) dead_member_timeout: Option<Duration>,
+    pub(crate) progress: watch::Sender<Progress>,
+    pub(crate) clock: Clock,
+    pub(crate) supervisor: Supervisor,
 }
 
 impl ClusterDuties {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, mut stop: StopSignal) {
         tokio::select! {
             () = stop.stopped() => {}
             () = self.work() => {}

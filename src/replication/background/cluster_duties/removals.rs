@@ -5,11 +5,11 @@ use std::time::Duration;
 use futures::StreamExt as _;
 
 use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
-use crate::domain::command::{Command, NoteRemovals, RemoveByPolicy};
-use crate::domain::id::TopicId;
-use crate::domain::outcome::Outcome;
-use crate::domain::removal::pass::RemovalPass;
-use crate::domain::topic::path::TopicPath;
+use quorate_domain::command::{Command, NoteRemovals, RemoveByPolicy};
+use quorate_domain::id::TopicId;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::removal::pass::RemovalPass;
+use quorate_domain::topic::path::TopicPath;
 
 /// Interval at which the leader compares topics with their removal policies.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(1);

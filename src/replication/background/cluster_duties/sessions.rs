@@ -3,11 +3,11 @@
 use futures::StreamExt as _;
 
 use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
-use crate::domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
-use crate::domain::effect::CloseReason;
-use crate::domain::limits::PAGE_ITEMS_MAX;
-use crate::domain::outcome::Outcome;
-use crate::telemetry::metrics;
+use quorate_domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::limits::PAGE_ITEMS_MAX;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::telemetry::metrics;
 
 impl ClusterDuties {
     /// Publishes wills that are due, a page at each check.

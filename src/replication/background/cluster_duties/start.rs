@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::{ClusterDuties, PATIENCE, POLL_INTERVAL};
+use crate::bootstrap::data_dir::random_number;
+use crate::bootstrap::password_hash::{hash_at, random_text};
 use crate::cluster::RosterEntry;
-use crate::domain::command::{BeginLineage, BootstrapCluster, Command, NodeStarted};
-use crate::domain::configuration::ADMINISTRATOR;
-use crate::domain::id::{Lineage, NodeId};
-use crate::domain::node::members::Member;
-use crate::domain::outcome::Outcome;
-use crate::replication::bootstrap::data_dir::random_number;
-use crate::replication::bootstrap::password_hash::{hash_at, random_text};
-use crate::replication::status::NodeState;
-use crate::telemetry::event;
+use crate::status::NodeState;
+use quorate_domain::command::{BeginLineage, BootstrapCluster, Command, NodeStarted};
+use quorate_domain::configuration::ADMINISTRATOR;
+use quorate_domain::id::{Lineage, NodeId};
+use quorate_domain::node::members::Member;
+use quorate_domain::outcome::Outcome;
+use quorate_runtime::telemetry::event;
 
 impl ClusterDuties {
     /// Waits until the bootstrap command has been applied here, and proposes it while this node

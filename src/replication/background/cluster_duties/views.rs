@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{ClusterDuties, PATIENCE};
-use crate::domain::command::{Command, DeriveTopics};
-use crate::domain::limits::VIEW_WORK_MAX;
-use crate::domain::outcome::Outcome;
+use quorate_domain::command::{Command, DeriveTopics};
+use quorate_domain::limits::VIEW_WORK_MAX;
+use quorate_domain::outcome::Outcome;
 
 /// Interval at which the leader looks whether topic views have work left.
 const VIEWS_INTERVAL: Duration = Duration::from_millis(50);

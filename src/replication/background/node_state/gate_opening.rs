@@ -7,15 +7,15 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_storage::{Log, LogError};
 
 use super::{NodeStateWatch, POLL_INTERVAL};
-use crate::domain::id::NodeId;
-use crate::replication::bootstrap::run::{HelloExtension, change_extension};
-use crate::replication::consensus::raft_types::parts;
-use crate::replication::consensus::vote_gate::cuts_outvote;
-use crate::replication::members::directory_check::publish_log_end;
-use crate::replication::repair::records::fetch_log_bounds;
-use crate::replication::status::NodeState;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use crate::bootstrap::run::{HelloExtension, change_extension};
+use crate::consensus::raft_types::parts;
+use crate::consensus::vote_gate::cuts_outvote;
+use crate::members::directory_check::publish_log_end;
+use crate::repair::records::fetch_log_bounds;
+use crate::status::NodeState;
+use quorate_domain::id::NodeId;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// Pause before another attempt to clear a log's doubts, after the disk refused it.
 const CLEAR_DOUBTS_RETRY: Duration = Duration::from_secs(1);
@@ -152,7 +152,7 @@ mod tests {
     use quorate_storage::{DiskOperation, LogOptions, Tail};
 
     use super::*;
-    use crate::clock::Clock;
+    use quorate_runtime::clock::Clock;
 
     #[tokio::test(start_paused = true)]
     async fn doubts_are_cleared_once_the_disk_has_space() {

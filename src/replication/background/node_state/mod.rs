@@ -10,21 +10,21 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{broadcast, watch};
 
-use crate::clock::Clock;
-use crate::domain::node::members::MemberRole;
+use crate::background::cluster_duties::Progress;
+use crate::background::waiting::Waiting;
+use crate::consensus::pace::Pace;
+use crate::consensus::vote_gate::VoteGate;
+use crate::core::Core;
+use crate::members::log_ends::LogEnds;
 use crate::peer::MeshEvent;
+use crate::repair::divergence::Comparison;
 use crate::replica::pending::AdmissionState;
-use crate::replication::background::cluster_duties::Progress;
-use crate::replication::background::waiting::Waiting;
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::vote_gate::VoteGate;
-use crate::replication::core::Core;
-use crate::replication::members::log_ends::LogEnds;
-use crate::replication::repair::divergence::Comparison;
-use crate::replication::status::{NodeState, Quorum};
-use crate::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
-use crate::telemetry::event;
+use crate::status::{NodeState, Quorum};
 use peer_admission::{Notice, RejectedByPeer, is_of_others};
+use quorate_domain::node::members::MemberRole;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
+use quorate_runtime::telemetry::event;
 
 /// Interval at which the parts are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -48,18 +48,18 @@ const APPLY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The task.
 #[derive(Debug)]
-pub(in crate::replication) struct NodeStateWatch {
-    pub(in crate::replication) core: Arc<Core>,
-    pub(in crate::replication) gate: VoteGate,
-    pub(in crate::replication) pace: Pace,
-    pub(in crate::replication) log_ends: LogEnds,
-    pub(in crate::replication) supervisor: Supervisor,
-    pub(in crate::replication) waiting: Waiting,
-    pub(in crate::replication) clock: Clock,
+pub(crate) struct NodeStateWatch {
+    pub(crate) core: Arc<Core>,
+    pub(crate) gate: VoteGate,
+    pub(crate) pace: Pace,
+    pub(crate) log_ends: LogEnds,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) waiting: Waiting,
+    pub(crate) clock: Clock,
     /// The settings have a `cluster.dead_member_timeout`.
-    pub(in crate::replication) removes_silent_members: bool,
+    pub(crate) removes_silent_members: bool,
     /// When this node learnt that it is no member any more.
-    pub(in crate::replication) removed_at: OnceLock<tokio::time::Instant>,
+    pub(crate) removed_at: OnceLock<tokio::time::Instant>,
 }
 
 /// The newest entry that a catching-up node has applied, and since when.
@@ -115,7 +115,7 @@ fn admission_of(facts: Facts) -> AdmissionState {
 
 impl NodeStateWatch {
     /// Runs until `stop`.
-    pub(in crate::replication) async fn run(self, comparison: Comparison, mut stop: StopSignal) {
+    pub(crate) async fn run(self, comparison: Comparison, mut stop: StopSignal) {
         let mut divergence = comparison.diverged.subscribe();
         let obstacle = comparison.resync.obstacle.subscribe();
         // An earlier run may have found the state to be wrong.

@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 
 use super::NodeStateWatch;
-use crate::domain::id::NodeId;
-use crate::domain::node::name::NodeName;
+use crate::core::Core;
+use crate::members::directory_check::{Dismissal, newer_roster, refusal_of};
 use crate::peer::{MeshEvent, Refusal};
-use crate::protocol::peer_message::Hello;
-use crate::replication::core::Core;
-use crate::replication::members::directory_check::{Dismissal, newer_roster, refusal_of};
-use crate::replication::status::Quorum;
-use crate::supervisor::{Exit, ExitCode};
+use crate::status::Quorum;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::supervisor::{Exit, ExitCode};
 
 /// Interval at which a leader sends the other members the ends of all logs. It also sends them when
 /// a member has disconnected, and when it stops leading.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use openraft::raft::StreamAppendResult;
 use tokio::time::Instant;
 
-use crate::replication::consensus::raft_types::Types;
+use crate::consensus::raft_types::Types;
 
 /// The first version of the peer protocol that has them.
 pub(super) const VERSION: u16 = 4;
@@ -80,16 +80,16 @@ impl NoticeSender {
 
 /// The follower's end: for each request that the library has not answered, whether it is a notice. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replication) struct NoticeReceiver(Arc<Mutex<VecDeque<bool>>>);
+pub(crate) struct NoticeReceiver(Arc<Mutex<VecDeque<bool>>>);
 
 impl NoticeReceiver {
     /// Takes the next request of the lane.
-    pub(in crate::replication) fn received(&self, is_notice: bool) {
+    pub(crate) fn received(&self, is_notice: bool) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(is_notice);
     }
 
     /// Takes the library's next answer; true if the leader needs it.
-    pub(in crate::replication) fn is_needed(&self, answer: &StreamAppendResult<Types>) -> bool {
+    pub(crate) fn is_needed(&self, answer: &StreamAppendResult<Types>) -> bool {
         let is_notice = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         is_notice != Some(true) || answer.is_err()
     }
@@ -100,7 +100,7 @@ mod tests {
     use openraft::raft::StreamAppendError;
 
     use super::*;
-    use crate::replication::consensus::raft_types::{Leader, Vote};
+    use crate::consensus::raft_types::{Leader, Vote};
 
     #[test]
     fn a_notice_is_answered_only_with_an_error() {
@@ -117,7 +117,8 @@ mod tests {
     /// How many of 10,000 notices are sent, and how many of those late. The next entry comes `gap` after the commit, or
     /// after the notice if a client of the follower `awaits` it.
     fn sent_and_late(gap: Duration, awaits: bool) -> (u32, u32) {
-        let (mut sender, mut now) = (NoticeSender::default(), crate::clock::Clock::system().now());
+        let (mut sender, mut now) =
+            (NoticeSender::default(), quorate_runtime::clock::Clock::system().now());
         let (mut sent, mut late) = (0, 0);
         for _ in 0..10_000 {
             sent += u32::from(sender.notice(Bytes::new(), now).is_some());

@@ -4,9 +4,9 @@
 //! next request grows. Heartbeats and votes are unary calls on a separate lane, so they never queue
 //! behind bulk data. Snapshots have the lane of lowest priority.
 
-pub(in crate::replication) mod commit_notice;
+pub(crate) mod commit_notice;
 mod pipeline;
-pub(in crate::replication) mod unanswered;
+pub(crate) mod unanswered;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,53 +27,53 @@ use quorate_storage::snapshot::Catalogue;
 use tokio::sync::watch;
 
 use self::unanswered::WaitingReads;
-use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
-use crate::peer::FrameSender;
-use crate::replica::snapshots::SnapshotFile;
-use crate::replication::consensus::append_frame::{
+use crate::consensus::append_frame::{
     append_head_bytes, ballot_bytes, take_accepted, take_answer, take_verdict, transfer_bytes,
 };
-use crate::replication::consensus::campaign::Campaign;
-use crate::replication::consensus::log_agreement::LogAgreement;
-use crate::replication::consensus::pace::Pace;
-use crate::replication::consensus::raft_codec::CodecError;
-use crate::replication::consensus::raft_types::{Snapshot, Types, Vote};
-use crate::replication::consensus::snapshot_transfer::send_snapshot;
-use crate::replication::status::{NodeState, quarantined};
-use crate::supervisor::Supervisor;
+use crate::consensus::campaign::Campaign;
+use crate::consensus::log_agreement::LogAgreement;
+use crate::consensus::pace::Pace;
+use crate::consensus::raft_codec::CodecError;
+use crate::consensus::raft_types::{Snapshot, Types, Vote};
+use crate::consensus::snapshot_transfer::send_snapshot;
+use crate::peer::FrameSender;
+use crate::replica::snapshots::SnapshotFile;
+use crate::status::{NodeState, quarantined};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Pause before an unreachable peer is tried again; the mesh restores the connection itself.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Frames on an append lane: a head and one payload per entry; answers come back in order.
-pub(in crate::replication) const FRAME_APPEND: u8 = 1;
-pub(in crate::replication) const FRAME_PAYLOAD: u8 = 2;
-pub(in crate::replication) const FRAME_ACCEPTED: u8 = 3;
+pub(crate) const FRAME_APPEND: u8 = 1;
+pub(crate) const FRAME_PAYLOAD: u8 = 2;
+pub(crate) const FRAME_ACCEPTED: u8 = 3;
 /// The head of a [commit notice](commit_notice).
-pub(in crate::replication) const FRAME_NOTICE: u8 = 4;
+pub(crate) const FRAME_NOTICE: u8 = 4;
 
 /// Unary calls on the control lane: the first byte of the request.
-pub(in crate::replication) const CALL_HEARTBEAT: u8 = 1;
-pub(in crate::replication) const CALL_VOTE: u8 = 2;
-pub(in crate::replication) const CALL_PRE_VOTE: u8 = 3;
-pub(in crate::replication) const CALL_TRANSFER: u8 = 4;
+pub(crate) const CALL_HEARTBEAT: u8 = 1;
+pub(crate) const CALL_VOTE: u8 = 2;
+pub(crate) const CALL_PRE_VOTE: u8 = 3;
+pub(crate) const CALL_TRANSFER: u8 = 4;
 
 type AppendAnswer = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
 /// Creates clients for the Raft library.
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct Network {
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) catalogue: Arc<Catalogue>,
-    pub(in crate::replication) clock: Clock,
-    pub(in crate::replication) supervisor: Supervisor,
-    pub(in crate::replication) state: watch::Receiver<NodeState>,
-    pub(in crate::replication) log: Log,
+pub(crate) struct Network {
+    pub(crate) peers: Peers,
+    pub(crate) catalogue: Arc<Catalogue>,
+    pub(crate) clock: Clock,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) state: watch::Receiver<NodeState>,
+    pub(crate) log: Log,
     /// Decides how long votes and answers to heartbeats are waited for.
-    pub(in crate::replication) pace: Pace,
-    pub(in crate::replication) campaign: Campaign,
-    pub(in crate::replication) reads: WaitingReads,
+    pub(crate) pace: Pace,
+    pub(crate) campaign: Campaign,
+    pub(crate) reads: WaitingReads,
 }
 
 /// Purpose of a client.
@@ -85,7 +85,7 @@ enum Purpose {
 
 /// One use of the connection to one peer.
 #[derive(Debug)]
-pub(in crate::replication) struct PeerClient {
+pub(crate) struct PeerClient {
     peers: Peers,
     catalogue: Arc<Catalogue>,
     target: u64,
@@ -257,7 +257,7 @@ impl PeerClient {
 }
 
 /// Queues the frames of a request.
-pub(in crate::replication) fn queue_append(
+pub(crate) fn queue_append(
     sender: &mut FrameSender,
     request: &AppendEntriesRequest<Types>,
 ) -> Result<(), crate::peer::SendError> {

@@ -13,14 +13,14 @@ use super::{
     AppendAnswer, FRAME_ACCEPTED, FRAME_NOTICE, PeerClient, RETRY, garbled, queue_append,
     unreachable,
 };
-use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault};
-use crate::domain::id::NodeId;
+use crate::consensus::append_frame::{append_head_bytes, take_accepted};
+use crate::consensus::log_agreement::LogAgreement;
+use crate::consensus::raft_types::Types;
+use crate::members::feed::leader::without_fed_entries;
 use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
-use crate::replication::consensus::append_frame::{append_head_bytes, take_accepted};
-use crate::replication::consensus::log_agreement::LogAgreement;
-use crate::replication::consensus::raft_types::Types;
-use crate::replication::members::feed::leader::without_fed_entries;
+use quorate_domain::id::NodeId;
+use quorate_runtime::clock::Clock;
 
 /// Unanswered append requests per follower. More would only fill the receiver with requests of one
 /// entry each; fewer leave the wire idle during a flush.

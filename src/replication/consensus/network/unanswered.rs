@@ -12,19 +12,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 
 use super::commit_notice;
-use crate::replication::consensus::raft_types::{LogId, Types};
+use crate::consensus::raft_types::{LogId, Types};
 
 /// The linearizable reads that wait for the library's confirmation; clones share them.
 #[derive(Debug, Clone, Default)]
-pub(in crate::replication) struct WaitingReads(Arc<AtomicUsize>);
+pub(crate) struct WaitingReads(Arc<AtomicUsize>);
 
 /// Counts as one of them until it is dropped.
 #[derive(Debug)]
-pub(in crate::replication) struct WaitingRead<'a>(&'a AtomicUsize);
+pub(crate) struct WaitingRead<'a>(&'a AtomicUsize);
 
 impl WaitingReads {
     /// To be called before the library is asked.
-    pub(in crate::replication) fn begin(&self) -> WaitingRead<'_> {
+    pub(crate) fn begin(&self) -> WaitingRead<'_> {
         self.0.fetch_add(1, Ordering::SeqCst);
         WaitingRead(&self.0)
     }
@@ -128,7 +128,7 @@ mod tests {
 
     use super::Form::{Append, Notice};
     use super::*;
-    use crate::replication::consensus::raft_types::{Entry, Leader, Vote, log_id};
+    use crate::consensus::raft_types::{Entry, Leader, Vote, log_id};
 
     /// A request for the entries after `previous`, up to `last`.
     fn request(previous: u64, last: u64) -> AppendEntriesRequest<Types> {

@@ -6,17 +6,17 @@ use std::time::Duration;
 use futures::StreamExt as _;
 
 use super::{FRAME_FIRST, LAG_MAX};
-use crate::clock::Clock;
 use crate::cluster::{Lane, PeerFault, Peers};
-use crate::domain::id::NodeId;
-use crate::domain::node::members::MemberRole;
-use crate::domain::node::name::NodeName;
+use crate::consensus::state_store::Raft;
+use crate::members::committed::is_contradicted;
+use crate::members::lanes::next_append;
 use crate::replica::Replica;
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::members::committed::is_contradicted;
-use crate::replication::members::lanes::next_append;
-use crate::supervisor::Supervisor;
-use crate::telemetry::event;
+use quorate_domain::id::NodeId;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::event;
 
 /// Between two attempts, and between two checks of the members.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -39,18 +39,18 @@ enum Unfed {
 }
 
 #[derive(Debug)]
-pub(in crate::replication) struct FeedClient {
-    pub(in crate::replication) upstream: NodeName,
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) peers: Peers,
-    pub(in crate::replication) supervisor: Supervisor,
-    pub(in crate::replication) clock: Clock,
+pub(crate) struct FeedClient {
+    pub(crate) upstream: NodeName,
+    pub(crate) raft: Raft,
+    pub(crate) replica: Replica,
+    pub(crate) peers: Peers,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) clock: Clock,
 }
 
 impl FeedClient {
     /// Runs until its group stops.
-    pub(in crate::replication) async fn run(self) {
+    pub(crate) async fn run(self) {
         let (mut stop, mut reported) = (self.supervisor.stop_signal(), None);
         loop {
             let Err(reason) = tokio::select! {

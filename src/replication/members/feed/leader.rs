@@ -9,11 +9,11 @@ use quorate_storage::Log;
 use tokio::time::Instant;
 
 use super::LAG_MAX;
-use crate::clock::Clock;
 use crate::cluster::Peers;
-use crate::domain::id::NodeId;
-use crate::replication::consensus::raft_types::{Entry, Types};
-use crate::replication::members::peer_rpc;
+use crate::consensus::raft_types::{Entry, Types};
+use crate::members::peer_rpc;
+use quorate_domain::id::NodeId;
+use quorate_runtime::clock::Clock;
 
 /// Between two questions how far the replica is.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ type Requests = BoxStream<'static, AppendEntriesRequest<Types>>;
 
 /// The requests of one append lane, without the entries that the member gets from its upstream. Such a request follows its
 /// last entry, so the member's engine checks that entry and gives the same answer.
-pub(in crate::replication) fn without_fed_entries(
+pub(crate) fn without_fed_entries(
     requests: Requests,
     peers: &Peers,
     log: &Log,

@@ -13,9 +13,9 @@
 //! upstream   the frames of an append lane, not answered; a request without entries is a heartbeat
 //! ```
 
-pub(in crate::replication) mod downstream;
-pub(in crate::replication) mod leader;
-pub(in crate::replication) mod upstream;
+pub(crate) mod downstream;
+pub(crate) mod leader;
+pub(crate) mod upstream;
 
 const FRAME_FIRST: u8 = 1;
 /// How long after the leader a feed may bring an entry, without the way. With more, clients of the replica would time out.

@@ -7,28 +7,28 @@ use tokio::sync::watch;
 
 use super::FRAME_FIRST;
 use crate::cluster::{Lane, Lanes};
+use crate::consensus::append_frame::APPEND_ENTRIES_MAX;
+use crate::consensus::log_store::entry_of;
+use crate::consensus::network::queue_append;
+use crate::consensus::raft_types::{Entry, Types, log_id};
+use crate::consensus::state_store::Raft;
 use crate::peer::IncomingStream;
 use crate::replica::Replica;
-use crate::replication::consensus::append_frame::APPEND_ENTRIES_MAX;
-use crate::replication::consensus::log_store::entry_of;
-use crate::replication::consensus::network::queue_append;
-use crate::replication::consensus::raft_types::{Entry, Types, log_id};
-use crate::replication::consensus::state_store::Raft;
-use crate::replication::status::NodeState;
+use crate::status::NodeState;
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
 /// Of the entries of one request; few, so that it arrives in time also over a slow link.
 const REQUEST_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone)]
-pub(in crate::replication) struct FeedServer {
-    pub(in crate::replication) raft: Raft,
-    pub(in crate::replication) replica: Replica,
-    pub(in crate::replication) state: watch::Receiver<NodeState>,
+pub(crate) struct FeedServer {
+    pub(crate) raft: Raft,
+    pub(crate) replica: Replica,
+    pub(crate) state: watch::Receiver<NodeState>,
 }
 
 impl FeedServer {
-    pub(in crate::replication) fn register(self, lanes: &mut Lanes) {
+    pub(crate) fn register(self, lanes: &mut Lanes) {
         lanes.register(Lane::Feed, move |stream| {
             let server = self.clone();
             async move { _ = server.serve(stream).await }

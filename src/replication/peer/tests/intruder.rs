@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::{ECHO, PATIENCE, TestMesh, any_port, name, soon};
 use crate::peer::{MeshEvent, Refusal};
-use crate::protocol::frame::put_frame;
-use crate::protocol::peer_message::{HELLO, HELLO_BYTES_MAX, Hello};
-use crate::transport::certificate::make_node;
-use crate::transport::profile::{EndpointRole, PEER_STREAMS_MAX};
-use crate::transport::tls::{ANY_NODE, Authority, ClientTls, Identity};
-use crate::transport::{Closed, Connection, Endpoint};
+use quorate_protocol::frame::put_frame;
+use quorate_protocol::peer_message::{HELLO, HELLO_BYTES_MAX, Hello};
+use quorate_transport::certificate::make_node;
+use quorate_transport::profile::{EndpointRole, PEER_STREAMS_MAX};
+use quorate_transport::tls::{ANY_NODE, Authority, ClientTls, Identity};
+use quorate_transport::{Closed, Connection, Endpoint};
 
 /// A member's certificate used by a client that violates the protocol.
 async fn intruder(test: &TestMesh, target: SocketAddr) -> (Connection, Endpoint) {

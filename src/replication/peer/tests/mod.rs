@@ -13,14 +13,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::*;
-use crate::clock::Clock;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::node::name::NodeName;
-use crate::protocol::peer_message::Hello;
-use crate::supervisor::Supervisor;
-use crate::transport::certificate::{Pem, make_ca, make_node};
-use crate::transport::tls::{Authority, Identity};
-use crate::transport::{Priority, ResetKey};
+use quorate_domain::node::address::NodeAddress;
+use quorate_domain::node::name::NodeName;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_transport::certificate::{Pem, make_ca, make_node};
+use quorate_transport::tls::{Authority, Identity};
+use quorate_transport::{Priority, ResetKey};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const ECHO: Lane = Lane(7);

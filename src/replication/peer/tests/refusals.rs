@@ -1,11 +1,11 @@
 //! Peers that are refused or disconnected, and the reasons that both sides receive.
 
 use super::{MemberOptions, SILENT, TestMesh, name, soon};
-use crate::domain::node::address::NodeAddress;
 use crate::peer::{KnownPeer, Mesh, MeshError, MeshEvent, Refusal};
-use crate::protocol::peer_message::Hello;
-use crate::supervisor::Supervisor;
-use crate::transport::{Priority, ReceiveError};
+use quorate_domain::node::address::NodeAddress;
+use quorate_protocol::peer_message::Hello;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_transport::{Priority, ReceiveError};
 
 /// As after a restore from backups that were made one after the other.
 #[tokio::test]

@@ -3,11 +3,11 @@
 use tokio::time::Instant;
 
 use super::{Pending, Submitted, Table};
-use crate::clock::Clock;
-use crate::domain::id::SessionId;
-use crate::domain::machine::Answered;
-use crate::domain::outcome::{Outcome, Rejection};
-use crate::telemetry::metrics::AnsweredCommands;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Answered;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::metrics::AnsweredCommands;
 
 impl Pending {
     /// Sends the outcomes of one applied entry to the callers waiting here. Called by apply, in log

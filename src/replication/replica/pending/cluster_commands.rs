@@ -10,11 +10,11 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::{Pending, Table};
-use crate::domain::command::entry::{ORIGIN_BYTES, Proposal};
-use crate::domain::command::{Command, ExpireSessions};
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::machine::Answered;
 use crate::replica::error::Refusal;
+use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
+use quorate_domain::command::{Command, ExpireSessions};
+use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::machine::Answered;
 
 /// What a command depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,11 +26,11 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::cluster_commands::ClusterCommands;
-use crate::domain::command::entry::{ORIGIN_BYTES, Proposal};
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::machine::Answered;
-use crate::entropy::HashMap;
-use crate::telemetry::metrics::AppliedMetrics;
+use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
+use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::machine::Answered;
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::telemetry::metrics::AppliedMetrics;
 
 /// Unanswered commands on a node.
 pub const PERMITS: usize = 16_384;

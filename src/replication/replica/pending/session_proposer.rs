@@ -9,11 +9,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Pending, RETRY_MS, Slot, Submitted, Table};
-use crate::clock::Clock;
-use crate::domain::id::{Origin, SessionId};
-use crate::domain::limits::SESSION_IN_FLIGHT_MAX;
-use crate::domain::machine::Answered;
 use crate::replica::error::Refusal;
+use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
+use quorate_domain::machine::Answered;
+use quorate_runtime::clock::Clock;
 
 /// A command of a session, as its host has checked it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::*;
-use crate::domain::id::Index;
-use crate::domain::limits::SESSION_IN_FLIGHT_MAX;
-use crate::domain::outcome::{Outcome, Rejection};
 use crate::replica::error::Refusal;
+use quorate_domain::id::Index;
+use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
+use quorate_domain::outcome::{Outcome, Rejection};
 
 const SESSION: SessionId = SessionId(7);
 const EPOCH: u32 = 1;

@@ -30,7 +30,7 @@ pub enum LogDifference {
 }
 
 /// Finds the first entry in which the logs of two directories differ.
-pub(crate) fn compare_logs(
+pub fn compare_logs(
     disk: &Arc<dyn Disk>,
     one: &Path,
     other: &Path,

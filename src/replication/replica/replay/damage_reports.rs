@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use quorate_storage::ReadError;
 use tokio::sync::mpsc;
 
-use crate::supervisor::StopSignal;
+use quorate_runtime::supervisor::StopSignal;
 
 /// Pause after a failed repair, doubled each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use quorate_storage::{Disk, RecordKind};
 
-use crate::domain::command::Command;
-use crate::domain::command::entry::{Payload, Proposal};
-use crate::domain::command::target::{Access, Target};
-use crate::domain::effect::{ChangedSession, Effect, Event, SessionChange};
-use crate::domain::id::{Index, SessionId, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::outcome::Outcome;
-use crate::domain::topic::path::TopicPath;
 use crate::replica::replay::offline::{OfflineError, OfflineReplica};
+use quorate_domain::command::Command;
+use quorate_domain::command::entry::{Payload, Proposal};
+use quorate_domain::command::target::{Access, Target};
+use quorate_domain::effect::{ChangedSession, Effect, Event, SessionChange};
+use quorate_domain::id::{Index, SessionId, TopicId};
+use quorate_domain::machine::Machine;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::topic::path::TopicPath;
 
 /// Bytes of log that are read at once.
 const PAGE_BYTES: usize = 1 << 20;

@@ -18,18 +18,18 @@ use quorate_storage::index::{
 use quorate_storage::snapshot::{Catalogue, Owner};
 use quorate_storage::{Log, Record, RecordKind};
 
-use crate::domain::command::entry::commands_of;
-use crate::domain::command::target::Target;
-use crate::domain::command::{Command, RemoteChange};
-use crate::domain::effect::{Effect, Event};
-use crate::domain::id::TopicId;
-use crate::domain::topic::path::TopicPath;
 use crate::replica::journal::Journal;
 use crate::replica::replay::damage_reports::DamageReports;
 use crate::replica::replay::replayer::{ReplayError, Replayer};
-use crate::supervisor::{Next, SpawnError, Supervisor, Waiting};
-use crate::telemetry::event;
-use crate::telemetry::repeated::Repeated;
+use quorate_domain::command::entry::commands_of;
+use quorate_domain::command::target::Target;
+use quorate_domain::command::{Command, RemoteChange};
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::TopicId;
+use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::supervisor::{Next, SpawnError, Supervisor, Waiting};
+use quorate_runtime::telemetry::event;
+use quorate_runtime::telemetry::repeated::Repeated;
 
 /// How long the worker collects entries before it writes.
 const GATHER: Duration = Duration::from_secs(2);
@@ -281,14 +281,14 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::domain::command::entry::{Payload, Proposal};
-    use crate::domain::command::{OpenTopic, PublishWill, SetByPath, Update};
-    use crate::domain::id::{Index as CommandIndex, Origin, Position, SessionId};
-    use crate::domain::limits::PATH_BYTES_MAX;
-    use crate::domain::session::wills::Will;
-    use crate::domain::topic::headers::Headers;
-    use crate::domain::topic::specification::{Specification, TopicType};
-    use crate::domain::topic::value::TypedValue;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{OpenTopic, PublishWill, SetByPath, Update};
+    use quorate_domain::id::{Index as CommandIndex, Origin, Position, SessionId};
+    use quorate_domain::limits::PATH_BYTES_MAX;
+    use quorate_domain::session::wills::Will;
+    use quorate_domain::topic::headers::Headers;
+    use quorate_domain::topic::specification::{Specification, TopicType};
+    use quorate_domain::topic::value::TypedValue;
 
     #[test]
     fn the_longest_paths_have_keys_of_their_own() {
@@ -335,7 +335,7 @@ mod tests {
             effect,
         };
         let published = |offset, derivation| {
-            let topic = Arc::new(crate::domain::topic::info::TopicInfo {
+            let topic = Arc::new(quorate_domain::topic::info::TopicInfo {
                 id: TopicId(1),
                 path: TopicPath::parse("a").unwrap(),
                 specification: Arc::new(Specification::plain(TopicType::String)),

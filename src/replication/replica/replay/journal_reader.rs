@@ -7,14 +7,14 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::Semaphore;
 
-use crate::clock::Clock;
-use crate::domain::id::Position;
 use crate::replica::journal::{Block, Journal, Read};
 use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
 use crate::replica::replay::replayer::{ReplayError, Replayer, reaches};
 use crate::replica::replay::replayer_pool::{Done, Grant, Lease, Page, ReplayerPool};
 use crate::replica::replay::topic_history::PAGES_MAX;
-use crate::supervisor::Supervisor;
+use quorate_domain::id::Position;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::Supervisor;
 
 /// Blocks that one turn on disk produces,
 const BLOCKS_PER_TURN: usize = 1_024;

@@ -9,8 +9,8 @@ use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::snapshot::{Catalogue, CatalogueError, Owner, SnapshotId};
 use quorate_storage::{Disk, Log, LogOptions, OpenError, ReadError, layout};
 
-use crate::domain::machine::Machine;
 use crate::replica::replay::replayer::{ReplayError, Replayer, restore};
+use quorate_domain::machine::Machine;
 
 /// Bytes reserved for a segment that opening the log creates in memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -124,7 +124,7 @@ fn replay_fault(error: ReplayError) -> OfflineError {
 }
 
 /// The state after an entry of a node's log, by default after the newest.
-pub(crate) fn state_after(
+pub fn state_after(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     entry: Option<u64>,

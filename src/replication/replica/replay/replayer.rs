@@ -7,8 +7,8 @@ use std::sync::Arc;
 use quorate_storage::snapshot::{Catalogue, SnapshotReader};
 use quorate_storage::{Log, ReadError, RecordKind};
 
-use crate::domain::command::entry::Payload;
-use crate::domain::machine::{Applied, Machine};
+use quorate_domain::command::entry::Payload;
+use quorate_domain::machine::{Applied, Machine};
 
 /// Bytes of log that one step reads.
 const PAGE_BYTES: usize = 1024 * 1024;
@@ -210,7 +210,7 @@ mod tests {
     /// Upgraded nodes start from what they had written.
     #[test]
     fn a_snapshot_of_version_1_is_loaded() {
-        let digits = include_str!("../../../tests/fixtures/snapshots/v1-selected.hex");
+        let digits = include_str!("../../../../tests/fixtures/snapshots/v1-selected.hex");
         let digits: Vec<u8> = digits.bytes().filter(u8::is_ascii_hexdigit).collect();
         let byte =
             |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();

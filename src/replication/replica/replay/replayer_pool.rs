@@ -300,7 +300,7 @@ mod tests {
             Self {
                 pool: ReplayerPool::new(),
                 end,
-                now: crate::clock::Clock::system().now(),
+                now: quorate_runtime::clock::Clock::system().now(),
                 readers,
                 applied: 0,
             }

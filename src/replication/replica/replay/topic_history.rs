@@ -11,15 +11,15 @@ use bytes::Bytes;
 use quorate_storage::index::{Completeness, Index as LogIndex, IndexError, IndexedSegment};
 use quorate_storage::{Log, ReadError, Record, RecordKind};
 
-use crate::domain::command::entry::{commands_of, wall_time_of};
-use crate::domain::command::target::Target;
-use crate::domain::command::{Command, RemoteChange};
-use crate::domain::id::Index;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::info::TopicInfo;
-use crate::domain::topic::path::TopicPath;
 use crate::replica::replay::indexing::{id_key, path_key, posting_keys};
 use crate::replica::replay::journal_reader::History;
+use quorate_domain::command::entry::{commands_of, wall_time_of};
+use quorate_domain::command::target::Target;
+use quorate_domain::command::{Command, RemoteChange};
+use quorate_domain::id::Index;
+use quorate_domain::topic::headers::Headers;
+use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::path::TopicPath;
 
 /// Bytes of values and headers after which a page ends; a single longer value fills a whole page.
 const HISTORY_BYTES: usize = 512 * 1024;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use quorate_storage::disk::{Disk, DiskFile, OpenMode};
 use tokio::time::Instant;
 
-use crate::clock::Clock;
-use crate::telemetry::metrics::disk_flushed;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::telemetry::metrics::disk_flushed;
 
 /// The flushes in progress, and how long the last ones took; clones share them.
 #[derive(Debug, Clone, Default)]

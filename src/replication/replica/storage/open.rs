@@ -14,8 +14,8 @@ use quorate_storage::{
 use crate::replica::error::StorageError;
 use crate::replica::snapshots::log_quarantined;
 use crate::replica::storage::measured_disk::{Flushes, MeasuredDisk};
-use crate::supervisor::{Exit, ExitCode, Next, StopSignal, Supervisor, Waiting};
-use crate::telemetry::event;
+use quorate_runtime::supervisor::{Exit, ExitCode, Next, StopSignal, Supervisor, Waiting};
+use quorate_runtime::telemetry::event;
 
 /// How long the log writer waits for work before it checks whether to stop.
 const WRITER_WAIT: Duration = Duration::from_millis(100);

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::telemetry::event;
+use quorate_runtime::telemetry::event;
 
 /// Interval between two attempts.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);

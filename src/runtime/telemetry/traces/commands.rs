@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::{Span, TRACER, Tracer};
-use crate::domain::id::{Index, SessionId};
+use quorate_model::id::{Index, SessionId};
 
 /// Appends whose times are kept until their entries are applied. Older entries are not traced.
 const TIMED_APPENDS_MAX: usize = 1_024;
@@ -26,24 +26,24 @@ struct Append {
 
 /// The times of an entry that is being applied.
 #[derive(Debug)]
-pub(crate) struct EntryTrace {
+pub struct EntryTrace {
     tracer: &'static Tracer,
     append: Append,
     applying: Instant,
 }
 
 #[derive(Debug)]
-pub(crate) struct AppliedCommand<'a> {
-    pub(crate) index: Index,
-    pub(crate) session: SessionId,
+pub struct AppliedCommand<'a> {
+    pub index: Index,
+    pub session: SessionId,
     /// The header of that name of the value that it has published.
-    pub(crate) traceparent: Option<&'a str>,
-    pub(crate) is_rejected: bool,
-    pub(crate) applied: Instant,
+    pub traceparent: Option<&'a str>,
+    pub is_rejected: bool,
+    pub applied: Instant,
 }
 
 /// These entries are passed to the replicated log.
-pub(crate) fn appending(mut entries: impl DoubleEndedIterator<Item = u64>, began: Instant) {
+pub fn appending(mut entries: impl DoubleEndedIterator<Item = u64>, began: Instant) {
     let (Some(tracer), Some(first)) = (TRACER.get(), entries.next()) else { return };
     let entries = first..=entries.next_back().unwrap_or(first);
     let mut appends = tracer.appends.lock();
@@ -54,7 +54,7 @@ pub(crate) fn appending(mut entries: impl DoubleEndedIterator<Item = u64>, began
 }
 
 /// The append that began at this time is flushed.
-pub(crate) fn flushed(began: Instant) {
+pub fn flushed(began: Instant) {
     let Some(tracer) = TRACER.get() else { return };
     if let Some(append) = tracer.appends.lock().iter_mut().rfind(|one| one.began == began) {
         append.flushed = Some(tracer.now());
@@ -69,7 +69,7 @@ impl Appends {
 
 impl EntryTrace {
     /// `None` also for an entry that this process has not appended: it was traced before the restart.
-    pub(crate) fn begin(entry: u64) -> Option<Self> {
+    pub fn begin(entry: u64) -> Option<Self> {
         let tracer = TRACER.get().filter(|_| !Index::new(entry, 0).is_local())?;
         let append =
             tracer.appends.lock().iter().rfind(|one| one.entries.contains(&entry))?.clone();
@@ -77,7 +77,7 @@ impl EntryTrace {
     }
 
     /// Records a command if it is sampled. `accepted` says when this node accepted it, if it has.
-    pub(crate) fn command(
+    pub fn command(
         &self,
         command: &AppliedCommand<'_>,
         accepted: impl FnOnce() -> Option<Instant>,

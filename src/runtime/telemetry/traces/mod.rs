@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::commands::Appends;
-pub(crate) use self::commands::{AppliedCommand, EntryTrace, appending, flushed};
+pub use self::commands::{AppliedCommand, EntryTrace, appending, flushed};
 
 /// Spans that wait for the receiver; further ones are dropped.
 const QUEUED_SPANS_MAX: usize = 4_096;
@@ -31,12 +31,12 @@ struct Tracer {
 
 /// The node that is traced.
 #[derive(Debug)]
-pub(crate) struct Source {
-    pub(crate) node: String,
+pub struct Source {
+    pub node: String,
     /// One in so many commands without a `traceparent` is traced; with 0 none.
-    pub(crate) one_in: u32,
+    pub one_in: u32,
     /// The clock: a moment, and its wall time in nanoseconds.
-    pub(crate) now: fn() -> (Instant, u128),
+    pub now: fn() -> (Instant, u128),
 }
 
 #[derive(Debug)]
@@ -52,20 +52,20 @@ struct Span {
 
 /// Rare work of a node, which is a trace from its beginning until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Operation {
+pub struct Operation {
     name: &'static str,
     began: Instant,
     tracer: &'static Tracer,
 }
 
 /// Records spans from now on; works once per process. The future sends them to the `receiver`.
-pub(crate) fn start(receiver: Uri, source: Source) -> impl Future<Output = ()> + Send {
+pub fn start(receiver: Uri, source: Source) -> impl Future<Output = ()> + Send {
     let (queue, spans) = mpsc::channel(QUEUED_SPANS_MAX);
     let tracer = Tracer { queue, lost: AtomicU64::new(0), source, appends: Appends::default() };
     export::run(TRACER.get_or_init(|| tracer), receiver, spans)
 }
 
-pub(crate) fn operation(name: &'static str) -> Option<Operation> {
+pub fn operation(name: &'static str) -> Option<Operation> {
     TRACER.get().map(|tracer| Operation { name, began: tracer.now(), tracer })
 }
 

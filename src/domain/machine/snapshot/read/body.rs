@@ -3,12 +3,12 @@
 use bytes::{Buf, Bytes};
 
 use super::error::RestoreError;
-use crate::domain::id::SessionId;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::selector::Selector;
-use crate::domain::session::locks::{Holder, LockScope};
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
+use crate::id::SessionId;
+use crate::node::feature_level::FeatureLevel;
+use crate::selector::Selector;
+use crate::session::locks::{Holder, LockScope};
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
 
 /// One item's body.
 pub(super) struct Body {

@@ -4,13 +4,13 @@
 use super::body::Body;
 use super::error::RestoreError;
 use super::{Reader, WITH_LEVELS, WITH_MEMBERS};
-use crate::domain::collectors::{Collector, CollectorDefinition};
-use crate::domain::configuration::{ClusterIdentity, NodeRun};
-use crate::domain::id::{ClusterId, Index, Lineage, NodeId};
-use crate::domain::machine::snapshot::kind;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::node::members::{Member, MemberRole};
-use crate::domain::session::trees::BranchMapping;
+use crate::collectors::{Collector, CollectorDefinition};
+use crate::configuration::{ClusterIdentity, NodeRun};
+use crate::id::{ClusterId, Index, Lineage, NodeId};
+use crate::machine::snapshot::kind;
+use crate::node::feature_level::FeatureLevel;
+use crate::node::members::{Member, MemberRole};
+use crate::session::trees::BranchMapping;
 
 impl Reader {
     pub(super) fn configuration(&mut self, body: &mut Body) -> Result<(), RestoreError> {

@@ -1,6 +1,6 @@
 //! Why records cannot be restored.
 
-use crate::domain::machine::snapshot::{VERSION, VERSION_OLDEST};
+use crate::machine::snapshot::{VERSION, VERSION_OLDEST};
 
 /// Why records cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

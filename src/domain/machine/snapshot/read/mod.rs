@@ -16,9 +16,9 @@ use self::body::Body;
 use self::security::UnfinishedSecurity;
 use self::sessions::Unfinished;
 use super::{VERSION, VERSION_OLDEST, kind};
-use crate::domain::id::TopicId;
-use crate::domain::machine::Machine;
-use crate::domain::security::script::AnonymousPolicy;
+use crate::id::TopicId;
+use crate::machine::Machine;
+use crate::security::script::AnonymousPolicy;
 
 /// The first version with all that is known of the members.
 const WITH_MEMBERS: u8 = 3;

@@ -7,12 +7,12 @@ use imbl::Vector;
 use super::Reader;
 use super::body::Body;
 use super::error::RestoreError;
-use crate::domain::id::Index;
-use crate::domain::limits;
-use crate::domain::machine::snapshot::kind;
-use crate::domain::security::audit::{AuditAct, AuditNote, AuditRecord};
-use crate::domain::security::revisions::{Revision, VersionedStore};
-use crate::domain::security::store::SecurityStore;
+use crate::id::Index;
+use crate::limits;
+use crate::machine::snapshot::kind;
+use crate::security::audit::{AuditAct, AuditNote, AuditRecord};
+use crate::security::revisions::{Revision, VersionedStore};
+use crate::security::store::SecurityStore;
 
 /// The security store, whose items are still coming.
 #[derive(Debug)]

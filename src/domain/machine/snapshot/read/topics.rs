@@ -9,20 +9,20 @@ use imbl::OrdSet;
 use super::body::Body;
 use super::error::RestoreError;
 use super::{Reader, WITH_LEVELS, WITH_VIEWS};
-use crate::domain::id::{Index, Lineage, Position, SessionId, StreamId, TopicId};
-use crate::domain::limits;
-use crate::domain::machine::snapshot::WITH_AUTHOR;
-use crate::domain::node::address::NodeAddress;
-use crate::domain::removal::RemovalPolicy;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::{DigestedValue, StreamHold};
-use crate::domain::topic::series::events::NewEvent;
-use crate::domain::topic::specification::{Specification, TopicType};
-use crate::domain::topic::tree::RestoredTopic;
-use crate::domain::topic::tree::remotes::{Remote, RemoteDefinition, SourcePosition};
-use crate::domain::topic::tree::removals::{PolicyAuthor, RemovalRecord};
-use crate::domain::topic::value::own;
+use crate::id::{Index, Lineage, Position, SessionId, StreamId, TopicId};
+use crate::limits;
+use crate::machine::snapshot::WITH_AUTHOR;
+use crate::node::address::NodeAddress;
+use crate::removal::RemovalPolicy;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::record::{DigestedValue, StreamHold};
+use crate::topic::series::events::NewEvent;
+use crate::topic::specification::{Specification, TopicType};
+use crate::topic::tree::RestoredTopic;
+use crate::topic::tree::remotes::{Remote, RemoteDefinition, SourcePosition};
+use crate::topic::tree::removals::{PolicyAuthor, RemovalRecord};
+use crate::topic::value::own;
 
 impl Reader {
     pub(super) fn topic(&mut self, body: &mut Body) -> Result<(), RestoreError> {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use super::Reader;
 use super::body::Body;
 use super::error::RestoreError;
-use crate::domain::id::Index;
-use crate::domain::limits::VALUE_BYTES_MAX;
-use crate::domain::machine::snapshot::kind;
-use crate::domain::topic::headers::Headers;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::value::own;
-use crate::domain::views::{
+use crate::id::Index;
+use crate::limits::VALUE_BYTES_MAX;
+use crate::machine::snapshot::kind;
+use crate::topic::headers::Headers;
+use crate::topic::path::TopicPath;
+use crate::topic::value::own;
+use crate::views::{
     Claim, Outputs, PassedValue, Passing, Postponed, Progress, Reading, Turn, ViewDefinition,
     ViewSpecification, Waiting, WaitingChange, Window,
 };

@@ -3,30 +3,30 @@
 use bytes::{BufMut, BytesMut};
 
 use super::body;
-use crate::domain::collectors::Collector;
-use crate::domain::configuration::NodeRun;
-use crate::domain::id::{Index, NodeId, SessionId, TopicId};
-use crate::domain::machine::Machine;
-use crate::domain::machine::snapshot::kind;
-use crate::domain::node::members::Member;
-use crate::domain::outcome::Outcome;
-use crate::domain::security::audit::AuditRecord;
-use crate::domain::security::revisions::{Revision, VersionedStore};
-use crate::domain::security::script::Statement;
-use crate::domain::selector::Selection;
-use crate::domain::session::handlers::{Handler, HandlerPlace};
-use crate::domain::session::locks::Lock;
-use crate::domain::session::messaging::remainders::Remainder;
-use crate::domain::session::messaging::{Messaging, Subscription};
-use crate::domain::session::record::Session;
-use crate::domain::session::trees::BranchMapping;
-use crate::domain::session::wills::PendingWill;
-use crate::domain::topic::path::TopicPath;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::series::events::SeriesEvent;
-use crate::domain::topic::tree::remotes::Remote;
-use crate::domain::topic::tree::removals::RemovalRecord;
-use crate::domain::views::{Outputs, Passing, Postponed, Turn, View, Waiting};
+use crate::collectors::Collector;
+use crate::configuration::NodeRun;
+use crate::id::{Index, NodeId, SessionId, TopicId};
+use crate::machine::Machine;
+use crate::machine::snapshot::kind;
+use crate::node::members::Member;
+use crate::outcome::Outcome;
+use crate::security::audit::AuditRecord;
+use crate::security::revisions::{Revision, VersionedStore};
+use crate::security::script::Statement;
+use crate::selector::Selection;
+use crate::session::handlers::{Handler, HandlerPlace};
+use crate::session::locks::Lock;
+use crate::session::messaging::remainders::Remainder;
+use crate::session::messaging::{Messaging, Subscription};
+use crate::session::record::Session;
+use crate::session::trees::BranchMapping;
+use crate::session::wills::PendingWill;
+use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
+use crate::topic::series::events::SeriesEvent;
+use crate::topic::tree::remotes::Remote;
+use crate::topic::tree::removals::RemovalRecord;
+use crate::views::{Outputs, Passing, Postponed, Turn, View, Waiting};
 
 /// One item of a snapshot.
 pub(super) enum Item<'a> {

@@ -10,15 +10,15 @@ use super::{
     VERSION, VERSION_WITHOUT_CONTROL, VERSION_WITHOUT_LEVELS, VERSION_WITHOUT_SECURITY,
     VERSION_WITHOUT_VIEWS,
 };
-use crate::domain::machine::Machine;
-use crate::domain::node::feature_level::FeatureLevel;
-use crate::domain::security::revisions::VersionedStore;
-use crate::domain::security::store::SecurityStore;
-use crate::domain::session::record::Session;
-use crate::domain::session::trees::SessionTrees;
-use crate::domain::topic::record::Topic;
-use crate::domain::topic::series::events::Series;
-use crate::domain::views::ViewTable;
+use crate::machine::Machine;
+use crate::node::feature_level::FeatureLevel;
+use crate::security::revisions::VersionedStore;
+use crate::security::store::SecurityStore;
+use crate::session::record::Session;
+use crate::session::trees::SessionTrees;
+use crate::topic::record::Topic;
+use crate::topic::series::events::Series;
+use crate::views::ViewTable;
 
 /// Packs items into records.
 pub(super) struct Records<'a> {

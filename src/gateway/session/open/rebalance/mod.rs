@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use self::plan::{DIFFERENCE_MIN, MemberLoad, Plan};
 use super::{ClientAddress, Front, Opened, open};
-use crate::domain::id::SessionId;
-use crate::domain::machine::Machine;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::session::refusal::OpenRefused;
-use crate::protocol::handshake::Hello;
-use crate::replication::{NodeState, Replication};
+use crate::context::GatewayContext;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
+use quorate_protocol::handshake::Hello;
+use quorate_replication::{NodeState, Replication};
 
 /// The clients of one round are asked one after the other within this time.
 const ASKING_TIME: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// As [`open`].
-pub(in crate::gateway) async fn open_movable(
+pub async fn open_movable(
     context: &Arc<GatewayContext>,
     client: ClientAddress,
     hello: &Hello,

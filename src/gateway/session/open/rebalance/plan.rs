@@ -1,6 +1,6 @@
 //! How many clients a node asks to move in one round.
 
-use crate::domain::id::NodeId;
+use quorate_domain::id::NodeId;
 
 /// A node asks nobody unless it has so many more sessions than the emptiest member.
 pub(super) const DIFFERENCE_MIN: usize = 20;

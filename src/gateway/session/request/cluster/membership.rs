@@ -3,23 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::command::{Command, SetMemberRole};
-use crate::domain::id::NodeId;
-use crate::domain::machine::Machine;
-use crate::domain::node::members::MemberRole;
-use crate::domain::security::permission::GlobalPermission;
-use crate::gateway::context::GatewayContext;
-use crate::gateway::drain::drain_member;
-use crate::gateway::session::request::reads::{
+use crate::context::GatewayContext;
+use crate::drain::drain_member;
+use crate::session::request::reads::{
     Reader, asked_by, check_again, configure, configured, refused,
 };
-use crate::gateway::session::request::security;
-use crate::protocol::ErrorCode;
-use crate::protocol::read::Answer;
-use crate::replication::TransferError;
+use crate::session::request::security;
+use quorate_domain::command::{Command, SetMemberRole};
+use quorate_domain::id::NodeId;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::members::MemberRole;
+use quorate_domain::security::permission::GlobalPermission;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_replication::TransferError;
 
 /// Removes a member from the cluster.
-pub(in crate::gateway::session::request) async fn remove(
+pub(in crate::session::request) async fn remove(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     name: &str,
@@ -35,7 +35,7 @@ pub(in crate::gateway::session::request) async fn remove(
 }
 
 /// Transfers leadership to the member `to`, or to any other if that is `None`.
-pub(in crate::gateway::session::request) async fn transfer(
+pub(in crate::session::request) async fn transfer(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     to: Option<&str>,
@@ -62,7 +62,7 @@ pub(in crate::gateway::session::request) async fn transfer(
 }
 
 /// Has a member hand its sessions over and stop.
-pub(in crate::gateway::session::request) async fn drain(
+pub(in crate::session::request) async fn drain(
     context: &Arc<GatewayContext>,
     reader: &Reader,
     name: &str,

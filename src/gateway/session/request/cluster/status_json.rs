@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::replication::{ClusterStatus, NodeStatus};
+use quorate_replication::{ClusterStatus, NodeStatus};
 
 /// One object on one line; fields and their order are relied upon by other tools.
 #[must_use]
@@ -70,12 +70,12 @@ fn node_json(node: &NodeStatus) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::id::{ClusterId, Lineage, NodeId};
-    use crate::domain::node::address::{NodeAddress, WebAddress};
-    use crate::domain::node::feature_level::FeatureLevel;
-    use crate::domain::node::members::MemberRole;
-    use crate::domain::node::name::NodeName;
-    use crate::replication::{NodeReport, NodeState, Role, Transfer};
+    use quorate_domain::id::{ClusterId, Lineage, NodeId};
+    use quorate_domain::node::address::{NodeAddress, WebAddress};
+    use quorate_domain::node::feature_level::FeatureLevel;
+    use quorate_domain::node::members::MemberRole;
+    use quorate_domain::node::name::NodeName;
+    use quorate_replication::{NodeReport, NodeState, Role, Transfer};
 
     #[test]
     fn fields_are_those_that_tools_rely_on() {

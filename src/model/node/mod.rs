@@ -1,0 +1,5 @@
+//! Names, addresses and feature levels of nodes.
+
+pub mod address;
+pub mod feature_level;
+pub mod name;

@@ -1,0 +1,3 @@
+//! The language that selects sessions.
+
+pub mod filter;

@@ -1,0 +1,10 @@
+//! The subcommands that run a node in this process, or work on its data directory or its settings.
+
+pub mod configuration;
+pub mod control;
+mod import;
+pub mod log;
+mod log_lines;
+mod recording;
+pub mod run;
+mod systemd;

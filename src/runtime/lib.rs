@@ -1,0 +1,16 @@
+//! The services of a process: clock, randomness, supervised tasks, settings, logs and metrics.
+//!
+//! The crate does not know messages, connections or the state of a cluster. With the feature `simulation`, its clock,
+//! randomness and tasks belong to a simulated host.
+
+pub mod clock;
+#[cfg(feature = "profile")]
+pub mod config;
+pub mod entropy;
+pub mod exit_code;
+#[cfg(feature = "server")]
+pub mod rate_limit;
+#[doc(hidden)]
+pub mod simulated_host;
+pub mod supervisor;
+pub mod telemetry;

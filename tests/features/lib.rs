@@ -1,0 +1,1 @@
+//! A crate without code: its manifest says why it exists.
