@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# The frame of .ci/run and .ci/long. A stage is a function of the script that includes this file.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# Without line tables the build is faster; a panic still names its place.
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# These crates are not members of the workspace.
+export separate_crates="benches/mqtt tests/mqtt/clients/rumqttc"
+logs=$(mktemp -d)
+export logs
+declare -A background_groups
+
+finish() {
+    local code=$? name
+    for name in "${!background_groups[@]}"; do
+        kill -- "-${background_groups[$name]}" 2>/dev/null || true
+        echo "== $name was stopped; its last lines:"
+        tail -n 20 "$logs/$name"
+    done
+    rm -rf "$logs"
+    exit "$code"
+}
+trap finish EXIT
+
+# Runs a stage within its time limit, which is its entry in the script's table `minutes`, and prints its duration.
+# Further arguments are options of `timeout`.
+limited() {
+    local start=$SECONDS code=0
+    echo "== $1"
+    timeout "${@:2}" "${minutes[$1]}m" bash -euo pipefail -c "$(declare -f); $1" || code=$?
+    case $code in
+        0) echo "== $1: $((SECONDS - start)) s" ;;
+        124) echo "== $1 did not end within ${minutes[$1]} minutes" ;;
+        *) echo "== $1 failed with exit code $code" ;;
+    esac
+    return "$code"
+}
+
+# Runs stages one after the other.
+stages() {
+    local name
+    for name; do
+        if [[ -z ${minutes[$name]:-} ]]; then
+            echo "There is no stage '$name'. The stages are: $(printf '%s\n' "${!minutes[@]}" | sort | xargs)" >&2
+            exit 2
+        fi
+    done
+    for name; do limited "$name" | tee "$logs/$name"; done
+}
+
+# Starts a stage beside the stages that follow, as one process group. `join` prints its output.
+start() {
+    set -m
+    limited "$1" --foreground >"$logs/$1" 2>&1 </dev/null &
+    set +m
+    background_groups[$1]=$!
+}
+
+# Waits for a stage that was started, and fails if the stage has failed.
+join() {
+    local code=0
+    wait "${background_groups[$1]}" || code=$?
+    # A stage that has run out of time leaves its children behind.
+    kill -- "-${background_groups[$1]}" 2>/dev/null || true
+    unset "background_groups[$1]"
+    cat "$logs/$1"
+    return "$code"
+}
+
+# Prints the sum of the Rust tests of all stages, if any have run.
+totals() {
+    awk '/^test result:/ { passed += $4; failed += $6; skipped += $8 }
+         END { if (passed + failed) printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped }' "$logs"/*
+}
+
+# The simulation with its own options. It shares the libraries of the tests, but its binary must not replace the one
+# that other stages are running.
+simulation_test() {
+    CARGO_BUILD_BUILD_DIR=$PWD/target nice -n 19 cargo test --locked --target-dir target/simulation \
+        --config tests/simulation/optimised.toml --test simulation "$@"
+}
