@@ -186,11 +186,11 @@ mod tests {
         for number in 2..2 * ADDRESSES_MAX as u32 {
             assert!(limiters.record(address(number), now));
         }
-        assert_eq!(limiters.keys.key_count(), ADDRESSES_MAX);
+        assert_eq!(limiters.keys.len(), ADDRESSES_MAX);
         assert!(!limiters.record(address(1), now));
         let later = now + Duration::from_secs(60);
         assert!(limiters.record(address(0), later));
-        assert_eq!(limiters.keys.key_count(), 1);
+        assert_eq!(limiters.keys.len(), 1);
     }
 
     #[test]
