@@ -21,7 +21,7 @@
 //!
 //! | task | how many | ends with |
 //! |---|---|---|
-//! | listener | one per worker, and one per TCP port: see `web/mod.rs` and `mqtt/mod.rs` | the gateway |
+//! | listener | one per worker, and one per TCP port: see `quorate-web` and `quorate-mqtt` | the gateway |
 //! | fan-out | one per log and worker | the gateway |
 //! | local sessions | one, if there is a local log | the gateway |
 //! | branch index | one, from the first lasting session of MQTT on; another reads the past | the gateway |

@@ -78,7 +78,9 @@ fn broken(files: &BTreeMap<String, String>) -> Vec<String> {
 #[test]
 fn links_and_named_pages_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut files = BTreeMap::from([("README.md".to_owned(), String::new())]);
+    let mut files = BTreeMap::from(
+        ["README.md", "CONTRIBUTING.md"].map(|page| (page.to_owned(), String::new())),
+    );
     for folder in ["src", "clients", "storage", "tests", "benches", "examples", "docs", ".ci"] {
         read_tree(root, &root.join(folder), &mut files);
     }

@@ -181,7 +181,7 @@ fn a_cluster_of_three_is_deployed_and_operated_as_the_pages_say() {
     let run = std::process::id() % 60_000;
     let network = format!("127.{}.{}.1", 1 + run / 250, 1 + run % 250);
     let mut reader = Reader::new();
-    for path in ["docs/deploy.md", "docs/operate.md"] {
+    for path in ["docs/deploy.md", "docs/operate.md", "docs/backup.md"] {
         let page = page(path).replace("10.0.0.1", &network);
         // On loopback the port for health needs no firewall.
         let lines = page.split_inclusive('\n');
