@@ -3,8 +3,8 @@
 //! | part | tasks and threads | module |
 //! |---|---|---|
 //! | replication | log writer, mesh, lanes, proposer, quorum watch, cluster duties, snapshotter, scrubber | `replication/start/` |
-//! | gateway | listeners, fan-out, orphan reaper, one task per client and its writers | `gateway/mod.rs` |
-//! | probes | HTTP server, metrics tidier | `probes/mod.rs` |
+//! | gateway | listeners, fan-out, orphan reaper, one task per client and its writers | `gateway/lib.rs` |
+//! | probes | HTTP server, metrics tidier | `web/probes/mod.rs` |
 //! | links | remote servers, and a link for each while this node leads | `remotes/mod.rs` |
 //! | node | `certificate`: reloads it, warns of its expiry; `addresses`: sends the gateway the members' addresses for clients and for browsers; `health`: the result of probes; `quorum duty`: `on_quorum_loss = "shutdown"`; `notes`: `pid` and `ports.json` while there is no space for them; `password requests`: those of `quorate node password`; `metric collectors`: counts when somebody reads metrics | `start.rs`, `addresses.rs`, `shutdown.rs`, `health.rs`, `directory/`, `gateway/metrics/figures.rs` |
 //!

@@ -3,7 +3,7 @@
 //! | limit | constant or place |
 //! |---|---|
 //! | connections of the node and of one address, faults of an address | as on the port for clients: `Endpoint::permit` |
-//! | TLS handshake | `tcp/mod.rs` |
+//! | TLS handshake | `gateway/tcp/mod.rs` |
 //! | head of a request: time and bytes | `GatewayLimits::head_timeout`, [`HEAD_BYTES_MAX`] |
 //! | requests at once on one connection of HTTP/2 | [`STREAMS_MAX`] |
 //! | what has come of their bodies and is not read: of one, and of all | [`UNREAD_BYTES_MAX`], [`ALL_UNREAD_BYTES_MAX`] |
