@@ -11,7 +11,7 @@ use tokio::sync::{Notify, oneshot};
 use super::error::{RequestError, SessionEnded};
 use quorate_model::id::{Index, StreamId, TopicId};
 
-/// The outcome of a command that the cluster has applied. A refusal is a `RequestError` instead.
+/// The outcome of a command that the cluster has applied. A rejected command returns a `RequestError` instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answered {
@@ -27,14 +27,14 @@ pub struct Answered {
 pub enum Detail {
     /// The command succeeded, and has nothing to report.
     Done,
-    /// The command changed nothing. For an update: the topic had this value already, so subscribers
+    /// The command changed nothing. For an update, this means that the topic already had this value, so subscribers
     /// receive no event.
     Unchanged,
     /// A topic was added, opened or set.
     Topic {
-        /// The topic's identifier: the cheapest target of updates.
+        /// The topic's identifier, which is the most efficient way to specify the target of an update.
         topic: TopicId,
-        /// `false` if the topic existed before the command.
+        /// Whether the command created the topic. It is `false` if the topic already existed.
         created: bool,
     },
     /// An update stream was opened.
@@ -43,40 +43,39 @@ pub enum Detail {
         stream: StreamId,
         /// The topic that the stream writes.
         topic: TopicId,
-        /// `false` if the topic existed before the command.
+        /// Whether the command created the topic. It is `false` if the topic already existed.
         created: bool,
     },
-    /// Sessions were ended or changed.
+    /// Sessions were closed or changed.
     Sessions {
-        /// The number of sessions that were ended or changed.
+        /// The number of sessions that were closed or changed.
         count: u32,
     },
     /// A lock was requested.
     Lock {
-        /// The index of the command that gave the lock to this session; `None` if another session holds
-        /// it.
+        /// The index of the command that granted the lock to this session, or `None` if another session holds the lock.
         sequence: Option<Index>,
     },
     /// An event was appended to a time series.
     Event {
-        /// The event's number in the series.
+        /// The event's sequence number in the series.
         sequence: u64,
-        /// The event's time, in milliseconds since 1970.
+        /// The event's timestamp, in milliseconds since the Unix epoch.
         timestamp_ms: u64,
     },
     /// One page of topics was removed.
     Removed {
         /// The number of topics that this page removed.
         count: u32,
-        /// The start of the next page; `None` if the removal is complete.
+        /// The start of the next page, or `None` if the removal is complete.
         next: Option<String>,
     },
 }
 
-/// A command that has been sent; await it for its outcome.
+/// A command that has been sent. Await it to get the command's outcome.
 ///
-/// Dropping it stops the wait, not the command. It resolves when the command is answered or the session
-/// ends, however long that takes; [`within`](Self::within) limits the wait.
+/// Dropping this future stops waiting, but does not cancel the command. The future resolves when the command is
+/// answered or the session ends, however long that takes. Use [`within`](Self::within) to set a timeout.
 #[derive(Debug)]
 #[must_use = "a command's outcome is known only when its pending answer is awaited"]
 pub struct Pending {
@@ -85,17 +84,17 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// The command's request number in its session.
+    /// Returns the command's request number within its session.
     #[must_use]
     pub fn request(&self) -> u64 {
         self.request
     }
 
-    /// Waits for at most `patience`.
+    /// Waits for the outcome, with `patience` as the timeout.
     ///
     /// # Errors
-    /// As awaiting it; [`RequestError::OutcomeUnknown`] after `patience`. The library keeps sending the
-    /// command until it is answered.
+    /// Returns the same errors as awaiting the command directly, and [`RequestError::OutcomeUnknown`] on timeout. After
+    /// a timeout, the library keeps resending the command until it is answered.
     pub async fn within(self, patience: Duration) -> Result<Answered, RequestError> {
         let request = self.request;
         match tokio::time::timeout(patience, self).await {
@@ -121,7 +120,7 @@ impl Future for Pending {
     }
 }
 
-/// The outcome of one update of a `Publisher`.
+/// The outcome of one update sent by a `Publisher`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Acknowledgement {

@@ -9,11 +9,11 @@ use quorate_model::topic::path::PathError;
 use quorate_protocol::ErrorCode;
 use quorate_transport::{BindError, TlsError};
 
-/// Why no session was opened.
+/// The reason why a session could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectFailed {
-    /// The configuration names no address.
+    /// The configuration contains no address.
     #[error("no address to connect to")]
     NoAddress,
     /// The client's UDP socket could not be opened.
@@ -22,7 +22,7 @@ pub enum ConnectFailed {
     /// The certificates are not usable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A node refused the session for a reason that a retry does not change, mostly wrong credentials.
+    /// A node refused the session for a reason that retrying cannot fix, usually wrong credentials.
     #[error("{address} refused the session: {code}{}{text}", if text.is_empty() { "" } else { ": " })]
     Refused {
         /// The node's address, as configured.
@@ -35,22 +35,22 @@ pub enum ConnectFailed {
     /// No node opened a session within `Patience::connect`.
     #[error("no session in time: {failures}")]
     TimedOut {
-        /// The newest failure of each address.
+        /// The most recent failure for each address.
         failures: Failures,
     },
-    /// Retrying cannot help at any address, mostly because of untrusted certificates.
+    /// Retrying cannot help for any of the addresses, usually because the certificates are not trusted.
     #[error("no address can be connected to: {failures}")]
     Unreachable {
-        /// The newest failure of each address.
+        /// The most recent failure for each address.
         failures: Failures,
     },
 }
 
-/// Why one attempt at one address failed.
+/// The reason why a connection attempt to one address failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AttemptFailed {
-    /// The address is not `host:port`, or its host has no address.
+    /// The address is not of the form `host:port`, or its host name cannot be resolved.
     #[error("{address}: no such host")]
     NoSuchHost {
         /// The address, as configured or learned from the cluster.
@@ -61,12 +61,12 @@ pub enum AttemptFailed {
     NoConnection {
         /// The address, as configured or learned from the cluster.
         address: String,
-        /// The transport's explanation.
+        /// The error message from the transport.
         reason: String,
-        /// Whether a retry at this address would fail too, as after a TLS error.
+        /// Whether retrying this address would also fail, for example after a TLS error.
         is_final: bool,
     },
-    /// The connection was established, but the node sent no valid answer in time.
+    /// The connection was established, but the node did not send a valid reply in time.
     #[error("{address}: connected, but no answer in time")]
     NoWelcome {
         /// The address, as configured or learned from the cluster.
@@ -81,25 +81,24 @@ pub enum AttemptFailed {
         code: ErrorCode,
         /// The node's explanation.
         text: String,
-        /// The pause that the node asks for before a retry, in milliseconds; `None` if a retry will not
-        /// help.
+        /// The delay that the node requests before a retry, in milliseconds, or `None` if retrying will not help.
         retry_ms: Option<u32>,
         /// The node's cluster and lineage, if it sent them.
         origin: Option<(ClusterId, Lineage)>,
     },
 }
 
-/// The newest failure of each address.
+/// The most recent failure for each address.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Failures(Vec<AttemptFailed>);
 
 impl Failures {
-    /// The failure of each address.
+    /// Returns an iterator over the failures, one per address.
     pub fn iter(&self) -> impl Iterator<Item = &AttemptFailed> {
         self.0.iter()
     }
 
-    /// Whether no address has failed.
+    /// Returns `true` if no address has failed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -131,7 +130,7 @@ impl fmt::Display for Failures {
 }
 
 impl AttemptFailed {
-    /// The address, as configured or learned.
+    /// Returns the address, as configured or learned from the cluster.
     #[must_use]
     pub fn address(&self) -> &str {
         match self {
@@ -142,7 +141,7 @@ impl AttemptFailed {
         }
     }
 
-    /// The error code, if a node refused the session.
+    /// Returns the error code, if a node refused the session.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -160,14 +159,14 @@ impl AttemptFailed {
     }
 }
 
-/// Why a session is over.
+/// The reason why a session ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionEnded {
-    /// The client closed it, or the last handle was dropped.
+    /// The client closed the session, or the last handle was dropped.
     #[error("the session was closed by its client")]
     Closed,
-    /// The cluster ended it, or no longer knows it.
+    /// The cluster closed the session, or no longer has a record of it.
     #[error("the session was ended: {}", code.explained(text))]
     ByCluster {
         /// The reason, as listed in `docs/errors.md`.
@@ -175,7 +174,7 @@ pub enum SessionEnded {
         /// The node's explanation.
         text: String,
     },
-    /// Acknowledged commands of the session are lost: the cluster was restored to an older state.
+    /// Acknowledged commands of the session were lost, because the cluster was restored to an older state.
     #[error(
         "the cluster has lost requests {first} to {last} of this session, which it had acknowledged"
     )]
@@ -189,38 +188,38 @@ pub enum SessionEnded {
     /// longer.
     #[error("no node took the session for {seconds} s: {failures}")]
     Unreachable {
-        /// The time limit that has passed, in seconds.
+        /// The timeout that elapsed, in seconds.
         seconds: u64,
-        /// The newest failure of each address.
+        /// The most recent failure for each address.
         failures: Failures,
     },
-    /// The library's background task ended unexpectedly, which is a bug in the library.
+    /// The library's background task exited unexpectedly. This is a bug in the library.
     #[error("the client's task ended unexpectedly")]
     Lost,
 }
 
-/// Why a request failed.
+/// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The request was refused; `code` gives the reason. A refused command has changed nothing.
+    /// The request was refused for the reason given in `code`. A refused command changes nothing.
     #[error("{}", code.explained(text))]
     Refused {
         /// The reason, as listed in `docs/errors.md`.
         code: ErrorCode,
-        /// The node's explanation; may be empty.
+        /// The node's explanation, which may be empty.
         text: Box<str>,
     },
-    /// The caller's time limit has passed. The library keeps sending the command under its number until
-    /// it is answered or the session ends.
+    /// The call timed out. The library keeps resending the command with the same request number until it is answered or
+    /// the session ends.
     #[error("no answer to request {request} in time; its outcome is unknown{}", Why(*suspended))]
     OutcomeUnknown {
         /// The command's request number.
         request: u64,
-        /// The reason why the node accepts no commands, if it has reported one.
+        /// The reason why the node is not accepting commands, if it has reported one.
         suspended: Option<ErrorCode>,
     },
-    /// The session ended before the answer arrived; it is not known whether the command was applied.
+    /// The session ended before the reply arrived, so it is unknown whether the command was applied.
     #[error("request {request} was not answered, its outcome is unknown: {reason}")]
     SessionEndedMeanwhile {
         /// The command's request number.
@@ -228,22 +227,21 @@ pub enum RequestError {
         /// Why the session ended.
         reason: Arc<SessionEnded>,
     },
-    /// The command was for a topic that is not replicated, and the session moved to another node before
-    /// the answer arrived. It is not known whether the former node has applied the command; the new
-    /// node has not.
+    /// The command was for a topic that is not replicated, and the session moved to another node before the reply
+    /// arrived. It is unknown whether the previous node applied the command. The new node has not applied it.
     #[error("the session has left the node that request {request} was for; its outcome is unknown")]
     NodeLeft {
         /// The command's request number.
         request: u64,
     },
-    /// The session is over; nothing was sent.
+    /// The session has already ended. Nothing was sent.
     #[error(transparent)]
     SessionEnded(Arc<SessionEnded>),
-    /// The read was not answered in time. Changes of security and of members are sent as reads too, and
-    /// may have taken effect.
+    /// The read timed out. Security and membership changes are also sent as reads, and may have taken effect despite
+    /// this error.
     #[error("no answer to the read in time")]
     ReadTimedOut,
-    /// The value is longer than the session's limit; nothing was sent.
+    /// The value exceeds the session's size limit. Nothing was sent.
     #[error("a value of {bytes} bytes is over the limit of {bytes_max}")]
     ValueTooLarge {
         /// The size of the value, in bytes.
@@ -251,7 +249,7 @@ pub enum RequestError {
         /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// The command is longer than a frame; nothing was sent.
+    /// The command does not fit in a frame. Nothing was sent.
     #[error("a command of {bytes} bytes is over the limit of {bytes_max}")]
     CommandTooLarge {
         /// The size of the encoded command, in bytes.
@@ -259,20 +257,20 @@ pub enum RequestError {
         /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// The selector is not legal; nothing was sent.
+    /// The selector is invalid. Nothing was sent.
     #[error(transparent)]
     Selector(#[from] SelectorError),
-    /// The text is not a topic path; nothing was sent.
+    /// The string is not a valid topic path. Nothing was sent.
     #[error(transparent)]
     Path(#[from] PathError),
-    /// The value does not fit the application's type.
+    /// The value does not match the application's type.
     #[cfg(feature = "json")]
     #[error(transparent)]
     Json(#[from] super::value::json::JsonError),
-    /// The window is full; nothing was sent. Only calls that do not wait return this.
+    /// The window is full, so nothing was sent. Only calls that do not wait return this error.
     #[error("the window of unanswered commands is full")]
     WindowFull,
-    /// The node's answer is of another kind than the request.
+    /// The node sent a kind of reply that does not match the request.
     #[error("the node's answer does not match the request")]
     Mismatched,
 }
@@ -282,7 +280,7 @@ impl RequestError {
         Self::Refused { code, text: "".into() }
     }
 
-    /// The error code, if the request was refused.
+    /// Returns the error code, if the request was refused.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {

@@ -1,10 +1,9 @@
-//! The client library: one session of a cluster, over whichever node can serve it.
+//! The client library. A client has one session in a cluster, and uses any node that can serve that session.
 //!
-//! A [`Client`] connects to the first of several addresses that answers and then keeps its session
-//! alive. When a node dies, stops or loses its quorum, the client resumes the session on another one: it
-//! sends unanswered commands again under the same request numbers, so none is lost or applied twice, and
-//! its event streams continue at their positions, so no event is missing or repeated. The program sees a
-//! pause, and an [`Event::Moved`].
+//! A [`Client`] connects to the first of several addresses that responds, and then keeps its session alive. When a node
+//! crashes, stops or loses its quorum, the client resumes the session on another node. It resends unanswered commands
+//! with the same request numbers, so no command is lost or applied twice. Its event streams continue from their
+//! positions, so no event is missed or repeated. The application sees only a pause and an [`Event::Moved`].
 //!
 //! ```no_run
 //! # mod quorate { pub use quorate_client as client; }
@@ -30,7 +29,7 @@
 //! # }
 //! ```
 //!
-//! **Without the server.** The library needs the feature `client` only:
+//! **Building without the server.** The library requires only the feature `client`:
 //!
 //! ```toml
 //! quorate = { version = "0.1", default-features = false, features = ["client", "json", "profile"] }
@@ -38,20 +37,20 @@
 //!
 //! | feature | adds |
 //! |---|---|
-//! | `json` | values as types of the application, by serde: [`Client::set_json`], [`EventStream::as_json`] |
+//! | `json` | values as application types, using serde: [`Client::set_json`], [`EventStream::as_json`] |
 //! | `profile` | [`ClientConfig::from_profile`], which reads `client.toml` |
 //! | `websocket` | addresses such as `wss://n1.example:7403`, for networks that block UDP |
 //!
-//! **Many updates.** Calls append their frames to one buffer that the connection sends, so no call
-//! costs a task or a system call. The *window* limits the number of unanswered commands.
-//! [`Client::update`] waits for a place in it and returns a [`Pending`] to await. [`Client::publisher`]
-//! collects the answers instead, so that a program need not hold thousands of futures.
+//! **Throughput.** Calls append their frames to a single buffer that the connection sends, so a call needs neither a
+//! task nor a system call. The *window* limits the number of unanswered commands. [`Client::update`] waits for room in
+//! the window and returns a [`Pending`] that you can await. [`Client::publisher`] collects the acknowledgements
+//! instead, so that the application does not have to hold thousands of futures.
 //!
-//! **Time limits.** The library keeps sending a command until it is answered or the session ends. If a
-//! call's time limit passes first, it returns [`RequestError::OutcomeUnknown`] with the command's
-//! number, and the command may still be applied. When no node can be reached for
-//! [`Patience::reconnect`], or [`Patience::outage`] if that is longer, the session is over: every
-//! waiting call returns an error, every stream ends, and [`Client::states`] gives the reason.
+//! **Timeouts.** The library keeps resending a command until it is answered or the session ends. If a call times out
+//! first, it returns [`RequestError::OutcomeUnknown`] with the command's request number, and the command may still be
+//! applied. The session ends when no node has been reachable for [`Patience::reconnect`] or [`Patience::outage`],
+//! whichever is longer. Every waiting call then returns an error, every stream closes, and [`Client::states`] reports
+//! the reason.
 
 #![warn(missing_docs)]
 
@@ -156,8 +155,8 @@ use quorate_model::selector::Selector;
 use quorate_protocol::command::ClientCommand;
 use quorate_runtime::supervisor::Supervisor;
 
-/// A session of a cluster; clones share it. The session ends with [`close`](Self::close) or when the
-/// last clone is dropped; event streams alone do not keep it open.
+/// A client with one session in a cluster. Clones share the session. It ends when you call [`close`](Self::close) or
+/// drop the last clone. Event streams alone do not keep the session open.
 #[derive(Debug, Clone)]
 pub struct Client {
     handle: Arc<Handle>,
@@ -175,20 +174,20 @@ impl Drop for Handle {
 }
 
 impl Client {
-    /// Opens a session. All addresses are tried repeatedly until a node opens one.
+    /// Opens a session. The client tries all addresses repeatedly until a node accepts it.
     ///
     /// # Errors
-    /// [`ConnectFailed`]: at once if retrying cannot help (wrong credentials, untrusted certificates),
-    /// else after [`Patience::connect`].
+    /// Returns [`ConnectFailed`] immediately if retrying cannot help, for example because the credentials are wrong or
+    /// a certificate is not trusted. Otherwise, the call fails after [`Patience::connect`].
     pub async fn connect(config: ClientConfig) -> Result<Self, ConnectFailed> {
         let endpoint = ClientEndpoint::bind(&config.addresses)?;
         Self::connect_from(&endpoint, config).await
     }
 
-    /// As [`connect`](Self::connect), from a socket that several clients share.
+    /// Opens a session like [`connect`](Self::connect), but uses a socket that several clients can share.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect).
+    /// Fails for the same reasons as [`connect`](Self::connect).
     pub async fn connect_from(
         endpoint: &ClientEndpoint,
         config: ClientConfig,
@@ -241,71 +240,71 @@ impl Client {
         }
     }
 
-    /// The session's identifier.
+    /// Returns the session's identifier.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.shared().facts().session
     }
 
-    /// How long the cluster keeps the session without a connection. The node may grant less than
-    /// [`Patience::reconnect`] asks for.
+    /// Returns how long the cluster keeps the session without a connection. The node may grant less time than
+    /// [`Patience::reconnect`] requests.
     #[must_use]
     pub fn reconnect_timeout(&self) -> Duration {
         Duration::from_millis(self.shared().facts().limits.reconnect_timeout_ms)
     }
 
-    /// The identifier of the cluster.
+    /// Returns the cluster's identifier.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.shared().facts().cluster
     }
 
-    /// The history of the log that positions belong to, as of the last connect. It changes when the
-    /// cluster is restored or accepts a loss.
+    /// Returns the lineage as of the most recent connection. The lineage identifies the history that positions refer
+    /// to. It changes when the cluster is restored or accepts a loss of data.
     #[must_use]
     pub fn lineage(&self) -> Lineage {
         self.shared().facts().lineage
     }
 
-    /// Name of the node that serves the session, or served it last.
+    /// Returns the name of the node that is serving the session, or that served it most recently.
     #[must_use]
     pub fn node(&self) -> Arc<str> {
         Arc::clone(&self.shared().facts().node)
     }
 
-    /// The names and addresses of the cluster's nodes, as of the last connect.
+    /// Returns the names and addresses of the cluster's nodes, as of the most recent connection.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeAddress> {
         self.shared().facts().nodes.clone()
     }
 
-    /// The highest log index that the session has received in an answer. Every later read includes the
-    /// commands up to this index.
+    /// Returns the highest log index that the session has received in a reply. Every later read reflects the commands
+    /// up to this index.
     #[must_use]
     pub fn seen(&self) -> Index {
         self.shared().outbox().seen()
     }
 
-    /// The connection's state, now and after each change.
+    /// Returns a receiver that reports the current connection state and changes to it.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<ConnectionState> {
         self.shared().state.subscribe()
     }
 
-    /// The client's counters.
+    /// Returns the client's counters.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.shared().statistics()
     }
 
-    /// Subscribes to the topics that `selector` matches, now and in future. The stream begins with
-    /// the topics that exist and their values, then [`Event::Current`].
+    /// Subscribes to all current and future topics that match `selector`. The stream begins with the existing topics
+    /// and their values, followed by [`Event::Current`].
     ///
-    /// Streams of one client whose selectors overlap each get every event.
+    /// If a client has several streams with overlapping selectors, each stream receives every event that it matches.
     ///
     /// # Errors
-    /// [`RequestError`]; [`RequestError::OutcomeUnknown`] after [`Patience::request`]: the subscription
-    /// is then cancelled.
+    /// Returns a [`RequestError`] if the request fails. After [`Patience::request`], the call returns
+    /// [`RequestError::OutcomeUnknown`] and cancels the subscription.
     pub async fn subscribe(&self, selector: &str) -> Result<EventStream, RequestError> {
         let parsed = Arc::new(Selector::parse(selector)?);
         let stream = self.local_stream(StreamKind::Topics(parsed));
@@ -320,12 +319,12 @@ impl Client {
         Ok(stream)
     }
 
-    /// Returns the events of topics that `selector` matches and that another session selects for this
-    /// one, see [`SessionControl::Select`]. This call selects nothing itself. The stream begins with
-    /// the topics that are selected already.
+    /// Returns the events of topics that match `selector` and that another session selects on behalf of this session
+    /// (see [`SessionControl::Select`]). This call does not select any topics itself. The stream begins with the topics
+    /// that are already selected.
     ///
     /// # Errors
-    /// As [`subscribe`](Self::subscribe).
+    /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn selected_by_others(&self, selector: &str) -> Result<EventStream, RequestError> {
         let parsed = Arc::new(Selector::parse(selector)?);
         let stream = self.local_stream(StreamKind::Topics(parsed));
@@ -340,11 +339,11 @@ impl Client {
         Ok(stream)
     }
 
-    /// Listens for topics being added and removed where `selector` matches. The stream begins with
-    /// [`Event::Selected`] for the topics that exist.
+    /// Listens for the addition and removal of topics that match `selector`. The stream begins with an
+    /// [`Event::Selected`] for each existing topic.
     ///
     /// # Errors
-    /// As [`subscribe`](Self::subscribe).
+    /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn listen(&self, selector: &str) -> Result<EventStream, RequestError> {
         Selector::parse(selector)?;
         let stream = self.local_stream(StreamKind::Listener);
@@ -380,8 +379,8 @@ impl Client {
         EventStream { batches, batch: Vec::new().into_iter(), states, guard }
     }
 
-    /// Ends the session. Commands accepted before are still sent, and their answers awaited for up to
-    /// two seconds; await them first to be sure of their outcome.
+    /// Closes the session. The client still sends the commands that it has already accepted, and waits up to two
+    /// seconds for their replies. To be sure of their outcome, await them before you close the session.
     pub async fn close(&self) {
         self.shared().stop.send_replace(true);
         let mut states = self.states();
@@ -425,9 +424,9 @@ async fn open(dialer: &Dialer, config: &ClientConfig) -> Result<Accepted, Connec
     }
 }
 
-/// The former name of [`SessionlessReader`].
+/// The previous name of [`SessionlessReader`].
 #[deprecated(note = "use SessionlessReader")]
 pub type Onlooker = SessionlessReader;
-/// The former name of [`SessionlessReadError`].
+/// The previous name of [`SessionlessReadError`].
 #[deprecated(note = "use SessionlessReadError")]
 pub type LookFailed = SessionlessReadError;

@@ -13,7 +13,7 @@ use quorate_model::id::CLIENT_ID;
 use quorate_protocol::handshake::{Credentials, StartFrom};
 use quorate_transport::tls::{Authority, Identity};
 
-/// Configuration of a client; `new` gives the defaults.
+/// The configuration of a client. `new` creates a configuration with the default settings.
 ///
 /// ```no_run
 /// # mod quorate { pub use quorate_client as client; }
@@ -28,77 +28,76 @@ use quorate_transport::tls::{Authority, Identity};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientConfig {
-    /// The nodes to try, in order, as `host:port`. The client learns the addresses of the other nodes
-    /// when it connects. Where UDP is blocked, give the nodes' web ports, as in `wss://host:7403`.
+    /// The nodes to try, in order, as `host:port`. The client learns the addresses of the other nodes when it connects.
+    /// If UDP is blocked, specify the nodes' web ports, as in `wss://host:7403`.
     pub addresses: Vec<String>,
-    /// The trusted certificate authorities.
+    /// The certificate authorities (CAs) that the client trusts.
     pub authority: Authority,
     /// A client certificate, for nodes with the setting `client.certificates`. The client logs in with it if
     /// `credentials` are [`Credentials::Certificate`], as [`identity`](Self::identity) sets them.
     pub identity: Option<Identity>,
-    /// The credentials with which the client logs in; anonymous by default.
+    /// The credentials with which the client logs in. By default, the client is anonymous.
     pub credentials: Credentials,
-    /// Name and version of the program, shown to operators.
+    /// The name and version of the application, which operators can see.
     pub name: String,
-    /// The user properties that the client proposes for its session. Of the fixed properties, whose
-    /// keys begin with `$`, it may choose `$Conflation` and `$EventsPerSecond`.
+    /// The user properties that the client proposes for its session. The client may also set two of the fixed
+    /// properties, whose keys begin with `$`: `$Conflation` and `$EventsPerSecond`.
     pub properties: BTreeMap<String, String>,
     /// The past position at which the session's events start. With `None`, a subscription starts with
     /// the current values.
     pub from: Option<StartFrom>,
-    /// Set this with `from` if the program still has the state that an earlier session received up to
-    /// that position. If branch mappings have changed since that position, the events start with
-    /// [`Event::Reset`](crate::Event::Reset) and current values.
+    /// Set this together with `from` if the application still has the state that an earlier session received up to that
+    /// position. If branch mappings have changed since that position, the events start with
+    /// [`Event::Reset`](crate::Event::Reset) and the current values.
     pub continues: bool,
-    /// Whether the client keeps the newest value of each subscribed topic, so that a later subscription
-    /// to the same topics starts with it. Costs one copy of each value. On by default.
+    /// Whether the client keeps the latest value of each subscribed topic, so that a later subscription to the same
+    /// topic starts with that value. This stores one copy of each value, and is enabled by default.
     pub retain_values: bool,
-    /// Whether event streams also contain [`Event::Progress`](crate::Event::Progress). Off by
-    /// default.
+    /// Whether event streams also contain [`Event::Progress`](crate::Event::Progress). This is disabled by default.
     pub progress: bool,
-    /// The *window*: the limit of unanswered commands, 1,024 by default. The node's own limit may be
-    /// lower. A command takes one place in the window, and one more for each 64 KiB.
+    /// The size of the *window*, which limits the number of unanswered commands. The default is 1,024, and the node may
+    /// enforce a lower limit. A command takes one slot in the window, plus one for every 64 KiB of its size.
     pub window: u32,
-    /// The number of batches that an event stream buffers for the program, 16 by default. A batch has
-    /// up to 256 events or 256 KiB.
+    /// The number of batches that an event stream buffers for the application. The default is 16. A batch holds up to
+    /// 256 events or 256 KiB.
     pub event_batches: usize,
-    /// Time limits for connecting, reconnecting and waiting for answers.
+    /// The timeouts for connecting, reconnecting and waiting for replies.
     pub patience: Patience,
-    /// Receives the progress of each search for a node, so that a program can show what it waits for.
+    /// A channel that receives the progress of each search for a node, so that the application can show what it is
+    /// waiting for.
     pub search: Option<watch::Sender<Search>>,
 }
 
-/// Time limits of a client. Write `..Patience::default()` after the fields that you set: a later
-/// version may add more.
+/// The timeouts of a client. Write `..Patience::default()` after the fields that you set, because a later version may
+/// add more fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// How long the client tries to open its session; 10 s by default. Attempts that have begun are
-    /// finished, so connecting may take up to [`attempt`](Self::attempt) longer.
+    /// How long the client tries to open its session. The default is 10 s. Attempts that are in progress are allowed to
+    /// finish, so connecting may take up to [`attempt`](Self::attempt) longer.
     pub connect: Duration,
-    /// How long the client tries to resume its session after the connection is lost, and how long the
-    /// cluster keeps the session without a connection; 60 s by default.
+    /// How long the client tries to resume its session after losing the connection, and how long the cluster keeps the
+    /// session without a connection. The default is 60 s.
     pub reconnect: Duration,
-    /// How long the client tries to resume its session, if this is longer than `reconnect`; 0 s by
-    /// default. Sessions do not expire while the cluster is stopped or has no quorum, so a client that
-    /// keeps trying can resume after the outage.
+    /// How long the client tries to resume its session, if this is longer than `reconnect`. The default is 0 s.
+    /// Sessions do not expire while the cluster is stopped or has no quorum, so a client that keeps trying can resume
+    /// after the outage.
     pub outage: Duration,
-    /// How long a call waits for the outcome of a command or the answer to a read; 10 s by default.
+    /// How long a call waits for the outcome of a command or the result of a read. The default is 10 s.
     pub request: Duration,
-    /// How long the node may be silent while a request is unanswered, before the client tries another
-    /// node in parallel; 250 ms by default, and never less than four round trips.
+    /// How long the node may be silent while a request is unanswered, before the client tries another node in parallel.
+    /// The default is 250 ms, and the client always waits for at least four round trips.
     pub unanswered: Duration,
-    /// The interval between heartbeats that the client asks of its node while it has subscriptions; 2 s
-    /// by default.
+    /// The heartbeat interval that the client requests from its node while it has subscriptions. The default is 2 s.
     pub heartbeat: Duration,
-    /// How long the node may be silent while a message is due, before the client closes the connection
-    /// even if no other node can be reached; 5 s by default.
+    /// How long the node may be silent while a message is due, before the client closes the connection even if no other
+    /// node is reachable. The default is 5 s.
     pub dead: Duration,
-    /// The time limit of one attempt at one address; 3 s by default.
+    /// The timeout of one connection attempt to one address. The default is 3 s.
     pub attempt: Duration,
-    /// How long the client may be silent before its node considers the connection lost. The node then
-    /// releases the session's locks of [`LockScope::Connection`](crate::LockScope::Connection)
-    /// and starts its reconnect timeout. From 1 s to 60 s, which is the default. An idle client sends a
-    /// packet after a third of this time.
+    /// How long the client may be silent before its node considers the connection lost. The node then releases the
+    /// session's locks that have the scope [`LockScope::Connection`](crate::LockScope::Connection), and starts the
+    /// session's reconnect timeout. The range is 1 s to 60 s, and the default is 60 s. An idle client sends a packet
+    /// after a third of this time.
     pub silence: Duration,
 }
 
@@ -119,7 +118,7 @@ impl Default for Patience {
 }
 
 impl ClientConfig {
-    /// An anonymous client of these nodes, with defaults for everything else.
+    /// Creates the configuration of an anonymous client for these nodes, with default values for all other settings.
     pub fn new<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         authority: Authority,
@@ -155,15 +154,15 @@ impl ClientConfig {
         Self { credentials: Credentials::Token(token.into()), ..self }
     }
 
-    /// Sets the client identifier, which only one session of the cluster has at a time. A newer session
-    /// with the same identifier and principal ends the older one, with error 224.
+    /// Sets the client identifier. Only one session in the cluster can have a given identifier at a time. A newer
+    /// session with the same identifier and principal closes the older session with the error code `Replaced` (224).
     #[must_use]
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.properties.insert(CLIENT_ID.to_owned(), id.into());
         self
     }
 
-    /// Sets a client certificate, and logs in with it unless there is a password or a token.
+    /// Sets a client certificate. The client logs in with the certificate unless a password or a token is set.
     #[must_use]
     pub fn identity(self, identity: Identity) -> Self {
         let credentials = match self.credentials {
@@ -189,7 +188,7 @@ impl ClientConfig {
         Board(self.search.as_ref())
     }
 
-    /// Sets the time limits.
+    /// Sets the timeouts.
     #[must_use]
     pub fn patience(self, patience: Patience) -> Self {
         Self { patience, ..self }

@@ -1,4 +1,4 @@
-//! Client profiles: `client.toml`, as `quorate dev` writes it. Needs the feature `profile`.
+//! Client profiles, such as the `client.toml` that `quorate dev` writes. Requires the feature `profile`.
 
 use std::path::Path;
 
@@ -7,24 +7,24 @@ use quorate_runtime::config::{ClientSettings, ConfigError};
 use quorate_transport::TlsError;
 use quorate_transport::tls::{Authority, Identity};
 
-/// Why a profile cannot be used.
+/// The reason why a client profile cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProfileError {
-    /// The profile or its password file cannot be read, or a setting is wrong.
+    /// The profile or its password file cannot be read, or a setting is invalid.
     #[error(transparent)]
     Settings(#[from] ConfigError),
-    /// The file that `ca` names cannot be used.
+    /// The CA file specified by `ca` cannot be used.
     #[error("ca")]
     Authority(#[source] TlsError),
-    /// The files that `certificate` and `key` name cannot be used.
+    /// The files specified by `certificate` and `key` cannot be used.
     #[error("certificate and key")]
     Identity(#[source] TlsError),
 }
 
 impl ClientConfig {
-    /// Reads a profile: the nodes' addresses, their certificate authority, the principal and its
-    /// password file. Relative paths in it start at the profile's directory.
+    /// Reads a client profile, which specifies the nodes' addresses, their CA, the principal and its password file.
+    /// Relative paths are resolved against the directory that contains the profile.
     ///
     /// ```toml
     /// addresses = ["127.0.0.1:7400", "127.0.0.1:7410"]
@@ -34,7 +34,8 @@ impl ClientConfig {
     /// ```
     ///
     /// # Errors
-    /// [`ProfileError`]; its [`source`](std::error::Error::source) has the details.
+    /// Returns a [`ProfileError`] if the profile cannot be used. Its [`source`](std::error::Error::source) has the
+    /// details.
     pub fn from_profile(path: impl AsRef<Path>) -> Result<Self, ProfileError> {
         let settings = ClientSettings::load(path.as_ref())?;
         let authority = Authority::load(&settings.ca).map_err(ProfileError::Authority)?;

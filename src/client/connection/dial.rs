@@ -55,17 +55,18 @@ pub(crate) struct Dialer {
     web_socket: WebSocketDialer,
 }
 
-/// A UDP socket to dial from. Clients can share one.
+/// A UDP socket for outgoing connections. Several clients can share one socket.
 #[derive(Debug, Clone)]
 pub struct ClientEndpoint {
     endpoint: Endpoint,
 }
 
 impl ClientEndpoint {
-    /// A socket that can reach these addresses: bound to loopback if all of them are loopback.
+    /// Opens a socket that can reach these addresses. If all of them are loopback addresses, the socket is bound to the
+    /// loopback interface.
     ///
     /// # Errors
-    /// [`ConnectFailed::Bind`] if the socket cannot be opened.
+    /// Returns [`ConnectFailed::Bind`] if the socket cannot be opened.
     pub fn bind(addresses: &[String]) -> Result<Self, ConnectFailed> {
         let known: Vec<Option<IpAddr>> = addresses
             .iter()
@@ -88,10 +89,10 @@ impl ClientEndpoint {
         }
     }
 
-    /// A socket bound to this local address, which nodes see as the source of the connections.
+    /// Opens a socket that is bound to this local address, which nodes see as the source of the connections.
     ///
     /// # Errors
-    /// [`ConnectFailed::Bind`] if the socket cannot be opened.
+    /// Returns [`ConnectFailed::Bind`] if the socket cannot be opened.
     pub fn bind_to(own: IpAddr) -> Result<Self, ConnectFailed> {
         let endpoint = Endpoint::dial_only(SocketAddr::new(own, 0), EndpointRole::Client)?;
         Ok(Self { endpoint })

@@ -6,13 +6,13 @@ use tokio::sync::watch;
 
 use crate::error::{AttemptFailed, Failures};
 
-/// A search for a node: which addresses were tried, and the result. Empty while a node serves the
-/// session.
+/// The progress of a search for a node: which addresses were tried, and with what result. It is empty while a node is
+/// serving the session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Search {
-    /// Addresses that have not answered yet.
+    /// The addresses that have not responded yet.
     pub asked: Vec<String>,
-    /// The newest failure of each other address.
+    /// The most recent failure for each of the other addresses.
     pub failures: Failures,
 }
 

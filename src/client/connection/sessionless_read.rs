@@ -17,22 +17,21 @@ use quorate_protocol::read::{Answer, Fetch, Level, Query, Read, ReadReply};
 use quorate_protocol::{ClientMessage, VERSION};
 use quorate_runtime::clock::Clock;
 
-/// Reads from a cluster without opening a session. Each read uses a new connection to the first node
-/// that answers. The answer is as current as that node, which may have lost its quorum: see
-/// [`Freshness`](crate::Freshness).
+/// Reads from a cluster without opening a session. Each read uses a new connection to the first node that responds. The
+/// result is only as current as that node, which may have lost its quorum (see [`Freshness`](crate::Freshness)).
 #[derive(Debug, Clone)]
 pub struct SessionlessReader {
     dialer: Dialer,
     config: ClientConfig,
 }
 
-/// Why a sessionless read failed.
+/// The reason why a sessionless read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SessionlessReadError {
     /// No node answered.
     #[error(transparent)]
     Connect(#[from] ConnectFailed),
-    /// A node refused, or its answer does not match the request.
+    /// A node refused the read, or its reply does not match the request.
     #[error(transparent)]
     Request(#[from] RequestError),
 }
@@ -41,7 +40,8 @@ impl SessionlessReader {
     /// Creates a reader from a client's configuration.
     ///
     /// # Errors
-    /// [`ConnectFailed`] if there is no address or no socket, or if the certificates are not usable.
+    /// Returns [`ConnectFailed`] if there is no address, if the socket cannot be opened, or if the certificates are not
+    /// usable.
     pub fn new(config: ClientConfig) -> Result<Self, ConnectFailed> {
         if config.addresses.is_empty() {
             return Err(ConnectFailed::NoAddress);
@@ -50,10 +50,10 @@ impl SessionlessReader {
         Ok(Self { dialer: Dialer::new(endpoint, &config)?, config })
     }
 
-    /// The cluster's state as a node sees it, as JSON text.
+    /// Returns one node's view of the cluster as JSON.
     ///
     /// # Errors
-    /// [`SessionlessReadError`].
+    /// Returns a [`SessionlessReadError`] if the read fails.
     pub async fn cluster_status(&self) -> Result<Bytes, SessionlessReadError> {
         match self.read(Query::ClusterStatus).await?.answer {
             Answer::ClusterStatus { json } => Ok(json),
@@ -61,10 +61,10 @@ impl SessionlessReader {
         }
     }
 
-    /// The metrics of all members, as [`Client::metrics`](crate::Client::metrics) returns them.
+    /// Returns the metrics of all members, like [`Client::metrics`](crate::Client::metrics).
     ///
     /// # Errors
-    /// [`SessionlessReadError`].
+    /// Returns a [`SessionlessReadError`] if the read fails.
     pub async fn metrics(
         &self,
         question: MetricsQuestion,
@@ -72,10 +72,10 @@ impl SessionlessReader {
         Ok(nodes(self.read(Query::Metrics(question)).await?)?)
     }
 
-    /// Settings or log lines of all members, as [`Client::node_details`](crate::Client::node_details) returns them.
+    /// Returns the settings or log lines of all members, like [`Client::node_details`](crate::Client::node_details).
     ///
     /// # Errors
-    /// [`SessionlessReadError`].
+    /// Returns a [`SessionlessReadError`] if the read fails.
     pub async fn node_details(
         &self,
         detail: NodeDetail,
@@ -94,7 +94,7 @@ impl SessionlessReader {
     /// match.
     ///
     /// # Errors
-    /// [`SessionlessReadError`].
+    /// Returns a [`SessionlessReadError`] if the read fails.
     pub async fn fetch(&self, fetch: Fetch) -> Result<Fetched, SessionlessReadError> {
         Selector::parse(&fetch.selector).map_err(RequestError::from)?;
         Ok(fetched(self.read(Query::Fetch(fetch)).await?)?)

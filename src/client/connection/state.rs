@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::error::SessionEnded;
 use quorate_protocol::ErrorCode;
 
-/// State of a client's connection.
+/// The state of a client's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectionState {
@@ -15,8 +15,8 @@ pub enum ConnectionState {
         /// The name of that node.
         node: Arc<str>,
     },
-    /// The node accepts no commands for now. Commands wait until it does, or until another node serves
-    /// the session.
+    /// The node is temporarily not accepting commands. Commands wait until it accepts them again, or until another node
+    /// serves the session.
     Suspended {
         /// The name of the suspended node.
         node: Arc<str>,
@@ -24,14 +24,14 @@ pub enum ConnectionState {
         /// is being drained.
         code: ErrorCode,
     },
-    /// No node serves the session; the addresses are tried in turn.
+    /// No node is serving the session. The client is trying the addresses in turn.
     Reconnecting,
-    /// The session is over.
+    /// The session has ended.
     Ended(Arc<SessionEnded>),
 }
 
 impl ConnectionState {
-    /// Why the session is over, if it is.
+    /// Returns the reason why the session ended, or `None` if it has not ended.
     #[must_use]
     pub fn ended(&self) -> Option<Arc<SessionEnded>> {
         match self {
@@ -41,7 +41,7 @@ impl ConnectionState {
     }
 }
 
-/// Counters of a client since it was created.
+/// Counters that cover the time since the client was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Statistics {

@@ -24,14 +24,14 @@ use quorate_protocol::handshake::ResetReason;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Topic {
-    /// Its cluster-wide identifier.
+    /// The topic's cluster-wide identifier.
     pub id: TopicId,
-    /// Its path.
+    /// The topic's path.
     pub path: TopicPath,
-    /// Its type; `None` if this version of the library does not know the type. The values are then
-    /// opaque bytes.
+    /// The topic's type. It is `None` if this version of the library does not know the type, in which case the values
+    /// are opaque bytes.
     pub topic_type: Option<TopicType>,
-    /// Its properties, without those that have their default values.
+    /// The topic's properties. Properties that have their default values are omitted.
     pub properties: Arc<BTreeMap<String, String>>,
 }
 
@@ -56,36 +56,36 @@ impl Topic {
     }
 }
 
-/// One event of a subscription or of a topic notification listener.
+/// An event from a subscription or a topic notification listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
     /// The topic is now subscribed. Its value follows if it has one.
     Subscribed {
-        /// Position of the event. At the start of a subscription it is the position of the topic's
-        /// value, or of the state that was read if the topic has no value.
+        /// The position of the event. At the start of a subscription, this is the position of the topic's value. If the
+        /// topic has no value, it is the position of the state that was read.
         position: Position,
         /// The topic that is now subscribed.
         topic: Arc<Topic>,
     },
-    /// A value of a subscribed topic: an update, or the value that it had when it was subscribed.
+    /// A value of a subscribed topic. It is either an update or the value that the topic had when it was subscribed.
     Value {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The topic that has the value.
         topic: Arc<Topic>,
-        /// The bytes as they were written; `None` is the null value.
+        /// The bytes as they were written, or `None` for the null value.
         value: Option<Bytes>,
         /// Whether the value was set before the topic was subscribed.
         initial: bool,
         /// The headers that the publisher sent with the value.
         headers: Headers,
-        /// Whether the value was published without being stored: the topic keeps its previous value.
+        /// Whether the value was published without being stored, so that the topic keeps its previous value.
         transient: bool,
     },
     /// The topic is no longer subscribed.
     Unsubscribed {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The topic that is no longer subscribed.
         topic: Arc<Topic>,
@@ -94,28 +94,28 @@ pub enum Event {
     },
     /// A topic that the listener's selector matches was added.
     Added {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The new topic.
         topic: Arc<Topic>,
     },
     /// A topic that the listener's selector matches was removed.
     Removed {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The removed topic.
         topic: Arc<Topic>,
     },
     /// A topic that the listener's selector matches existed when the listener was created.
     Selected {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The existing topic.
         topic: Arc<Topic>,
     },
     /// The listener no longer selects the topic.
     Deselected {
-        /// Position of the event.
+        /// The position of the event.
         position: Position,
         /// The topic, which still exists.
         topic: Arc<Topic>,
@@ -125,35 +125,35 @@ pub enum Event {
         /// The session's position.
         position: Position,
     },
-    /// Events before this position were lost. Discard the state that you built from earlier events:
-    /// every subscribed topic is introduced again.
+    /// Events before this position were lost. Discard the state that you built from earlier events, because the stream
+    /// announces every subscribed topic again.
     ///
-    /// If [`Index::is_local`](quorate_model::id::Index::is_local) holds for the position, the reset
-    /// concerns only topics that are not replicated, which have a [local](TopicId::is_local)
-    /// identifier. The session has moved to another node, and each node has its own such topics.
+    /// If [`Index::is_local`](quorate_model::id::Index::is_local) is true for the position, the reset affects only
+    /// topics that are not replicated, which have a [local](TopicId::is_local) identifier. This happens when the
+    /// session moves to another node, because each node has a separate set of such topics.
     Reset {
         /// Later events follow this position.
         position: Position,
-        /// The reason why events could not continue.
+        /// The reason why the stream could not continue from its position.
         reason: ResetReason,
         /// The lineage of later positions.
         lineage: Lineage,
     },
-    /// The program read too slowly: values of conflatable topics were skipped in favour of newer ones.
+    /// The application read too slowly, so values of conflatable topics were skipped in favour of newer values.
     Lagged {
         /// The session's position.
         position: Position,
-        /// The number of skipped values, as far as the node counted them.
+        /// The number of skipped values that the node counted.
         skipped: u64,
     },
-    /// No event up to this position is missing. A program that stores its position can advance it to
-    /// this one, even while its topics do not change. Sent every few seconds, and only with
-    /// [`ClientConfig::progress`](crate::ClientConfig::progress).
+    /// No event up to this position is missing. An application that stores its position can advance it to this
+    /// position, even while its topics do not change. This event is sent every few seconds, and only if
+    /// [`ClientConfig::progress`](crate::ClientConfig::progress) is enabled.
     Progress {
         /// The session's position.
         position: Position,
     },
-    /// The session continues over another connection. No event of replicated topics is missing.
+    /// The session continues over another connection. No events of replicated topics were missed.
     Moved {
         /// Later events follow this position.
         position: Position,
@@ -163,7 +163,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// The event's position in the log.
+    /// Returns the event's position in the log.
     #[must_use]
     pub fn position(&self) -> Position {
         match self {
@@ -192,14 +192,14 @@ impl Event {
         }
     }
 
-    /// The value, if this is a value event of a topic whose type this version knows.
+    /// Returns the typed value, if this is a value event and this version of the library knows the topic's type.
     #[must_use]
     pub fn as_value(&self) -> Option<Value<'_>> {
         let Self::Value { topic, value, .. } = self else { return None };
         Value::of_type(topic.topic_type?, value.as_deref())
     }
 
-    /// The topic that the event concerns; `None` for events of the whole stream, such as `Current`.
+    /// Returns the event's topic, or `None` for events that apply to the whole stream, such as `Current`.
     #[must_use]
     pub fn topic(&self) -> Option<&Arc<Topic>> {
         match self {
@@ -219,12 +219,12 @@ impl Event {
     }
 }
 
-/// The events of one subscription or listener, in order, without gap or repetition, across all
-/// connections of the session. Ends when the session does.
+/// The events of one subscription or listener. They arrive in order, without gaps or duplicates, across all connections
+/// of the session. The stream closes when the session ends.
 ///
-/// Keep reading every stream. When some thousand events or one to two megabytes are unread in one
-/// stream, the client stops reading from the node: its other streams wait too, and the session lags.
-/// Dropping the stream ends the subscription.
+/// Keep reading every stream. When one stream has a few thousand unread events, or one to two megabytes of them, the
+/// client stops reading from the node. Its other streams then wait too, and the session lags. Dropping the stream
+/// cancels the subscription.
 #[derive(Debug)]
 pub struct EventStream {
     pub(crate) batches: mpsc::Receiver<Vec<Event>>,
@@ -252,7 +252,7 @@ impl fmt::Debug for Guard {
 }
 
 impl EventStream {
-    /// The next event; `None` when the session is over. Cancel-safe.
+    /// Waits for the next event. Returns `None` when the session has ended. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.batch.next() {
@@ -262,7 +262,7 @@ impl EventStream {
         }
     }
 
-    /// The next event if it has arrived already.
+    /// Returns the next event if it has already arrived, without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.batch.next() {
@@ -280,7 +280,7 @@ impl EventStream {
         matches!(self.batch.as_slice().first(), Some(Event::Value { initial: true, .. }))
     }
 
-    /// Why the session is over, once the stream has ended.
+    /// Returns the reason why the session ended. Call this after the stream has closed.
     #[must_use]
     pub fn ended(&self) -> Option<Arc<SessionEnded>> {
         self.states.borrow().ended()

@@ -8,40 +8,41 @@ use crate::reading::{ReadOptions, pick};
 use quorate_model::id::{Index, TopicId};
 use quorate_protocol::read::{Answer, History, PastUpdate, Query, UpdatePage};
 
-/// Part of a topic's history.
+/// One page of a topic's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryPage {
     /// The topic's identifier.
     pub topic: TopicId,
     /// The topic's type.
     pub topic_type: u8,
-    /// At most 1,000. May be empty although `next` is set.
+    /// The values, at most 1,000. The list may be empty even if `next` is set.
     pub values: Vec<HistoricValue>,
-    /// The start of the next page; `None` if this is the last.
+    /// The start of the next page, or `None` if this is the last page.
     pub next: Option<Index>,
-    /// The index from which the history is complete, if this node has purged older values. `None` if it
-    /// is complete since the topic was added.
+    /// The index from which the history is complete, if this node has purged older values. It is `None` if the history
+    /// goes back to when the topic was added.
     pub purged_before: Option<Index>,
 }
 
-/// A value that a topic has had.
+/// A value from a topic's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoricValue {
-    /// The command that set it.
+    /// The index of the command that set the value.
     pub index: Index,
-    /// The leader's wall clock at that command, in milliseconds since 1970.
+    /// The leader's wall-clock time for that command, in milliseconds since the Unix epoch.
     pub wall_time_ms: u64,
-    /// The value; `None` is the null value.
+    /// The value, or `None` for the null value.
     pub value: Option<Bytes>,
 }
 
 impl Client {
-    /// Reads a page of a topic's past values, each with its time and the command that set it. To
-    /// continue, ask again from [`HistoryPage::next`] until that is `None`.
+    /// Reads one page of a topic's past values, each with its timestamp and the index of the command that set it. To
+    /// read more, repeat the call from [`HistoryPage::next`] until that field is `None`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::HistoryPurged`](quorate_protocol::ErrorCode) if
-    /// values after the start have been purged from the node.
+    /// Returns a [`RequestError`] if the request fails. The error code is
+    /// [`ErrorCode::HistoryPurged`](quorate_protocol::ErrorCode) if the node has purged values after the requested
+    /// start.
     pub async fn history(
         &self,
         history: History,
@@ -58,10 +59,10 @@ impl Client {
         Ok(HistoryPage { topic, topic_type, values, next, purged_before })
     }
 
-    /// As [`history`](Self::history), with the headers of each value.
+    /// Reads past values like [`history`](Self::history), and includes the headers of each value.
     ///
     /// # Errors
-    /// As [`history`](Self::history).
+    /// Fails for the same reasons as [`history`](Self::history).
     pub async fn history_with_headers(
         &self,
         history: History,

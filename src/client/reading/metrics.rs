@@ -11,8 +11,8 @@ use quorate_protocol::read::metrics::{
 use quorate_protocol::read::{Answer, Level, Query, ReadReply};
 
 impl Client {
-    /// Adds a metric collector, or replaces the one of the same name. Returns `false` if it exists with
-    /// this definition already. Its figures appear in the [`metrics`](Self::metrics).
+    /// Adds a metric collector, or replaces the collector that has the same name. Returns `false` if the collector
+    /// already exists with this definition. Its results appear in [`metrics`](Self::metrics).
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -25,8 +25,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode`](quorate_protocol::ErrorCode) `InvalidCollector`,
-    /// `InvalidFilter` or `InvalidSelector`, and a text that describes the mistake.
+    /// Returns a [`RequestError`] if the request fails. If the definition is invalid, the
+    /// [`ErrorCode`](quorate_protocol::ErrorCode) is `InvalidCollector`, `InvalidFilter` or `InvalidSelector`, and the
+    /// message describes the problem.
     pub async fn put_collector(
         &self,
         name: &str,
@@ -36,30 +37,30 @@ impl Client {
         Ok(self.answer(&put).await?.detail != Detail::Unchanged)
     }
 
-    /// Removes a metric collector. Returns `false` if there is none of this name.
+    /// Removes a metric collector. Returns `false` if no collector has this name.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remove_collector(&self, name: &str) -> Result<bool, RequestError> {
         let remove = ClientCommand::RemoveCollector { name: name.to_owned() };
         Ok(self.answer(&remove).await?.detail != Detail::Unchanged)
     }
 
-    /// All metric collectors, by name.
+    /// Returns all metric collectors, sorted by name.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn collectors(&self) -> Result<Vec<ListedCollector>, RequestError> {
         let query = Query::Collectors;
         self.ask(query, Level::Local, pick!(Answer::Collectors { collectors } => collectors)).await
     }
 
-    /// The metrics of all members of the cluster, or of the one that the question names: one entry for
-    /// each member, sorted by name. The entry of a member that does not answer in time has `missing`
-    /// set. Answered without a quorum too.
+    /// Returns the metrics of all members of the cluster, or of the member that `question` specifies. The result has
+    /// one entry per member, sorted by name. If a member does not respond in time, its entry has `missing` set. This
+    /// call also works without a quorum.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn metrics(
         &self,
         question: MetricsQuestion,
@@ -67,10 +68,11 @@ impl Client {
         nodes(self.read(Query::Metrics(question), Level::Stale.into()).await?)
     }
 
-    /// The settings or the newest log lines of all members, each as one text. Answered without a quorum too.
+    /// Returns the settings or the most recent log lines of all members, as one string per member. This call also works
+    /// without a quorum.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn node_details(&self, detail: NodeDetail) -> Result<Vec<NodeMetrics>, RequestError> {
         nodes(self.read(Query::NodeDetails(detail), Level::Stale.into()).await?)
     }

@@ -47,12 +47,12 @@ macro_rules! pick {
 }
 pub(super) use pick;
 
-/// How current an answer must be, and how long to wait for it.
+/// Options that specify how current the result of a read must be, and how long to wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReadOptions {
-    /// How current the answer must be; `Local` by default.
+    /// How current the result must be. The default is `Local`.
     pub level: Level,
-    /// The time limit of the read; with `None` it is [`Patience::request`](super::Patience::request).
+    /// The timeout of the read. `None` uses [`Patience::request`](super::Patience::request).
     pub deadline: Option<Duration>,
 }
 
@@ -62,13 +62,13 @@ impl From<Level> for ReadOptions {
     }
 }
 
-/// How current an answer is.
+/// Describes how current the result of a read is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Freshness {
     /// The state that was read includes every command up to this index.
     pub index: Index,
-    /// Time since the node last confirmed that it was current.
+    /// The time since the node last confirmed that its state was current.
     pub age: Duration,
     /// Whether the node answered without a quorum.
     pub stale: bool,
@@ -80,31 +80,31 @@ pub struct Freshness {
 pub struct Fetched {
     /// The matching topics, in path order.
     pub topics: Vec<FetchedTopic>,
-    /// Whether a limit cut the result. To continue, fetch again from after the last path.
+    /// Whether a limit truncated the result. To continue, fetch again, starting after the last path.
     pub more: bool,
     /// How current the result is.
     pub freshness: Freshness,
 }
 
-/// One topic of a fetch.
+/// One topic in the result of a fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetchedTopic {
-    /// Its path.
+    /// The topic's path.
     pub path: TopicPath,
-    /// Its identifier.
+    /// The topic's identifier.
     pub topic: TopicId,
-    /// Its type; `None` if this version does not know it.
+    /// The topic's type, or `None` if this version of the library does not know the type.
     pub topic_type: Option<TopicType>,
-    /// Its properties, if they were asked for.
+    /// The topic's properties, if they were requested.
     pub properties: BTreeMap<String, String>,
-    /// Its value, if it has one and values were asked for.
+    /// The topic's value, if it has one and values were requested.
     pub value: Option<Bytes>,
     /// The index of the command that set the value.
     pub version: Option<Index>,
-    /// Bytes of the value, if it has one and sizes were asked for.
+    /// The size of the value in bytes, if the topic has a value and sizes were requested.
     pub size: Option<u64>,
-    /// The headers of the value, if values were asked for.
+    /// The headers of the value, if values were requested.
     pub headers: Headers,
 }
 
@@ -126,8 +126,8 @@ impl FetchedTopic {
         }
     }
 
-    /// The value; `None` if the topic has none, it was not fetched, or this version does not know its
-    /// type.
+    /// Returns the typed value. Returns `None` if the topic has no value, if the value was not fetched, or if this
+    /// version of the library does not know its type.
     #[must_use]
     pub fn as_value(&self) -> Option<Value<'_>> {
         Value::of_type(self.topic_type?, Some(self.value.as_deref()?))
@@ -135,9 +135,9 @@ impl FetchedTopic {
 }
 
 impl Client {
-    /// Reads one topic with its value and properties; `None` if there is no such topic. The answer
-    /// includes every command that this session has seen answered; for the cluster's newest state use
-    /// [`fetch`](Self::fetch) at the level `Linearizable`.
+    /// Reads one topic with its value and properties. Returns `None` if the topic does not exist. The result reflects
+    /// every command for which this session has received a reply. To read the cluster's latest state, use
+    /// [`fetch`](Self::fetch) with the level `Linearizable`.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -152,7 +152,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`fetch`](Self::fetch); [`RequestError::Path`] if the text is not a topic path.
+    /// Fails for the same reasons as [`fetch`](Self::fetch), and with [`RequestError::Path`] if `path` is not a valid
+    /// topic path.
     pub async fn get(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -162,7 +163,7 @@ impl Client {
         Ok(self.fetch(fetch, Level::Local).await?.topics.pop())
     }
 
-    /// Reads topics.
+    /// Reads the topics that match a selector, without subscribing to them.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -178,7 +179,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; a transient refusal is retried until the deadline.
+    /// Returns a [`RequestError`] if the request fails. The client retries after transient errors until the deadline.
     pub async fn fetch(
         &self,
         fetch: Fetch,
@@ -188,10 +189,10 @@ impl Client {
         fetched(self.read(Query::Fetch(fetch), options.into()).await?)
     }
 
-    /// Pings the node; returns how current its state is.
+    /// Pings the node and returns how current its state is.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn ping(&self, options: impl Into<ReadOptions>) -> Result<Freshness, RequestError> {
         let reply = self.read(Query::Ping, options.into()).await?;
         match reply.answer {
@@ -200,69 +201,70 @@ impl Client {
         }
     }
 
-    /// The principal, roles and properties of this client's session, as the cluster knows them.
+    /// Returns the principal, roles and properties that the cluster has recorded for this client's session.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn session_info(&self) -> Result<SessionInfo, RequestError> {
         self.ask(Query::SessionInfo, Level::Local, pick!(Answer::Session(session) => session)).await
     }
 
-    /// The cluster as the node sees it, as JSON text. Answered without a quorum too.
+    /// Returns the node's view of the cluster as JSON. This call also works without a quorum.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn cluster_status(&self) -> Result<Bytes, RequestError> {
         let query = Query::ClusterStatus;
         self.ask(query, Level::Stale, pick!(Answer::ClusterStatus { json } => json)).await
     }
 
-    /// Allows or forbids anonymous sessions in the whole cluster. By default they may only read. Needs
-    /// the permission `MODIFY_SECURITY`.
+    /// Allows or forbids anonymous sessions throughout the cluster. By default, anonymous sessions can only read.
+    /// Requires the permission `MODIFY_SECURITY`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn set_anonymous(&self, allowed: bool) -> Result<(), RequestError> {
         self.configure(Query::SetAnonymous(allowed)).await
     }
 
-    /// Changes a principal's password in the whole cluster; a missing principal is created. Open
-    /// sessions stay open. Needs the permission `MODIFY_SECURITY`.
+    /// Changes a principal's password throughout the cluster, and creates the principal if it does not exist. Existing
+    /// sessions stay open. Requires the permission `MODIFY_SECURITY`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn set_password(&self, principal: &str, password: &str) -> Result<(), RequestError> {
         let (principal, password) = (principal.to_owned(), password.to_owned());
         self.configure(Query::SetPassword(NewPassword { principal, password })).await
     }
 
-    /// Removes a member from the cluster, even one that is unreachable. The leadership and its clients
-    /// move to other members, and its process ends. Returns once the change is recorded;
-    /// [`cluster_status`](Self::cluster_status) shows when it is done. Needs the permission
+    /// Removes a member from the cluster, even if it is unreachable. The member's clients and, if it is the leader, the
+    /// leadership move to other members, and its process exits. The call returns once the change is recorded, and
+    /// [`cluster_status`](Self::cluster_status) shows when the removal is complete. Requires the permission
     /// `CONTROL_SERVER`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remove_member(&self, name: &str) -> Result<(), RequestError> {
         self.configure(Query::RemoveMember(name.to_owned())).await
     }
 
-    /// Transfers the leadership to the member of this name, or with `None` to any other member. Needs
-    /// the permission `CONTROL_SERVER`.
+    /// Transfers the leadership to the member named `to`, or to any other member if `to` is `None`. Requires the
+    /// permission `CONTROL_SERVER`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn transfer_leadership(&self, to: Option<&str>) -> Result<(), RequestError> {
         self.configure(Query::TransferLeadership(to.map(str::to_owned))).await
     }
 
-    /// Drains a member: its clients and the leadership move to other members. It still replicates and
-    /// votes, and serves clients again after a restart. Returns once the drain has begun;
-    /// [`cluster_status`](Self::cluster_status) shows the member as `drained`. Needs the permission
+    /// Drains a member, which moves its clients and, if it is the leader, the leadership to other members. The member
+    /// still replicates and votes, and it serves clients again after a restart. The call returns once the drain has
+    /// begun, and [`cluster_status`](Self::cluster_status) shows the member as `drained`. Requires the permission
     /// `CONTROL_SERVER`.
     ///
     /// # Errors
-    /// [`RequestError`]. Refused with `MemberNeeded` if no other member serves clients.
+    /// Returns a [`RequestError`] if the request fails. The error code is `MemberNeeded` (513) if no other member
+    /// serves clients.
     pub async fn drain_member(&self, name: &str) -> Result<(), RequestError> {
         self.configure(Query::DrainMember(name.to_owned())).await
     }

@@ -9,9 +9,9 @@ use quorate_protocol::read::remotes::{ListedRemote, WireRemote};
 use quorate_protocol::read::{Answer, Query};
 
 impl Client {
-    /// Adds a remote server and starts to copy its topics, or replaces the one of the same name, whose
-    /// branch must stay the same. Returns `false` if it exists with this definition already. Every node
-    /// that may become the leader needs the files with the credentials: see `docs/remotes.md`.
+    /// Adds a remote server and starts copying its topics, or replaces the remote server that has the same name. A
+    /// replacement must keep the same branch. Returns `false` if the remote server already exists with this definition.
+    /// Every node that can become the leader needs the credential files (see `docs/remotes.md`).
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -31,28 +31,27 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidRemote`](quorate_protocol::ErrorCode) if the
-    /// definition is not legal, and with [`ErrorCode::RemoteBranchTaken`](quorate_protocol::ErrorCode)
-    /// if there are topics in the branch.
+    /// Returns a [`RequestError`] if the request fails. The error code is
+    /// [`ErrorCode::InvalidRemote`](quorate_protocol::ErrorCode) if the definition is invalid, or
+    /// [`ErrorCode::RemoteBranchTaken`](quorate_protocol::ErrorCode) if the branch already contains topics.
     pub async fn put_remote(&self, remote: WireRemote) -> Result<bool, RequestError> {
         let put = ClientCommand::PutRemote(remote);
         Ok(self.answer(&put).await?.detail != Detail::Unchanged)
     }
 
-    /// Removes a remote server and the copies of its topics. Returns `false` if there is none of this
-    /// name.
+    /// Removes a remote server and the copies of its topics. Returns `false` if no remote server has this name.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remove_remote(&self, name: &str) -> Result<bool, RequestError> {
         let remove = ClientCommand::RemoveRemote { name: name.to_owned() };
         Ok(self.answer(&remove).await?.detail != Detail::Unchanged)
     }
 
-    /// All remote servers, by name. Only the leader reports the state of their links.
+    /// Returns all remote servers, sorted by name. Only the leader reports the state of their links.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remotes(&self) -> Result<Vec<ListedRemote>, RequestError> {
         let pick = pick!(Answer::Remotes { remotes, next } => (remotes, next));
         self.all_pages(Query::Remotes, pick).await

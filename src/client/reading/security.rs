@@ -12,14 +12,14 @@ use quorate_protocol::read::security::{
 use quorate_protocol::read::{Answer, Level, Query};
 use quorate_runtime::clock::milliseconds;
 
-/// How a script changes the security store.
+/// Options that control how a script changes the security store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScriptOptions {
-    /// Whether the script replaces the whole store; otherwise it changes parts of it.
+    /// Whether the script replaces the whole store instead of changing parts of it.
     pub replaces: bool,
-    /// The version that the store must have, or the change is refused; `None` accepts any version.
+    /// The version that the store must have for the change to be accepted. `None` accepts any version.
     pub expected: Option<u64>,
-    /// Whether the script is only checked, and nothing is changed.
+    /// Whether to only validate the script, without changing anything.
     pub check: bool,
 }
 
@@ -27,9 +27,9 @@ pub struct ScriptOptions {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BearerToken {
-    /// The token, in hexadecimal digits. Store it: the cluster does not show it again.
+    /// The token as a hexadecimal string. Store it, because the cluster does not show it again.
     pub token: String,
-    /// The time at which the token expires, in milliseconds since 1970.
+    /// The time at which the token expires, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }
 
@@ -40,12 +40,13 @@ impl std::fmt::Debug for BearerToken {
 }
 
 impl Client {
-    /// Changes principals, roles and permissions by a script, which is applied as a whole or not at
-    /// all. Returns the new version of the security store. The language is in `docs/security.md`.
+    /// Runs a script that changes principals, roles and permissions. The script is applied atomically. Returns the new
+    /// version of the security store. `docs/security.md` describes the language.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidScript`](quorate_protocol::ErrorCode) and the line and column of
-    /// the first error, or with `ConfigurationConflict` if the store has another version than expected.
+    /// Returns a [`RequestError`] if the request fails. An invalid script fails with
+    /// [`ErrorCode::InvalidScript`](quorate_protocol::ErrorCode), and the message gives the line and column of the
+    /// first error. The code is `ConfigurationConflict` (404) if the store does not have the expected version.
     pub async fn change_security(
         &self,
         script: &str,
@@ -61,10 +62,10 @@ impl Client {
         self.ask(query, Level::Local, pick!(Answer::SecurityChanged(version) => version)).await
     }
 
-    /// The rules of a version of the security store, or with `None` of the newest version.
+    /// Returns the rules in the given version of the security store, or in the latest version if `version` is `None`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn security_rules(
         &self,
         version: Option<u64>,
@@ -81,19 +82,19 @@ impl Client {
         }
     }
 
-    /// The newest changes of the security store, oldest first.
+    /// Returns the most recent changes to the security store, oldest first.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn security_revisions(&self) -> Result<Vec<SecurityRevision>, RequestError> {
         let pick = pick!(Answer::SecurityRevisions { revisions } => revisions);
         self.ask(Query::SecurityRevisions, Level::Local, pick).await
     }
 
-    /// Whether a principal may do something, and which rule decides that.
+    /// Checks whether a principal has a permission, and reports which rule determines the result.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn decide(
         &self,
         question: PermissionQuestion,
@@ -102,21 +103,20 @@ impl Client {
         self.ask(query, Level::Local, pick!(Answer::Decided(decision) => decision)).await
     }
 
-    /// The records of the audit trail whose numbers are above `after`, in order. If there is none yet,
-    /// the node waits for up to `wait_ms` milliseconds; the list is empty if none was added in that
-    /// time.
+    /// Returns the audit records whose numbers are greater than `after`, in order. If there are none yet, the node
+    /// waits up to `wait_ms` milliseconds. The list is empty if no record was added in that time.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn audit(&self, after: u64, wait_ms: u32) -> Result<Vec<AuditEvent>, RequestError> {
         let page = Query::Audit(AuditPage { after, wait_ms });
         self.ask(page, Level::Local, pick!(Answer::Audit { events } => events)).await
     }
 
-    /// Makes a bearer token, with which a client opens sessions of a principal on any node.
+    /// Creates a bearer token, which a client can use to log in as `principal` on any node.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn add_token(
         &self,
         principal: &str,

@@ -16,18 +16,18 @@ use quorate_protocol::read::{Answer, Level, Query};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AppendedEvent {
-    /// Its number in the series.
+    /// The event's sequence number in the series.
     pub sequence: u64,
-    /// Its time, in milliseconds since 1970.
+    /// The event's timestamp, in milliseconds since the Unix epoch.
     pub timestamp_ms: u64,
     /// The command's index in the log.
     pub index: Index,
 }
 
 impl Client {
-    /// Appends an event to a time series, and returns its number and time. A plain update of the topic
-    /// appends an event too, but cannot choose the time. `timestamp_ms` is in milliseconds since 1970,
-    /// and must not be before the time of the newest event; `None` means now.
+    /// Appends an event to a time series, and returns its sequence number and timestamp. An ordinary update of the
+    /// topic also appends an event, but cannot specify the timestamp. `timestamp_ms` is in milliseconds since the Unix
+    /// epoch, and must not be earlier than the timestamp of the newest event. `None` uses the current time.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -45,7 +45,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 318 if the topic is no time series, with 320 if the time is too early.
+    /// Returns a [`RequestError`] if the request fails. The error code is `NotTimeSeries` (318) if the topic is not a
+    /// time series, or `EventTooEarly` (320) if the timestamp is too early.
     pub async fn append_event(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -58,12 +59,13 @@ impl Client {
         appended(self.answer(&command).await?)
     }
 
-    /// Edits the event with the number `original`, which the series must still retain and which must
-    /// not be an edit itself. The edit is appended as an event. In a query of values, the latest edit
-    /// replaces the original.
+    /// Edits the event with the sequence number `original`. The series must still retain that event, and the event must
+    /// not be an edit itself. The edit is appended as a new event. When you query values, the latest edit replaces the
+    /// original.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 319 if there is no such event.
+    /// Returns a [`RequestError`] if the request fails. The error code is `NoSuchEvent` (319) if there is no such
+    /// event.
     pub async fn edit_event(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -76,11 +78,12 @@ impl Client {
         appended(self.answer(&command).await?)
     }
 
-    /// Reads events of a time series. A page that is not [complete](TimeSeriesPage::is_complete) has
-    /// the latest of the selected events: ask again for those before its first one.
+    /// Reads events from a time series. If the page is not [complete](TimeSeriesPage::is_complete), it contains the
+    /// most recent of the matching events. To read the rest, query the events before the page's first event.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 318 if the topic is no time series.
+    /// Returns a [`RequestError`] if the request fails. The error code is `NotTimeSeries` (318) if the topic is not a
+    /// time series.
     pub async fn time_series(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -91,10 +94,10 @@ impl Client {
         self.read_time_series(read, Level::Local).await
     }
 
-    /// As [`time_series`](Self::time_series), with a limit of events and a choice of the read level.
+    /// Reads events like [`time_series`](Self::time_series), and lets you limit their number and choose the read level.
     ///
     /// # Errors
-    /// As [`time_series`](Self::time_series).
+    /// Fails for the same reasons as [`time_series`](Self::time_series).
     pub async fn read_time_series(
         &self,
         read: TimeSeriesRead,

@@ -9,11 +9,10 @@ use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
 use quorate_protocol::read::{Answer, Query};
 
 impl Client {
-    /// Sets or replaces the mapping of `branch`: at and below it, sessions see the topics of another
-    /// branch. Each row is a session filter and a target branch; the first row that matches a session
-    /// applies. Returns `false` if the branch has this mapping already. Clients choose most properties
-    /// of their sessions themselves, so do not rely on those to protect topics. `docs/session-trees.md`
-    /// has the rules.
+    /// Sets or replaces the mapping of `branch`, so that sessions see the topics of another branch at and below that
+    /// path. Each row consists of a session filter and a target branch, and the first row that matches a session
+    /// applies. Returns `false` if the branch already has this mapping. Clients choose most of their session properties
+    /// themselves, so do not rely on those properties to protect topics. `docs/session-trees.md` describes the rules.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -26,8 +25,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidBranchMapping`](quorate_protocol::ErrorCode)
-    /// and a text that describes the mistake.
+    /// Returns a [`RequestError`] if the request fails. An invalid mapping fails with
+    /// [`ErrorCode::InvalidBranchMapping`](quorate_protocol::ErrorCode), and the message describes the problem.
     pub async fn put_branch_mapping(
         &self,
         branch: &str,
@@ -42,18 +41,18 @@ impl Client {
         Ok(self.answer(&put).await?.detail != Detail::Unchanged)
     }
 
-    /// Removes the mapping of a branch. Returns `false` if there is none.
+    /// Removes the mapping of a branch. Returns `false` if the branch has no mapping.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remove_branch_mapping(&self, branch: &str) -> Result<bool, RequestError> {
         self.put_branch_mapping(branch, &[]).await
     }
 
-    /// The mappings of all branches that the session may read, sorted by branch.
+    /// Returns the mappings of all branches that the session may read, sorted by branch.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn branch_mappings(&self) -> Result<Vec<ListedMapping>, RequestError> {
         let pick = pick!(Answer::BranchMappings { mappings, next } => (mappings, next));
         self.all_pages(Query::BranchMappings, pick).await

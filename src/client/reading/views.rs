@@ -9,10 +9,9 @@ use quorate_protocol::read::views::{ListedView, TopicExplanation, ViewPreview, V
 use quorate_protocol::read::{Answer, Level, Query};
 
 impl Client {
-    /// Adds a topic view, or replaces the one of the same name, which keeps its precedence. Returns
-    /// `false` if it exists with this specification already. A view of many topics is applied in the
-    /// background: [`views`](Self::views) shows when it is complete. The language is in
-    /// `docs/views.md`.
+    /// Adds a topic view, or replaces the view that has the same name. A replaced view keeps its precedence. Returns
+    /// `false` if the view already exists with this specification. A view over many topics is applied in the
+    /// background, and [`views`](Self::views) shows when it is complete. `docs/views.md` describes the language.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -24,36 +23,36 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with [`ErrorCode::InvalidView`](quorate_protocol::ErrorCode) and the place of the first
-    /// error.
+    /// Returns a [`RequestError`] if the request fails. An invalid view fails with
+    /// [`ErrorCode::InvalidView`](quorate_protocol::ErrorCode), and the message gives the location of the first error.
     pub async fn put_view(&self, name: &str, specification: &str) -> Result<bool, RequestError> {
         let (name, specification) = (name.to_owned(), specification.to_owned());
         let put = ClientCommand::PutView { name, specification };
         Ok(self.answer(&put).await?.detail != Detail::Unchanged)
     }
 
-    /// Removes a topic view and its reference topics. Returns `false` if there is none of this name.
+    /// Removes a topic view and its reference topics. Returns `false` if no view has this name.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn remove_view(&self, name: &str) -> Result<bool, RequestError> {
         let remove = ClientCommand::RemoveView { name: name.to_owned() };
         Ok(self.answer(&remove).await?.detail != Detail::Unchanged)
     }
 
-    /// All topic views, by name.
+    /// Returns all topic views, sorted by name.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn views(&self) -> Result<Vec<ListedView>, RequestError> {
         self.all_pages(Query::Views, pick!(Answer::Views { views, next } => (views, next))).await
     }
 
-    /// Explains a path: which views map a source to it, and which reference topics views derive from
-    /// the topic at the path.
+    /// Reports which views map a source topic to `path`, and which reference topics are derived from the topic at
+    /// `path`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn explain_topic(&self, path: &str) -> Result<TopicExplanation, RequestError> {
         let query = Query::ExplainTopic(path.to_owned());
         let pick = pick!(Answer::TopicExplained(explanation) => explanation);
@@ -64,7 +63,7 @@ impl Client {
     /// most `limit` of them. Nothing is changed.
     ///
     /// # Errors
-    /// [`RequestError`]; as [`put_view`](Self::put_view).
+    /// Returns a [`RequestError`] for the same reasons as [`put_view`](Self::put_view).
     pub async fn try_view(
         &self,
         specification: &str,

@@ -23,9 +23,9 @@ const WAIT: Duration = Duration::from_secs(4);
 /// The lock under which this session serves, and the credentials that it has received.
 type Received = (SessionLock, Result<ShownCredentials, RequestError>);
 
-/// This session in the role of an authentication handler; dropping it gives up the role. If the
-/// connection is lost, the next session that waits for the handler's name takes over, and this one
-/// queues behind the others.
+/// Represents this session's role as an authentication handler. Dropping it gives up the role. If the connection is
+/// lost, the next session that is waiting for the same handler name takes over, and this session moves to the back of
+/// the queue.
 pub struct Authenticator {
     client: Client,
     handler: Arc<str>,
@@ -36,7 +36,7 @@ pub struct Authenticator {
     receiving: Option<BoxFuture<'static, Result<Received, RequestError>>>,
 }
 
-/// A client that wants to connect. The cluster waits 2 s for a verdict; without one the next handler decides.
+/// A login attempt by a client. The cluster waits 2 s for a verdict, and then lets the next handler decide.
 #[derive(Debug)]
 #[must_use = "the client waits for a verdict"]
 pub struct AuthenticationRequest {
@@ -46,10 +46,9 @@ pub struct AuthenticationRequest {
 }
 
 impl Client {
-    /// Waits until this session is the authentication handler of this name. The statement
-    /// `set authentication handlers` of the security store must list the name. One session has the role
-    /// at a time; others wait in order to take over. Needs the permissions `AUTHENTICATE` and
-    /// `REGISTER_HANDLER`.
+    /// Waits until this session is the authentication handler with the given name. The name must be listed in the
+    /// `set authentication handlers` statement of the security store. Only one session has the role at a time, and the
+    /// others queue to take over. Requires the permissions `AUTHENTICATE` and `REGISTER_HANDLER`.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -75,7 +74,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// Fails for the same reasons as [`lock`](Self::lock).
     pub async fn authenticator(&self, handler: &str) -> Result<Authenticator, RequestError> {
         let lock = Some(serve(self, handler).await?);
         let (client, handler) = (self.clone(), handler.into());
@@ -84,13 +83,14 @@ impl Client {
 }
 
 impl Client {
-    /// Logs in again with other credentials. The session gets their principal, roles and time of
-    /// expiry. It keeps everything else, except a will that it no longer has the permission for. If the
-    /// credentials are refused, the session is unchanged.
+    /// Logs in again with different credentials. The session takes on their principal, roles and expiry time. It keeps
+    /// everything else, except a will for which it no longer has permission. If the credentials are rejected, the
+    /// session is unchanged.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 402 if the credentials are wrong, and with 215 if the session has
-    /// a client identifier and the credentials belong to another principal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `BadCredentials` (402) if the credentials are
+    /// wrong, or `ClientIdTaken` (215) if the session has a client identifier and the credentials belong to another
+    /// principal.
     pub async fn reauthenticate(&self, credentials: Credentials) -> Result<(), RequestError> {
         let query = Query::Reauthenticate(credentials);
         self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
@@ -103,10 +103,10 @@ async fn serve(client: &Client, handler: &str) -> Result<SessionLock, RequestErr
 }
 
 impl Authenticator {
-    /// Waits for the next client that wants to connect. Cancel-safe.
+    /// Waits for the next client that wants to connect. This method is cancel-safe.
     ///
     /// # Errors
-    /// [`RequestError`]: the session is over, or no longer has the permission.
+    /// Returns a [`RequestError`] if the session has ended or no longer has the required permission.
     pub async fn next(&mut self) -> Result<AuthenticationRequest, RequestError> {
         let (client, handler) = (&self.client, &self.handler);
         let lock = &mut self.lock;
@@ -156,19 +156,19 @@ impl fmt::Debug for Authenticator {
 }
 
 impl AuthenticationRequest {
-    /// The principal that the client names; empty for an anonymous client.
+    /// Returns the principal that the client claims to be. It is empty for an anonymous client.
     #[must_use]
     pub fn principal(&self) -> &str {
         &self.shown.principal
     }
 
-    /// The password in clear text; `None` for an anonymous client.
+    /// Returns the password in plain text, or `None` for an anonymous client.
     #[must_use]
     pub fn password(&self) -> Option<&str> {
         self.shown.password.as_deref()
     }
 
-    /// The address from which the client connects.
+    /// Returns the address from which the client is connecting.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.shown.address
@@ -177,16 +177,17 @@ impl AuthenticationRequest {
     /// Lets the client connect. Returns `false` if the verdict came too late.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 213 if the properties or roles are not legal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidSessionChange` (213) if the
+    /// properties or roles are invalid.
     pub async fn allow(self, allowance: Allowance) -> Result<bool, RequestError> {
         self.decide(CredentialsVerdict::Allow(allowance)).await
     }
 
-    /// Refuses the client without asking later handlers; the node logs the reason. Returns `false` if
-    /// the verdict came too late.
+    /// Rejects the client without consulting later handlers. The node logs the reason. Returns `false` if the verdict
+    /// came too late.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn deny(self, reason: &str) -> Result<bool, RequestError> {
         self.decide(CredentialsVerdict::Deny(reason.to_owned())).await
     }
@@ -194,7 +195,7 @@ impl AuthenticationRequest {
     /// Lets the next handler decide. Returns `false` if the verdict came too late.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn abstain(self) -> Result<bool, RequestError> {
         self.decide(CredentialsVerdict::Abstain).await
     }

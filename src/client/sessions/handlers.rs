@@ -25,14 +25,14 @@ use quorate_protocol::read::{Answer, Query};
 /// Characters of a reason that are sent.
 const REASON_LETTERS_MAX: usize = 1_024;
 
-/// Options of a request handler.
+/// Options for a request handler.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HandlerOptions {
-    /// The keys of the sender's session properties that each request includes; `$*` means all fixed
-    /// properties, `*` all user properties. Needs the permission `VIEW_SESSION`.
+    /// The keys of the sender's session properties to include in each request. `$*` means all fixed properties, and `*`
+    /// means all user properties. Requires the permission `VIEW_SESSION`.
     pub properties: Vec<String>,
-    /// The only type of value that the handler accepts; others are refused with 608. `None` accepts all
-    /// types.
+    /// The only value type that the handler accepts. Requests of other types fail with `IncompatibleType` (608). `None`
+    /// accepts all types.
     pub value_type: Option<TopicType>,
 }
 
@@ -61,15 +61,15 @@ impl Drop for Registration {
     }
 }
 
-/// The requests that this client has to answer. Dropping it removes the handler.
+/// Receives the requests that this client has to reply to. Dropping it removes the handler.
 #[derive(Debug)]
 pub struct RequestHandler(Registration);
 
-/// Notifications of missing topics. Dropping it removes the handler.
+/// Receives notifications of missing topics. Dropping it removes the handler.
 #[derive(Debug)]
 pub struct MissingTopicsHandler(Registration);
 
-/// A request of another session, which waits for the answer. Dropping it rejects the request.
+/// A request from another session, which is waiting for the reply. Dropping it rejects the request.
 #[derive(Debug)]
 #[must_use = "the sender waits for an answer"]
 pub struct IncomingRequest {
@@ -80,9 +80,9 @@ pub struct IncomingRequest {
 }
 
 impl Client {
-    /// Registers a handler for requests to a path and everything below it. The handler stays registered
-    /// when the session moves to another node. If several handlers match a request, the one with the
-    /// most specific path gets it. Needs the permission `REGISTER_HANDLER`.
+    /// Registers a handler for requests to a path and everything below it. The handler stays registered when the
+    /// session moves to another node. If several handlers match a request, the one with the most specific path gets it.
+    /// Requires the permission `REGISTER_HANDLER`.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -104,7 +104,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 601 if this session has a handler at the path, and with 208 if it has 64 handlers.
+    /// Returns a [`RequestError`] if the request fails. The error code is `HandlerExists` (601) if this session already
+    /// has a handler at the path, or `TooMany` (208) if it already has 64 handlers.
     pub async fn handle_requests(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -114,11 +115,12 @@ impl Client {
         Ok(RequestHandler(self.register(HandlerPurpose::Requests, &path, options).await?))
     }
 
-    /// Receives the requests that are addressed to this session, at a path or below it; see
-    /// [`request_session`](Self::request_session). Nothing is registered in the cluster.
+    /// Receives the requests that are addressed to this session at or below a path (see
+    /// [`request_session`](Self::request_session)). This call registers nothing in the cluster.
     ///
     /// # Errors
-    /// [`RequestError::Refused`] with 601 if this client receives such requests at the path already.
+    /// Returns [`RequestError::Refused`] with the code `HandlerExists` (601) if this client already receives such
+    /// requests at the path.
     pub fn session_requests(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -128,13 +130,13 @@ impl Client {
         Ok(RequestHandler(self.receive(place, value_type)?))
     }
 
-    /// Registers a handler that is notified when a session selects topics at or below `branch` and none
-    /// of them exists, so that this client can add them. If several handlers match, one with the
-    /// longest branch is notified. Needs the permission `REGISTER_HANDLER`, and `VIEW_SESSION` to
-    /// receive `properties` of the selecting session.
+    /// Registers a handler that is notified when a session selects topics at or below `branch` and none of them exists,
+    /// so that this client can add them. If several handlers match, one of the handlers with the longest branch is
+    /// notified. Requires the permission `REGISTER_HANDLER`. Receiving the `properties` of the selecting session also
+    /// requires `VIEW_SESSION`.
     ///
     /// # Errors
-    /// As [`handle_requests`](Self::handle_requests).
+    /// Fails for the same reasons as [`handle_requests`](Self::handle_requests).
     pub async fn missing_topics(
         &self,
         branch: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -146,11 +148,11 @@ impl Client {
         Ok(MissingTopicsHandler(registered))
     }
 
-    /// Lists one page of the handlers of all sessions, and returns the `after` of the next page; `None`
-    /// starts at the beginning. Needs the permission `VIEW_SESSION`.
+    /// Lists one page of the handlers of all sessions, and returns the `after` value for the next page. Pass `None` to
+    /// start at the beginning. Requires the permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn handlers(
         &self,
         after: Option<HandlerKey>,
@@ -194,7 +196,7 @@ impl Client {
 }
 
 impl RequestHandler {
-    /// Waits for the next request; `None` when the session is over. Cancel-safe.
+    /// Waits for the next request. Returns `None` when the session has ended. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<IncomingRequest> {
         loop {
             let (call, asked) = self.0.calls.recv().await?;
@@ -207,7 +209,7 @@ impl RequestHandler {
 }
 
 impl MissingTopicsHandler {
-    /// Waits for the next notification; `None` when the session is over. Cancel-safe.
+    /// Waits for the next notification. Returns `None` when the session has ended. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<MissingTopics> {
         loop {
             if let (_, SessionCall::MissingTopics(missing)) = self.0.calls.recv().await? {
@@ -218,34 +220,34 @@ impl MissingTopicsHandler {
 }
 
 impl IncomingRequest {
-    /// The path of the request: the handler's path, or one below it.
+    /// Returns the path of the request, which is the handler's path or a path below it.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.request.path
     }
 
-    /// The session that waits for the answer.
+    /// Returns the session that sent the request and is waiting for the reply.
     #[must_use]
     pub fn sender(&self) -> SessionId {
         self.request.sender
     }
 
-    /// The properties of the sender's session that the handler has asked for.
+    /// Returns the sender's session properties that the handler requested.
     #[must_use]
     pub fn properties(&self) -> &BTreeMap<String, String> {
         &self.request.properties
     }
 
-    /// The value of the request; `None` if this version does not know its type.
+    /// Returns the value of the request, or `None` if this version of the library does not know its type.
     #[must_use]
     pub fn value(&self) -> Option<Value<'_>> {
         let value = &self.request.value;
         Value::of_type(TopicType::from_code(value.value_type)?, value.bytes.as_deref())
     }
 
-    /// Answers the request. The answer is lost if the sender no longer waits. It is also lost if this
-    /// session has moved to another node since the request arrived; the sender receives error 603 in
-    /// that case. A value over 1 MiB rejects the request instead.
+    /// Replies to the request. The reply is lost if the sender is no longer waiting. It is also lost if this session
+    /// has moved to another node since the request arrived, in which case the sender receives `RequestLost` (603). If
+    /// the value is larger than 1 MiB, the request is rejected instead.
     pub fn respond<'a>(mut self, value: impl Into<Value<'a>>) {
         let value = value.into();
         if value.len() > VALUE_BYTES_MAX {
@@ -257,7 +259,7 @@ impl IncomingRequest {
         self.answer(CallAnswer::Value(value.to_wire()));
     }
 
-    /// Rejects the request: the sender receives error 605 and the first 1,024 characters of `reason`.
+    /// Rejects the request. The sender receives `RequestRejected` (605) and the first 1,024 characters of `reason`.
     pub fn reject(mut self, reason: &str) {
         self.answer(CallAnswer::Rejected(reason.chars().take(REASON_LETTERS_MAX).collect()));
     }

@@ -18,13 +18,12 @@ use quorate_protocol::topic::ConstraintNode;
 /// How long a node waits for a lock before it answers that another session holds it.
 const WAIT: Duration = Duration::from_secs(5);
 
-/// A lock that this client's session holds. Dropping it releases the lock in the background;
-/// [`release`](Self::release) waits until the cluster has released it.
+/// A lock that this client's session holds. Dropping it releases the lock in the background. To wait until the cluster
+/// has released the lock, call [`release`](Self::release).
 ///
-/// The session can lose the lock while this value exists: when the session ends, and with
-/// [`LockScope::Connection`] when its connection is lost. So give the lock's
-/// [`constraint`](Self::constraint) to every update that only the holder may make: the update fails
-/// once the lock is lost.
+/// The session can lose the lock while this value still exists. That happens when the session ends or, with
+/// [`LockScope::Connection`], when its connection is lost. Therefore, add the lock's [`constraint`](Self::constraint)
+/// to every update that only the holder may make. Such an update fails once the lock is lost.
 #[derive(Debug)]
 #[must_use = "a lock that is dropped is given up"]
 pub struct SessionLock {
@@ -61,20 +60,20 @@ impl Drop for Place {
 }
 
 impl SessionLock {
-    /// The lock's name.
+    /// Returns the lock's name.
     #[must_use]
     pub fn name(&self) -> &TopicPath {
         &self.place.name
     }
 
-    /// The index of the command that gave the lock to this session. Each later holder has a higher one,
-    /// so it can serve as a fencing token for other systems.
+    /// Returns the index of the command that granted the lock to this session. Each later holder has a higher index, so
+    /// it can serve as a fencing token for other systems.
     #[must_use]
     pub fn sequence(&self) -> Index {
         self.sequence
     }
 
-    /// An update constraint that holds only as long as this session has held the lock without
+    /// Returns an update constraint that is satisfied only as long as this session has held the lock without
     /// interruption.
     #[must_use]
     pub fn constraint(&self) -> ConstraintNode {
@@ -82,22 +81,22 @@ impl SessionLock {
         ConstraintNode::Locked { name, sequence: self.sequence }
     }
 
-    /// Whether the session still has the lock, as far as its node knows.
+    /// Checks whether the session still holds the lock, as far as its node knows.
     ///
     /// # Errors
-    /// [`RequestError`] if no node answers in time, or the session is over.
+    /// Returns a [`RequestError`] if no node responds in time, or if the session has ended.
     pub async fn is_held(&self) -> Result<bool, RequestError> {
         let query = Query::Lock(LockWait { name: self.place.name.to_string(), wait_ms: 0 });
         let pick = pick!(Answer::Lock { sequence, .. } => sequence);
         Ok(self.place.client.ask(query, Level::Local, pick).await? == Some(self.sequence))
     }
 
-    /// Releases the lock; the session that has waited longest gets it. Returns `false` if this session
-    /// had lost the lock already.
+    /// Releases the lock, which passes to the session that has waited longest. Returns `false` if this session had
+    /// already lost the lock.
     ///
     /// # Errors
-    /// [`RequestError`]; the library still releases the lock later, at the latest when the session
-    /// ends.
+    /// Returns a [`RequestError`] if the request fails. The library still releases the lock later, at the latest when
+    /// the session ends.
     pub async fn release(mut self) -> Result<bool, RequestError> {
         let Some(request) = self.place.request else { return Ok(false) };
         let detail = self.place.client.answer(&self.place.release(request)).await?.detail;
@@ -107,8 +106,9 @@ impl SessionLock {
 }
 
 impl Client {
-    /// Waits until the session holds a lock, whose name has the form of a topic path. Sessions get it in the order
-    /// in which they have asked for it, and so do the callers of one client. Dropping the future ends the wait.
+    /// Waits until the session holds a lock. The lock's name has the form of a topic path. Sessions acquire the lock in
+    /// the order in which they requested it, and so do concurrent callers on the same client. Dropping the future
+    /// cancels the wait.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -125,7 +125,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 208 if the session has 64 locks, or 1,000 wait for this one.
+    /// Returns a [`RequestError`] if the request fails. The error code is `TooMany` (208) if the session already has 64
+    /// locks, or if 1,000 sessions are already waiting for this lock.
     pub async fn lock(
         &self,
         name: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -153,14 +154,14 @@ impl Client {
         }
     }
 
-    /// Waits until the session is the exclusive writer of a branch: the only session that may update
-    /// the topic at this path and those below it. Updates of other sessions are refused with 313,
-    /// unless they carry the lock's [`constraint`](SessionLock::constraint). The lock's name is
-    /// `writer:PATH`, and sessions wait for it in order as for any lock.
+    /// Waits until the session is the exclusive writer of a branch, which is the only session that may update the
+    /// topics at and below this path. Updates from other sessions fail with `ExclusiveWriter` (313), unless they carry
+    /// the lock's [`constraint`](SessionLock::constraint). The lock's name is `writer:PATH`, and sessions queue for it
+    /// as for any other lock.
     ///
     /// # Errors
-    /// As [`lock`](Self::lock); refused with 314, which names the session, if there is an exclusive writer above
-    /// or below.
+    /// Fails for the same reasons as [`lock`](Self::lock). If a branch above or below this path has an exclusive
+    /// writer, the error code is `OverlappingWriter` (314), and the message identifies that session.
     pub async fn exclusive_writer(
         &self,
         branch: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -170,11 +171,11 @@ impl Client {
         self.lock(format!("writer:{branch}").as_str(), scope).await
     }
 
-    /// Acquires a lock without waiting. Returns `None` if another session, or another caller of this
-    /// client, holds it.
+    /// Acquires a lock without waiting. Returns `None` if another session, or another caller on this client, holds the
+    /// lock.
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// Fails for the same reasons as [`lock`](Self::lock).
     pub async fn try_lock(
         &self,
         name: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -223,11 +224,11 @@ impl Client {
         }
     }
 
-    /// Lists one page of the locks that sessions hold, by name, and returns the `after` of the next
-    /// page; `None` starts at the beginning. Needs the permission `VIEW_SERVER`.
+    /// Lists one page of the locks that sessions hold, sorted by name, and returns the `after` value for the next page.
+    /// Pass `None` to start at the beginning. Requires the permission `VIEW_SERVER`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn locks(
         &self,
         after: Option<String>,

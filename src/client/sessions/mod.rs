@@ -25,8 +25,7 @@ use quorate_protocol::read::{
 /// How long a node waits for the next event before it answers that there is none.
 const EVENT_WAIT: Duration = Duration::from_secs(5);
 
-/// The changes of the cluster's sessions, in the order of the log. The watch continues when this client
-/// moves to another node.
+/// Reports changes to the cluster's sessions, in log order. The watch continues when this client moves to another node.
 #[derive(Debug)]
 pub struct SessionWatch {
     client: Client,
@@ -54,11 +53,12 @@ impl Listing {
 }
 
 impl Client {
-    /// Lists one page of the cluster's sessions, and returns the `after` of the next page. Needs the
+    /// Lists one page of the cluster's sessions, and returns the `after` value for the next page. Requires the
     /// permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 214 if the filter is not legal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidFilter` (214) if the filter is
+    /// invalid.
     pub async fn sessions(
         &self,
         page: SessionPage,
@@ -80,11 +80,11 @@ impl Client {
         }
     }
 
-    /// Looks up a session and its selections; `None` if it has ended or never existed. Needs the
+    /// Looks up a session and its selections. Returns `None` if the session has ended or never existed. Requires the
     /// permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn find_session(
         &self,
         session: SessionId,
@@ -97,13 +97,12 @@ impl Client {
         Ok(found.into_iter().next().filter(|found| found.info.session == session))
     }
 
-    /// Ends or changes sessions on any node, or selects topics for them. Returns the number of sessions
-    /// that were ended or changed. Needs the permission `MODIFY_SESSION`; a change of roles also needs
-    /// `MODIFY_SECURITY`.
+    /// Closes or changes sessions on any node, or selects topics for them. Returns the number of sessions that were
+    /// closed or changed. Requires the permission `MODIFY_SESSION`. Changing roles also requires `MODIFY_SECURITY`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 213 if the change is not legal. The sessions are sent in pages of
-    /// 1,000, and the pages before a failed one stay applied.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidSessionChange` (213) if the change is
+    /// invalid. The sessions are sent in pages of 1,000. If one page fails, the earlier pages remain applied.
     pub async fn control_sessions(
         &self,
         sessions: &[SessionId],
@@ -121,11 +120,12 @@ impl Client {
         Ok(count)
     }
 
-    /// The sessions that a session filter matches now, without this client's own. Needs the permission
-    /// `VIEW_SESSION`.
+    /// Returns the sessions that currently match a session filter, except this client's own session. Requires the
+    /// permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 214 if the filter is not legal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidFilter` (214) if the filter is
+    /// invalid.
     pub async fn sessions_where(&self, filter: &str) -> Result<Vec<SessionId>, RequestError> {
         let (found, _) = self.list_sessions(filter, Level::Linearizable).await?;
         let found = found.into_iter().map(|session| session.info.session);
@@ -151,8 +151,8 @@ impl Client {
         }
     }
 
-    /// Watches the changes of the sessions that a session filter matches, from after a position. Needs
-    /// the permission `VIEW_SESSION`.
+    /// Watches for changes to the sessions that match a session filter, starting after the given position. Requires the
+    /// permission `VIEW_SESSION`.
     #[must_use]
     pub fn session_events(&self, filter: &str, after: Position) -> SessionWatch {
         let wait_ms = u32::try_from(EVENT_WAIT.as_millis()).unwrap_or(u32::MAX);
@@ -165,11 +165,12 @@ impl Client {
         }
     }
 
-    /// Lists the sessions that a session filter matches now, and watches their changes from that point
-    /// on. Needs the permission `VIEW_SESSION`.
+    /// Lists the sessions that currently match a session filter, and watches for changes from that point on. Requires
+    /// the permission `VIEW_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 214 if the filter is not legal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidFilter` (214) if the filter is
+    /// invalid.
     pub async fn watch_sessions(
         &self,
         filter: &str,
@@ -185,7 +186,8 @@ impl SessionWatch {
     /// Waits for the next change.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 312 if changes after the position have been purged from the node.
+    /// Returns a [`RequestError`] if the request fails. The error code is `HistoryPurged` (312) if the node has purged
+    /// changes after the watch's position.
     pub async fn next(&mut self) -> Result<SessionEvent, RequestError> {
         loop {
             if let Some(event) = self.read_until(None).await? {
@@ -194,10 +196,10 @@ impl SessionWatch {
         }
     }
 
-    /// Returns the next change at or before `end`; `None` if there is no further one.
+    /// Returns the next change at or before `end`, or `None` if there are no more.
     ///
     /// # Errors
-    /// As [`next`](Self::next).
+    /// Fails for the same reasons as [`next`](Self::next).
     pub async fn next_until(
         &mut self,
         end: Position,
@@ -236,7 +238,7 @@ impl SessionWatch {
         }
     }
 
-    /// The position up to which all changes have been returned. Another watch can continue after it.
+    /// Returns the position up to which all changes have been reported. Another watch can continue after this position.
     #[must_use]
     pub fn position(&self) -> Position {
         if self.events.is_empty() { self.page.after } else { self.given }

@@ -29,20 +29,20 @@ const REASON_TIME: Duration = Duration::from_millis(100);
 /// Limit of unanswered requests when one request is sent to many sessions.
 const SENT_TOGETHER: usize = 32;
 
-/// How a request is sent.
+/// Options for sending a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestOptions {
-    /// The time limit of the request: 10 s with `None`, and at most 5 minutes.
+    /// The timeout of the request, at most 5 minutes. `None` means 10 s.
     pub timeout: Option<Duration>,
-    /// Whether requests go in turn to all sessions that handle the path. Otherwise all requests of this
-    /// session go to the same handler while that is connected.
+    /// Whether requests are distributed round-robin among all sessions that handle the path. Otherwise, all requests
+    /// from this session go to the same handler for as long as that handler is connected.
     pub spread: bool,
-    /// The type that the answer must have; an answer of another type is error 608. `None` accepts all
-    /// types.
+    /// The type that the reply must have. A reply of another type fails with `IncompatibleType` (608). `None` accepts
+    /// all types.
     pub response_type: Option<TopicType>,
 }
 
-/// The answer to a request.
+/// The reply to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     pub(crate) path: TopicPath,
@@ -50,14 +50,14 @@ pub struct Response {
     bytes: Option<Bytes>,
 }
 
-/// The answers of many sessions, in the order of their arrival.
+/// The replies from several sessions, in the order in which they arrive.
 pub struct Responses {
     selected: usize,
     answers: BoxStream<'static, (SessionId, Result<Response, RequestError>)>,
 }
 
 impl Response {
-    /// The value of the answer; `None` if this version does not know its type.
+    /// Returns the value of the reply, or `None` if this version of the library does not know its type.
     #[must_use]
     pub fn as_value(&self) -> Option<Value<'_>> {
         Value::of_type(self.value_type?, self.bytes.as_deref())
@@ -65,14 +65,14 @@ impl Response {
 }
 
 impl Responses {
-    /// The number of sessions that the filter selected in the whole cluster. Each yields one answer or
-    /// error.
+    /// Returns the number of sessions in the whole cluster that matched the filter. Each session yields one reply or
+    /// one error.
     #[must_use]
     pub fn selected(&self) -> usize {
         self.selected
     }
 
-    /// Waits for the next session's answer or error; `None` after the last one.
+    /// Waits for the next session's reply or error. Returns `None` after the last one.
     pub async fn next(&mut self) -> Option<(SessionId, Result<Response, RequestError>)> {
         self.answers.next().await
     }
@@ -85,8 +85,8 @@ impl fmt::Debug for Responses {
 }
 
 impl Client {
-    /// Sends a request to the client that handles a path, on any node, and waits for up to 10 s for its
-    /// answer.
+    /// Sends a request to the client that handles a path, on any node, and waits up to 10 s for the reply. A request is
+    /// delivered at most once.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -99,8 +99,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 602 if there is no handler, with 603 if a connection was lost on the way, with 604 if
-    /// there was no answer in time, and with 605 if the handler has rejected the request. It is delivered at most once.
+    /// Returns a [`RequestError`] if the request fails. The error code is `NoHandler` (602) if there is no handler,
+    /// `RequestLost` (603) if a connection was lost on the way, `RequestTimeout` (604) if no reply arrived in time, or
+    /// `RequestRejected` (605) if the handler rejected the request.
     pub async fn request(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -109,10 +110,10 @@ impl Client {
         self.request_with(path, value, RequestOptions::default()).await
     }
 
-    /// As [`request`](Self::request), with options.
+    /// Sends a request like [`request`](Self::request), with options.
     ///
     /// # Errors
-    /// As [`request`](Self::request).
+    /// Fails for the same reasons as [`request`](Self::request).
     pub async fn request_with(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -123,12 +124,13 @@ impl Client {
         self.send_request(path, None, value.into(), options).await
     }
 
-    /// Sends a request to one session and waits for its answer. That session's client receives it
-    /// through [`session_requests`](Self::session_requests). Needs the permission `SEND_TO_SESSION`.
+    /// Sends a request to one session and waits for the reply. That session's client receives the request through
+    /// [`session_requests`](Self::session_requests). Requires the permission `SEND_TO_SESSION`.
     ///
     /// # Errors
-    /// As [`request`](Self::request); refused with 201 if there is no such session, with 606 if it takes no requests at this
-    /// path, and with 609 if its client is not connected.
+    /// Fails for the same reasons as [`request`](Self::request). In addition, the error code is `NoSuchSession` (201)
+    /// if the session does not exist, `NoRequestStream` (606) if it does not accept requests at this path, or
+    /// `NotConnected` (609) if its client is not connected.
     pub async fn request_session(
         &self,
         session: SessionId,
@@ -140,11 +142,12 @@ impl Client {
         self.send_request(path, Some(session), value.into(), options).await
     }
 
-    /// Sends a request to all connected sessions that a session filter selects, 32 at a time. The time
-    /// limit applies to each session separately. Needs the permission `SEND_TO_SESSION`.
+    /// Sends a request to all connected sessions that match a session filter, 32 at a time. The timeout applies to each
+    /// session separately. Requires the permission `SEND_TO_SESSION`.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 214 if the filter is not legal.
+    /// Returns a [`RequestError`] if the request fails. The error code is `InvalidFilter` (214) if the filter is
+    /// invalid.
     pub async fn request_sessions(
         &self,
         filter: &str,

@@ -9,15 +9,15 @@ use quorate_model::topic::path::TopicPath;
 use quorate_protocol::command::{ClientCommand, WireWill};
 
 impl Client {
-    /// Sets or replaces the session's will. The cluster publishes this value when the client has been
-    /// disconnected for `delay`, or when the session ends without the client closing it. A client
-    /// counts as disconnected while it moves from a stopped node to another one, so choose a delay of
-    /// some seconds.
+    /// Sets or replaces the session's last will. The cluster publishes this value when the client has been disconnected
+    /// for `delay`, or when the session ends without the client closing it. A client counts as disconnected while it
+    /// fails over from a stopped node to another node, so choose a delay of several seconds.
     ///
-    /// A will is deleted when it is published; set a new one after the client has reconnected.
+    /// A will is deleted when it is published, so set a new will after the client has reconnected.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 308 if the value is over 64 KiB.
+    /// Returns a [`RequestError`] if the request fails. The error code is `ValueTooLarge` (308) if the value is larger
+    /// than 64 KiB.
     pub async fn set_will(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -34,7 +34,7 @@ impl Client {
     /// Deletes the session's will, if it has one.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn delete_will(&self) -> Result<(), RequestError> {
         self.answer(&ClientCommand::SetWill { will: None }).await.map(drop)
     }

@@ -1,7 +1,7 @@
-//! Values as types of the application, by serde. Needs the feature `json`.
+//! Conversion between values and application types, using serde. Requires the feature `json`.
 //!
-//! Every value but a binary one has a JSON form: that of a `json` topic is its text, that of a `string`
-//! topic a string, that of `int64` and `double` a number. Null, infinite and undefined numbers are
+//! Every value except a binary value has a JSON representation. A `json` value is used as it is, a `string` value
+//! becomes a JSON string, and `int64` and `double` values become JSON numbers. Null values, infinities and NaN become
 //! `null`.
 
 use std::marker::PhantomData;
@@ -18,19 +18,18 @@ use crate::value::{Value, arguments};
 use crate::{Client, Response, TopicPath};
 use quorate_model::id::Position;
 
-/// A value does not fit the application's type, or a type has no JSON form.
+/// The error returned when a value does not match the application's type, or a type cannot be represented as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {reason}")]
 #[non_exhaustive]
 pub struct JsonError {
     /// The path of the topic or request.
     pub path: TopicPath,
-    /// The explanation of `serde_json`.
+    /// The error message from `serde_json`.
     pub reason: String,
 }
 
-/// The values of an event stream as `T`; other events are skipped. Made by
-/// [`EventStream::as_json`].
+/// The values of an event stream, deserialized as `T`. Other events are skipped. Created by [`EventStream::as_json`].
 #[derive(Debug)]
 pub struct JsonValues<'a, T> {
     events: &'a mut EventStream,
@@ -41,16 +40,16 @@ pub struct JsonValues<'a, T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JsonValue<T> {
-    /// Position of the event.
+    /// The position of the event.
     pub position: Position,
     /// The topic.
     pub topic: Arc<Topic>,
-    /// Its value.
+    /// The deserialized value.
     pub value: T,
 }
 
 impl Client {
-    /// Sets an existing topic of type `json` to `value` and waits for the outcome. Adding the topic:
+    /// Sets an existing topic of type `json` to `value` and waits for the outcome. To add the topic first, call
     /// `client.add_topic(path, TopicType::Json)`.
     ///
     /// ```no_run
@@ -69,7 +68,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`set`](Self::set); [`RequestError::Json`] if `value` has no JSON form.
+    /// Fails for the same reasons as [`set`](Self::set), and with [`RequestError::Json`] if `value` cannot be
+    /// serialized as JSON.
     pub async fn set_json<T: Serialize + ?Sized>(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -80,10 +80,12 @@ impl Client {
         self.set(&path, Value::Json(&json)).await
     }
 
-    /// The current value of a topic as `T`; `None` if there is no such topic or it has no value.
+    /// Reads the current value of a topic and deserializes it as `T`. Returns `None` if the topic does not exist or has
+    /// no value.
     ///
     /// # Errors
-    /// As [`get`](Self::get); [`RequestError::Json`] if the value is not a `T`.
+    /// Fails for the same reasons as [`get`](Self::get), and with [`RequestError::Json`] if the value cannot be
+    /// deserialized as `T`.
     pub async fn get_json<T: DeserializeOwned>(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -94,7 +96,8 @@ impl Client {
 }
 
 impl FetchedTopic {
-    /// The value as `T`; `None` if the topic has none, it was not fetched, or its type is not known.
+    /// Deserializes the value as `T`. Returns `None` if the topic has no value, if the value was not fetched, or if its
+    /// type is unknown.
     #[must_use]
     pub fn as_json<T: DeserializeOwned>(&self) -> Option<Result<T, JsonError>> {
         Some(decode(&self.path, self.as_value()?))
@@ -102,10 +105,10 @@ impl FetchedTopic {
 }
 
 impl Response {
-    /// The value as `T`.
+    /// Deserializes the value as `T`.
     ///
     /// # Errors
-    /// [`JsonError`] if the value is not a `T`, or its type is not known.
+    /// Returns a [`JsonError`] if the value cannot be deserialized as `T`, or if its type is unknown.
     pub fn as_json<T: DeserializeOwned>(&self) -> Result<T, JsonError> {
         let unknown = || error_at(&self.path, &serde_json::Error::custom("an unknown type"));
         decode(&self.path, self.as_value().ok_or_else(unknown)?)
@@ -113,7 +116,7 @@ impl Response {
 }
 
 impl Event {
-    /// The value as `T`; `None` if the event has none, or its type is not known.
+    /// Deserializes the value as `T`. Returns `None` if the event has no value, or if its type is unknown.
     #[must_use]
     pub fn as_json<T: DeserializeOwned>(&self) -> Option<Result<T, JsonError>> {
         Some(decode(&self.topic()?.path, self.as_value()?))
@@ -121,7 +124,7 @@ impl Event {
 }
 
 impl EventStream {
-    /// The values of this stream as `T`.
+    /// Returns an adapter that deserializes the values of this stream as `T`.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -142,7 +145,8 @@ impl EventStream {
 }
 
 impl<T: DeserializeOwned> JsonValues<'_, T> {
-    /// The next value; `None` when the session is over. An error concerns one value only. Cancel-safe.
+    /// Waits for the next value. Returns `None` when the session has ended. An error affects only one value, so you can
+    /// keep reading. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Result<JsonValue<T>, JsonError>> {
         loop {
             let event = self.events.next().await?;

@@ -17,10 +17,10 @@ use quorate_protocol::read::{Fetch, Level};
 const ATTEMPTS_MAX: u32 = 100;
 
 impl Client {
-    /// Applies a JSON patch (RFC 6902) to a topic's value: all of its operations or, if one fails,
-    /// none. If another client changes the value first, the patch is applied again to the newer value.
-    /// The result is written as a whole, with sorted keys. The patch is refused if a number would
-    /// lose digits that way.
+    /// Applies a JSON patch (RFC 6902) to a topic's value. The patch is atomic: if one operation fails, none is
+    /// applied. If another client changes the value first, the patch is reapplied to the newer value. The result is
+    /// written as a whole document, with sorted keys. The patch is rejected if rewriting the document would make a
+    /// number lose digits.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -33,9 +33,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`RequestError::Json`] if the patch is malformed, an operation fails, or the topic has no JSON
-    /// value. Otherwise as [`set_topic`](Self::set_topic): refused with 306 if other clients changed
-    /// the value first in 100 attempts.
+    /// Returns [`RequestError::Json`] if the patch is malformed, an operation fails, or the topic has no JSON value.
+    /// The call can also fail for the same reasons as [`set_topic`](Self::set_topic). The error code is
+    /// `UnsatisfiedConstraint` (306) if other clients changed the value first in each of 100 attempts.
     pub async fn patch_json(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,

@@ -11,26 +11,26 @@ use bytes::Bytes;
 use quorate_model::topic::specification::TopicType;
 use quorate_protocol::topic::WireValue;
 
-/// A value of a topic or a request. The node checks an update against the topic's type.
+/// The value of a topic or a request. The node checks each update against the topic's type.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Value<'a> {
-    /// UTF-8 text.
+    /// A UTF-8 string.
     String(&'a str),
-    /// A JSON text, kept byte for byte.
+    /// A JSON document, preserved byte for byte.
     Json(&'a [u8]),
-    /// Bytes.
+    /// Arbitrary bytes.
     Binary(&'a [u8]),
-    /// A signed 64-bit number.
+    /// A signed 64-bit integer.
     Int64(i64),
-    /// An IEEE 754 number.
+    /// An IEEE 754 double-precision number.
     Double(f64),
-    /// The null value of a topic of this type: `string`, `int64` or `double`.
+    /// The null value of the given topic type, which must be `string`, `int64` or `double`.
     Null(TopicType),
 }
 
 impl<'a> Value<'a> {
-    /// A value of `value_type` from the bytes that a topic holds; `None` bytes are the null value.
-    /// Returns `None` if the bytes are not a value of the type.
+    /// Interprets a topic's bytes as a value of `value_type`. Pass `None` as `bytes` for the null value. Returns `None`
+    /// if the bytes are not a valid value of the type.
     #[must_use]
     pub fn of_type(value_type: TopicType, bytes: Option<&'a [u8]>) -> Option<Self> {
         let Some(bytes) = bytes else {
@@ -47,7 +47,7 @@ impl<'a> Value<'a> {
 }
 
 impl Value<'_> {
-    /// The topic type that this value belongs to.
+    /// Returns the topic type of this value.
     #[must_use]
     pub fn value_type(&self) -> TopicType {
         match self {

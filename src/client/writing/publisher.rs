@@ -11,7 +11,7 @@ use crate::value::Value;
 use quorate_model::topic::update_options::UpdateOptions;
 use quorate_protocol::record::Target;
 
-/// Sends updates; their answers arrive at the [`Acknowledgements`] created with it.
+/// Sends updates. Their acknowledgements arrive at the [`Acknowledgements`] that was created with the publisher.
 #[derive(Debug)]
 pub struct Publisher {
     client: Client,
@@ -20,7 +20,7 @@ pub struct Publisher {
     window: Arc<Semaphore>,
 }
 
-/// The answers to the updates of one [`Publisher`].
+/// Receives the acknowledgements for the updates of one [`Publisher`].
 #[derive(Debug)]
 pub struct Acknowledgements {
     collector: Arc<Collector>,
@@ -29,9 +29,9 @@ pub struct Acknowledgements {
 }
 
 impl Client {
-    /// Creates a publisher and the receiver of its answers, for many updates. At most `window` updates
-    /// are outstanding: unanswered, or with an answer that the program has not taken. The session's own
-    /// window applies as well.
+    /// Creates a publisher for high throughput, and the receiver of its acknowledgements. At most `window` updates can
+    /// be outstanding. An update is outstanding until the application has taken its acknowledgement. The session's
+    /// window also applies.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }
@@ -67,17 +67,18 @@ impl Client {
 }
 
 impl Publisher {
-    /// Whether a send would wait for answers to be taken.
+    /// Returns `true` if sending would have to wait until acknowledgements are taken.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.window.available_permits() == 0
     }
 
-    /// Sends an update with the caller's `tag`; waits only for a place in the windows. Returns the
-    /// request number.
+    /// Sends an update with a `tag` of your choice, and returns its request number. The call waits only for room in the
+    /// publisher's window and the session's window.
     ///
     /// # Errors
-    /// [`RequestError`] if the value is too large or the session is over; the update was not sent.
+    /// Returns a [`RequestError`] if the value is too large or the session has ended. In both cases, the update was not
+    /// sent.
     pub async fn send(
         &mut self,
         target: &Target,
@@ -87,11 +88,11 @@ impl Publisher {
         self.send_with(target, value, &UpdateOptions::default(), tag).await
     }
 
-    /// As [`send`](Self::send), with options: publish the value even if it is unchanged, publish it
-    /// without storing it, or send headers.
+    /// Sends an update like [`send`](Self::send), with options. You can publish the value even if it is unchanged,
+    /// publish it without storing it, or attach headers.
     ///
     /// # Errors
-    /// As [`send`](Self::send).
+    /// Fails for the same reasons as [`send`](Self::send).
     pub async fn send_with(
         &mut self,
         target: &Target,
@@ -120,10 +121,10 @@ impl Publisher {
         self.client.write_update(target, value, options, weight, waiter)
     }
 
-    /// As [`send`](Self::send), without waiting.
+    /// Sends an update like [`send`](Self::send), but never waits.
     ///
     /// # Errors
-    /// [`RequestError::WindowFull`] where `send` would wait; otherwise the same.
+    /// Returns [`RequestError::WindowFull`] if `send` would have to wait. The other errors are the same as for `send`.
     pub fn try_send(
         &mut self,
         target: &Target,
@@ -140,22 +141,22 @@ impl Publisher {
 }
 
 impl Acknowledgements {
-    /// Waits until answers have arrived and moves all of them to the end of `into`. Every update is
-    /// answered once, at the latest when the session ends. Cancel-safe.
+    /// Waits until acknowledgements are available, and appends all of them to `into`. Every update gets exactly one
+    /// acknowledgement, at the latest when the session ends. This method is cancel-safe.
     pub async fn next_into(&mut self, into: &mut Vec<Acknowledgement>) {
         while self.take_into(into) == 0 {
             self.collector.arrived().await;
         }
     }
 
-    /// Moves the answers that have arrived to the end of `into`; returns their number.
+    /// Appends the available acknowledgements to `into` without waiting, and returns their number.
     pub fn take_into(&mut self, into: &mut Vec<Acknowledgement>) -> usize {
         let count = self.collector.take(into);
         self.window.add_permits(count);
         count
     }
 
-    /// The number of updates that are unanswered, or whose answers have not been taken.
+    /// Returns the number of updates that are unanswered, or whose acknowledgements have not been taken.
     #[must_use]
     pub fn outstanding(&self) -> usize {
         self.window_max - self.window.available_permits().min(self.window_max)

@@ -7,8 +7,8 @@ use crate::value::Value;
 use quorate_model::id::{StreamId, TopicId};
 use quorate_protocol::record::Target;
 
-/// A stream of updates to one topic. It ends when another stream is opened for the topic, or when the
-/// topic is set in another way or removed; every later update through it is refused with 307.
+/// A stream of updates to one topic. The stream becomes invalid when another stream is opened for the topic, or when
+/// the topic is removed or set in any other way. Its later updates then fail with `InvalidStream` (307).
 #[derive(Debug)]
 pub struct UpdateStream {
     client: Client,
@@ -21,23 +21,24 @@ impl UpdateStream {
         Self { client, target: Target::Stream(topic, stream), created }
     }
 
-    /// Whether opening the stream added the topic.
+    /// Returns `true` if opening the stream added the topic.
     #[must_use]
     pub fn created(&self) -> bool {
         self.created
     }
 
-    /// The target that its updates name.
+    /// Returns the target to which the stream's updates are addressed.
     #[must_use]
     pub fn target(&self) -> &Target {
         &self.target
     }
 
-    /// Sends an update through the stream; waits only for a place in the window. Updates are applied in
-    /// the order of these calls.
+    /// Sends an update through the stream, and waits only for room in the window. Updates are applied in the order of
+    /// the calls.
     ///
     /// # Errors
-    /// As [`Client::update`]; the pending answer is refused with 307 once the stream has ended.
+    /// Fails for the same reasons as [`Client::update`]. If the stream has become invalid, the returned `Pending` fails
+    /// with `InvalidStream` (307).
     pub async fn set(&self, value: Value<'_>) -> Result<Pending, RequestError> {
         self.client.update(&self.target, value).await
     }
