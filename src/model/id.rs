@@ -41,11 +41,11 @@ macro_rules! identifier {
 }
 
 identifier! {
-    /// One session, for its whole life and wherever it is hosted. Zero is the cluster itself.
+    /// Identifies a session for its whole lifetime, whichever node serves it. Zero represents the cluster itself.
     SessionId
 }
 identifier! {
-    /// One topic from its addition to its removal; a topic added again has a new identifier.
+    /// Identifies a topic from its addition to its removal. A topic that is added again gets a new identifier.
     TopicId
 }
 identifier! {
@@ -54,15 +54,15 @@ identifier! {
     NodeId
 }
 identifier! {
-    /// One cluster; drawn at random when it is bootstrapped.
+    /// Identifies a cluster. The identifier is chosen at random when the cluster is bootstrapped.
     ClusterId
 }
 identifier! {
-    /// One unbroken history of a cluster; a restore or an accepted loss begins another.
+    /// Identifies one unbroken history of a cluster. A restore or an accepted loss of data begins a new lineage.
     Lineage
 }
 identifier! {
-    /// One update stream: the index of the command that opened it.
+    /// Identifies an update stream. The identifier is the index of the command that opened the stream.
     StreamId
 }
 
@@ -78,7 +78,7 @@ impl TopicId {
 }
 
 impl SessionId {
-    /// The cluster itself: the origin of commands that no client numbered.
+    /// Represents the cluster itself, as the origin of commands that have no request number from a client.
     pub const CLUSTER: Self = Self(0);
 }
 
@@ -90,14 +90,14 @@ pub struct IdError {
     pub text: String,
 }
 
-/// The position of a command in the log: the entry's index and the command's offset in the entry.
+/// The location of a command in the log. It consists of the entry's index and the command's offset in that entry.
 ///
-/// Written as `entry << 16 | offset`, so an entry carries at most 65,536 commands.
+/// It is encoded as `entry << 16 | offset`, so an entry holds at most 65,536 commands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Index(pub u64);
 
 impl Index {
-    /// The command at `offset` of entry `entry`.
+    /// Returns the index of the command at `offset` in entry `entry`.
     #[must_use]
     pub fn new(entry: u64, offset: u16) -> Self {
         Self(entry << 16 | u64::from(offset))
@@ -134,22 +134,23 @@ impl fmt::Debug for Index {
     }
 }
 
-/// The position of an event: the command that caused it and a number among that command's events.
+/// The location of an event in the log. It consists of the command that caused the event, and the event's number among
+/// that command's events.
 ///
-/// It means the same on every node. People see `78.3` (ordinal 0) or `78.3.2`.
+/// A position has the same meaning on every node. It is displayed as `78.3` (for ordinal 0) or `78.3.2`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
     /// The command that caused the event.
     pub index: Index,
-    /// The event's number among the events of that command, from 0.
+    /// The event's number among the events of that command, starting at 0.
     pub ordinal: u32,
 }
 
 impl Position {
-    /// Before every event.
+    /// The position before every event.
     pub const START: Self = Self { index: Index(0), ordinal: 0 };
 
-    /// After every event of the entries up to and including `entry`.
+    /// Returns the position after every event of the entries up to and including `entry`.
     #[must_use]
     pub fn end_of_entry(entry: u64) -> Self {
         Self { index: Index::new(entry, u16::MAX), ordinal: u32::MAX }

@@ -5,30 +5,30 @@ use std::cmp::Ordering;
 
 use minicbor::{Decode, Encode};
 
-/// Comparison operator of an update constraint.
+/// The comparison operator of an update constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 #[cbor(index_only)]
 pub enum Operator {
-    /// The same bytes; of a part of a JSON value the same tokens.
+    /// The values have the same bytes. For a part of a JSON value, they have the same tokens.
     #[n(1)]
     Is,
-    /// Equal, leniently.
+    /// The values are equal when compared leniently, by value instead of byte for byte.
     #[n(2)]
     Equal,
-    /// Not equal, leniently: there is a value, and [`Self::Equal`] does not hold.
+    /// The values differ when compared leniently: there is a value, and [`Self::Equal`] is not satisfied.
     #[n(3)]
     NotEqual,
-    /// Greater, as numbers.
+    /// The value is numerically greater than the operand.
     #[n(4)]
     Greater,
-    /// Greater or equal, as numbers.
+    /// The value is numerically greater than or equal to the operand.
     #[n(5)]
     GreaterOrEqual,
-    /// Less, as numbers.
+    /// The value is numerically less than the operand.
     #[n(6)]
     Less,
-    /// Less or equal, as numbers.
+    /// The value is numerically less than or equal to the operand.
     #[n(7)]
     LessOrEqual,
 }

@@ -4,14 +4,15 @@ use std::fmt;
 
 use crate::limits;
 
-/// Why a text is not a selector: the text, the position, what is wrong there and how to correct it.
+/// The reason why a string is not a valid selector. It gives the input, the location and nature of the problem, and how
+/// to correct it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelectorError {
-    /// What was given, at most its first 256 characters.
+    /// The input, truncated to 256 characters.
     pub text: String,
-    /// The byte of the text at which the error starts.
+    /// The byte offset in the input at which the error starts.
     pub at: usize,
-    /// What is wrong there.
+    /// The problem at that offset.
     pub problem: SelectorProblem,
 }
 

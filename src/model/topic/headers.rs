@@ -11,41 +11,41 @@ use minicbor::{Decoder, Encoder};
 
 use crate::limits::HEADERS_BYTES_MAX;
 
-/// The headers of one value.
+/// The headers of a value, which are named strings that the publisher sends with it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Headers {
     /// None without any; behind a thin pointer, since few values have some.
     map: Option<Arc<Box<[u8]>>>,
 }
 
-/// Headers that are not legal.
+/// The reason why headers are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum HeadersError {
-    /// Over the limit.
+    /// The headers exceed the size limit.
     #[error("headers of {bytes} bytes: at most {HEADERS_BYTES_MAX} are allowed")]
     TooLong {
-        /// What they take as CBOR.
+        /// The size of the headers when encoded as CBOR, in bytes.
         bytes: usize,
     },
-    /// Not a map of texts.
+    /// The headers are not a CBOR map of strings.
     #[error("the headers are not a CBOR map of texts")]
     Malformed,
-    /// A name that is empty or comes twice.
+    /// A name is empty or occurs twice.
     #[error("a header's name is empty, or two headers have the same name")]
     Name,
 }
 
 impl Headers {
-    /// None.
+    /// Returns an empty set of headers.
     #[must_use]
     pub const fn none() -> Self {
         Self { map: None }
     }
 
-    /// Headers of these names and texts, in their order.
+    /// Creates headers from pairs of names and values, and preserves their order.
     ///
     /// # Errors
-    /// [`HeadersError`] if a name is empty or comes twice, or if they are too long.
+    /// Returns a [`HeadersError`] if a name is empty or occurs twice, or if the headers exceed the size limit.
     pub fn new<K: AsRef<str>, V: AsRef<str>>(
         pairs: impl IntoIterator<Item = (K, V), IntoIter: ExactSizeIterator>,
     ) -> Result<Self, HeadersError> {
@@ -61,10 +61,10 @@ impl Headers {
         Self::from_bytes(&encoder.into_writer())
     }
 
-    /// Headers as a client wrote them; no bytes are none.
+    /// Parses headers from the CBOR bytes that a client wrote. An empty slice means no headers.
     ///
     /// # Errors
-    /// [`HeadersError`].
+    /// Returns a [`HeadersError`] if the bytes are not valid headers.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, HeadersError> {
         if bytes.is_empty() {
             return Ok(Self::default());
@@ -85,19 +85,19 @@ impl Headers {
         Ok(Self { map: (!names.is_empty()).then(|| Arc::new(bytes.into())) })
     }
 
-    /// Their bytes; empty if there are none.
+    /// Returns the encoded headers, or an empty slice if there are none.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         self.map.as_ref().map_or(&[], |map| map)
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no headers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.map.is_none()
     }
 
-    /// The names and their texts, in the order in which they were written.
+    /// Returns the names and values in the order in which they were written.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         Self::pairs_of(self.as_bytes())
     }
@@ -107,7 +107,7 @@ impl Headers {
         Pairs::of(bytes).into_iter().flatten()
     }
 
-    /// The text of a name.
+    /// Returns the value of the header with this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter().find(|(other, _)| *other == name).map(|(_, text)| text)

@@ -7,31 +7,31 @@ use smol_str::SmolStr;
 
 use crate::limits;
 
-/// A legal topic path: segments of one or more characters, joined by `/`. Short ones need no
-/// allocation; clones of longer ones share theirs.
+/// A valid topic path, which consists of non-empty segments joined by `/`. Short paths need no allocation, and clones
+/// of a longer path share one allocation.
 ///
-/// Ordered by segments, so a topic's descendants follow it without a gap: `a`, `a/b`, `a!`.
+/// Paths are ordered by segments, so a topic's descendants follow it directly: `a`, `a/b`, `a!`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct TopicPath(SmolStr);
 
-/// Why a text is not a topic path.
+/// The reason why a string is not a valid topic path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// Nothing at all.
+    /// The string is empty.
     #[error("a topic path cannot be empty")]
     Empty,
-    /// Longer than [`limits::PATH_BYTES_MAX`].
+    /// The path is longer than [`limits::PATH_BYTES_MAX`].
     #[error("a topic path of {bytes} bytes is over the limit of {}", limits::PATH_BYTES_MAX)]
     TooLong {
-        /// How long it is.
+        /// The length of the path, in bytes.
         bytes: usize,
     },
-    /// Two slashes in a row, or one at either end.
+    /// The path has two slashes in a row, or begins or ends with a slash.
     #[error("topic path {path:?} has an empty segment at byte {at}")]
     EmptySegment {
-        /// What was given.
+        /// The input.
         path: String,
-        /// Where.
+        /// The byte offset of the empty segment.
         at: usize,
     },
 }
@@ -46,10 +46,10 @@ impl TopicPath {
         [""].into_iter().chain(above).chain([text])
     }
 
-    /// The only way to a path.
+    /// Parses and validates a topic path. This is the only way to create a path from a string.
     ///
     /// # Errors
-    /// [`PathError`] names what is wrong.
+    /// Returns a [`PathError`] that describes the problem if the path is invalid.
     pub fn parse(text: &str) -> Result<Self, PathError> {
         if text.is_empty() {
             return Err(PathError::Empty);
@@ -67,36 +67,37 @@ impl TopicPath {
         Ok(Self(text.into()))
     }
 
-    /// The path's text.
+    /// Returns the path as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Its segments, at least one.
+    /// Returns the path's segments. There is always at least one.
     pub fn segments(&self) -> impl Iterator<Item = &str> {
         self.0.split('/')
     }
 
-    /// How many segments it has, at least one.
+    /// Returns the number of segments, which is at least one.
     #[must_use]
     pub fn depth(&self) -> usize {
         depth(&self.0)
     }
 
-    /// The path above it; none for a path of one segment.
+    /// Returns the parent path, or `None` if the path has only one segment.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
         self.0.rfind('/').and_then(|at| self.0.get(..at)).map(|text| Self(text.into()))
     }
 
-    /// Its first `depth` segments; none when it has fewer, or for a depth of zero.
+    /// Returns the path that consists of the first `depth` segments. Returns `None` if the path has fewer segments, or
+    /// if `depth` is zero.
     #[must_use]
     pub fn ancestor(&self, depth: usize) -> Option<Self> {
         first_segments(&self.0, depth).map(|text| Self(text.into()))
     }
 
-    /// Whether it is `branch` itself or below it.
+    /// Returns `true` if this path is equal to `branch` or below it.
     #[must_use]
     pub fn is_in_branch(&self, branch: &Self) -> bool {
         is_in_branch(&self.0, &branch.0)

@@ -1,17 +1,17 @@
-//! How an update is published, beside its value.
+//! Options that control how an update is published.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::headers::{Headers, HeadersError};
 
-/// How an update is published, beside its value.
+/// Options that control how an update is published.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct UpdateOptions {
-    /// Publish the value even if it equals the topic's.
+    /// Publishes the value even if it equals the topic's current value.
     pub always: bool,
-    /// Send the value to the subscribers only: the topic keeps the value that it has.
+    /// Sends the value to the subscribers without storing it. The topic keeps its current value.
     pub transient: bool,
-    /// What is sent and kept with the value.
+    /// The headers that are sent and stored with the value.
     pub headers: Headers,
 }
 
@@ -31,7 +31,7 @@ impl UpdateOptions {
     const TRANSIENT: u8 = 1 << 5;
     const HEADERS: u8 = 1 << 6;
 
-    /// The bits of an update record's flags that hold them.
+    /// Returns the bits that represent these options in the flags of an update record.
     #[must_use]
     pub fn bits(&self) -> u8 {
         let bit = |bit: u8, is_set: bool| if is_set { bit } else { 0 };
@@ -40,7 +40,7 @@ impl UpdateOptions {
             | bit(Self::HEADERS, !self.headers.is_empty())
     }
 
-    /// Appends what comes between a record's fields and its value.
+    /// Appends the headers, if there are any. They belong between a record's fields and its value.
     pub fn put(&self, record: &mut BytesMut) {
         let headers = self.headers.as_bytes();
         if !headers.is_empty() {
@@ -50,11 +50,11 @@ impl UpdateOptions {
         }
     }
 
-    /// Takes the options from a record's flags and the front of its value. Returns them and the other
+    /// Reads the options from a record's flags and from the start of its value. Returns the options and the remaining
     /// flags.
     ///
     /// # Errors
-    /// [`OptionsError`].
+    /// Returns an [`OptionsError`] if the headers are truncated or invalid.
     pub fn take(flags: u8, value: &mut Bytes) -> Result<(Self, u8), OptionsError> {
         let (always, transient) = (flags & Self::ALWAYS != 0, flags & Self::TRANSIENT != 0);
         let mut options = Self { always, transient, headers: Headers::default() };

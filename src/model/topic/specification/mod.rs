@@ -1,8 +1,8 @@
 //! A topic's type and its properties, which `property.rs` lists.
 //!
-//! `COMPRESSION`, `PERSISTENT` and `VALIDATE_VALUES` are checked, make a difference between specifications, and change
-//! nothing else. `COMPRESSION` and `PUBLISH_VALUES_ONLY` are ignored for numbers, `CONFLATION` and `PUBLISH_VALUES_ONLY`
-//! for a time series, whose events are all sent, and whole.
+//! `COMPRESSION`, `PERSISTENT` and `VALIDATE_VALUES` are validated and make specifications differ, but have no other
+//! effect. Numeric topics ignore `COMPRESSION` and `PUBLISH_VALUES_ONLY`. A time series ignores `CONFLATION` and
+//! `PUBLISH_VALUES_ONLY`, because every event is sent, and is sent in full.
 
 mod owner;
 mod property;
@@ -67,9 +67,8 @@ impl Priority {
     }
 }
 
-/// A topic's type and properties, checked. Two specifications are equal when the types and all
-/// effective properties are: a property that is set to its default, or that has no meaning for the
-/// type, makes no difference.
+/// A topic's type and its validated properties. Two specifications are equal if their types and all their effective
+/// properties are equal. A property makes no difference if it is set to its default or does not apply to the type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Specification {
     topic_type: TopicType,
@@ -83,51 +82,51 @@ pub struct Specification {
     properties: BTreeMap<&'static str, Arc<str>>,
 }
 
-/// Why a specification is invalid.
+/// The reason why a specification is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecificationError {
-    /// No such property.
+    /// There is no property with this key.
     #[error("{key:?} is not a topic property; the properties are {}", listed_keys())]
     UnknownKey {
-        /// What was given, at most its first 64 characters.
+        /// The key, truncated to 64 characters.
         key: String,
     },
-    /// A property that this server does not support.
+    /// This server does not support the property.
     #[error("topic property {key} is not supported by this server; leave it out")]
     NotBuilt {
-        /// Which.
+        /// The property's key.
         key: &'static str,
     },
-    /// The type of a time series is that of its events.
+    /// The event type cannot be set as a property, because a time series has the same type as its events.
     #[error(
         "there is no topic property {EVENT_VALUE_TYPE}: a time series has the type of its events' values"
     )]
     EventValueType,
-    /// Properties that contradict each other.
+    /// `TIME_SERIES` and `DONT_RETAIN_VALUE` are both set, and contradict each other.
     #[error(
         "a topic cannot have both {TIME_SERIES} and DONT_RETAIN_VALUE: a time series keeps its events"
     )]
     Unretained,
-    /// A value that the property cannot have.
+    /// The value is not valid for the property.
     #[error("topic property {key} cannot be {value:?}; it is {legal}")]
     IllegalValue {
-        /// Which property.
+        /// The property's key.
         key: &'static str,
-        /// What was given, at most its first 64 characters.
+        /// The value, truncated to 64 characters.
         value: String,
-        /// What it can be.
+        /// A description of the valid values.
         legal: &'static str,
     },
-    /// A removal policy that cannot be read.
+    /// The removal policy cannot be parsed.
     #[error("topic property REMOVAL is not a removal policy: {reason}")]
     Removal {
-        /// Where, and what is wrong there.
+        /// The location and a description of the problem.
         reason: String,
     },
 }
 
 impl Specification {
-    /// A topic of this type with every property at its default.
+    /// Creates a specification of this type, with every property at its default.
     #[must_use]
     pub fn plain(topic_type: TopicType) -> Self {
         Self {
@@ -141,11 +140,12 @@ impl Specification {
         }
     }
 
-    /// Checks properties given as texts. A key given twice has its last value.
+    /// Creates a specification from properties given as strings, and validates them. If a key occurs twice, the last
+    /// value wins.
     ///
     /// # Errors
-    /// [`SpecificationError`] names the key and what is legal. Properties without meaning for the
-    /// type are checked too, then ignored.
+    /// Returns a [`SpecificationError`] that identifies the key and describes what is valid. Properties that do not
+    /// apply to the type are also validated, and then ignored.
     pub fn new<K: AsRef<str>, V: AsRef<str>>(
         topic_type: TopicType,
         properties: impl IntoIterator<Item = (K, V)>,
@@ -206,51 +206,51 @@ impl Specification {
         Ok(())
     }
 
-    /// What values the topic takes.
+    /// Returns the topic's type.
     #[must_use]
     pub fn topic_type(&self) -> TopicType {
         self.topic_type
     }
 
-    /// What happens to this topic's waiting updates when a session lags.
+    /// Returns what happens to this topic's queued updates when a session lags.
     #[must_use]
     pub fn conflation(&self) -> Conflation {
         self.conflation
     }
 
-    /// Its priority among initial and bulk values.
+    /// Returns the topic's priority in the delivery of initial and bulk values.
     #[must_use]
     pub fn priority(&self) -> Priority {
         self.priority
     }
 
-    /// The text of the removal policy.
+    /// Returns the removal policy as a string, if the topic has one.
     #[must_use]
     pub fn removal(&self) -> Option<&str> {
         self.properties.get(REMOVAL).map(|policy| &**policy)
     }
 
-    /// The principal whose sessions may update and remove the topic, whatever their roles.
+    /// Returns the principal whose sessions may update and remove the topic, regardless of their roles.
     #[must_use]
     pub fn owner(&self) -> Option<String> {
         self.properties.get("OWNER").and_then(|owner| parse_owner(owner))
     }
 
-    /// No last value is kept: nothing to fetch, no initial value, and every update is published
-    /// even when it equals the one before.
+    /// Returns `true` if the topic does not keep its last value. Such a topic has no value to fetch and no initial
+    /// value, and every update is published even if it equals the previous update.
     #[must_use]
     pub fn dont_retain_value(&self) -> bool {
         self.dont_retain_value
     }
 
-    /// Which events a time series keeps; none: the topic is no time series.
+    /// Returns which events a time series retains, or `None` if the topic is not a time series.
     #[must_use]
     pub fn time_series(&self) -> Option<RetainedRange> {
         self.time_series
     }
 
-    /// Whether subscribers may receive a value as the difference to the one before. Not if they may lack that: where
-    /// waiting values are always replaced, or none is kept.
+    /// Returns `true` if subscribers may receive a value as a delta from the previous value. Deltas are not used if a
+    /// subscriber might lack the previous value, as when queued values are always replaced or no value is retained.
     #[must_use]
     pub fn has_deltas(&self) -> bool {
         !self.publish_values_only
@@ -260,8 +260,8 @@ impl Specification {
             && self.conflation != Conflation::Always
     }
 
-    /// The properties that differ from their defaults, in their canonical texts. [`Self::new`] of
-    /// them gives an equal specification.
+    /// Returns the properties that differ from their defaults, in canonical form. Passing them to [`Self::new`] creates
+    /// an equal specification.
     #[must_use]
     pub fn properties(&self) -> BTreeMap<String, String> {
         let properties = self.properties.iter();

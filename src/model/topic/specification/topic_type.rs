@@ -3,39 +3,39 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// What values a topic takes. Numbers are stored and sent, never reused.
+/// The type of a topic's values. The numeric codes are stored and sent over the network, and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum TopicType {
-    /// UTF-8 text, or null.
+    /// A UTF-8 string, or null.
     String = 1,
-    /// A JSON text, kept byte for byte as it was written; `null` is a value like any other.
+    /// A JSON document, preserved byte for byte. JSON `null` is a value like any other.
     Json = 2,
-    /// Bytes.
+    /// Arbitrary bytes.
     Binary = 3,
-    /// A signed 64-bit number in 8 little-endian bytes, or null.
+    /// A signed 64-bit integer in 8 little-endian bytes, or null.
     Int64 = 4,
     /// An IEEE 754 number in 8 little-endian bytes, or null.
     Double = 5,
 }
 
 impl TopicType {
-    /// All of them, in the order of their numbers.
+    /// All topic types, in the order of their numeric codes.
     pub const ALL: [Self; 5] = [Self::String, Self::Json, Self::Binary, Self::Int64, Self::Double];
 
-    /// The stable number of this type.
+    /// Returns the stable numeric code of this type.
     #[must_use]
     pub fn code(self) -> u8 {
         self as u8
     }
 
-    /// The type of this number; none when there is no such type.
+    /// Returns the type with this numeric code, or `None` if there is no such type.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|candidate| candidate.code() == code)
     }
 
-    /// Its name in texts: `string`, `json`, `binary`, `int64`, `double`.
+    /// Returns the type's name: `string`, `json`, `binary`, `int64` or `double`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl TopicType {
         }
     }
 
-    /// A topic of this type can have no value: setting null clears it.
+    /// Returns `true` if a topic of this type can be set to null, which clears its value.
     #[must_use]
     pub fn allows_null(self) -> bool {
         matches!(self, Self::String | Self::Int64 | Self::Double)
