@@ -96,16 +96,17 @@ pub struct SessionlessRead {
     pub read: Read,
 }
 
-/// Start position of a new session's events: its first `select` takes effect at this position, so that
-/// past events of matching topics are sent on the event stream instead of initial values.
+/// The position at which a new session's events start. The session's first `select` takes effect at this position, so
+/// the event stream replays the past events of matching topics instead of sending initial values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct StartFrom {
-    /// The lineage of the position; `None`: the cluster's current one.
+    /// The lineage of the position. `None` means the cluster's current lineage.
     #[n(0)]
     pub lineage: Option<Lineage>,
-    /// The last position before the wanted events; [`Position::START`]: all that the log still has.
+    /// The last position before the events that you want. [`Position::START`] requests all events that the log still
+    /// contains.
     #[n(1)]
     pub position: Position,
 }
@@ -114,24 +115,24 @@ pub struct StartFrom {
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum Credentials {
-    /// Without a principal.
+    /// The client connects without a principal.
     #[n(0)]
     Anonymous,
-    /// By a principal and its password.
+    /// The client logs in with a principal and its password.
     #[n(1)]
     #[cbor(map)]
     Password {
         /// The principal's name.
         #[n(0)]
         principal: String,
-        /// In clear text, inside TLS.
+        /// The password. It is sent in plain text inside the TLS connection.
         #[n(1)]
         password: String,
     },
-    /// By a bearer token, in hexadecimal digits.
+    /// The client logs in with a bearer token, given as a hexadecimal string.
     #[n(2)]
     Token(#[n(0)] String),
-    /// By the certificate of the connection.
+    /// The client logs in with the connection's client certificate.
     #[n(3)]
     Certificate,
 }
@@ -310,10 +311,10 @@ impl fmt::Debug for Welcome {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct NodeAddress {
-    /// Its name.
+    /// The node's name.
     #[n(0)]
     pub name: String,
-    /// Where it listens for clients, as `host:port`.
+    /// The address at which the node listens for clients, as `host:port`.
     #[n(1)]
     pub address: String,
 }
@@ -371,21 +372,21 @@ pub enum Verdict {
     },
 }
 
-/// Why events cannot continue at the client's position.
+/// The reason why an event stream cannot continue from the client's position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[cbor(index_only)]
 pub enum ResetReason {
-    /// The client asked for it: it gave no position.
+    /// The client requested a reset by not providing a position.
     #[n(0)]
     Asked,
     /// The log no longer contains that position.
     #[n(1)]
     Purged,
-    /// The position is of another lineage: the cluster was restored, or accepted a loss.
+    /// The position belongs to another lineage, because the cluster was restored or accepted a loss of data.
     #[n(2)]
     OtherLineage,
-    /// This node skipped that part of the log by a snapshot.
+    /// This node skipped that part of the log by installing a snapshot.
     #[n(3)]
     SnapshotInstalled,
     /// The index of that part of the log cannot be rebuilt.
@@ -402,7 +403,7 @@ impl Growing for ResetReason {
 }
 
 impl ResetReason {
-    /// The number in fixed layouts, equal to the one in CBOR.
+    /// Returns the numeric code that fixed layouts use, which is the same as the code in CBOR.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -415,7 +416,7 @@ impl ResetReason {
         }
     }
 
-    /// The reason of this number.
+    /// Returns the reason with this numeric code, if there is one.
     #[must_use]
     pub fn of_number(number: u8) -> Option<Self> {
         [

@@ -42,48 +42,48 @@ pub struct WireSpecification {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WireValue {
-    /// A [`TopicType`](quorate_model::topic::specification::TopicType)'s number.
+    /// The numeric code of a [`TopicType`](quorate_model::topic::specification::TopicType).
     #[n(0)]
     pub value_type: u8,
-    /// The bytes; `None` is the null value of `string`, `int64` and `double`.
+    /// The bytes, or `None` for the null value of `string`, `int64` and `double`.
     #[cbor(n(1), with = "blob_option", has_nil)]
     pub bytes: Option<Bytes>,
 }
 
-/// One node of an update constraint. A constraint is a list in prefix order: `and` and `or` are followed
-/// by `count` complete constraints. An empty list always holds.
+/// One node of an update constraint, the condition of a compare-and-set. A constraint is a list in prefix notation, in
+/// which `And` and `Or` are followed by `count` complete constraints. An empty list is always satisfied.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum ConstraintNode {
-    /// Always holds.
+    /// This constraint is always satisfied.
     #[n(0)]
     Unconstrained,
     /// There is no topic at the path.
     #[n(1)]
     NoTopic,
-    /// There is a topic, and it has no value.
+    /// The topic exists and has no value.
     #[n(2)]
     NoValue,
-    /// There is a topic with a value, and the comparison holds.
+    /// The topic has a value, and the comparison is true.
     #[n(3)]
     #[cbor(map)]
     Value {
-        /// How to compare.
+        /// The comparison operator.
         #[n(0)]
         operator: Operator,
         /// The value to compare with.
         #[n(1)]
         value: WireValue,
     },
-    /// There is a JSON topic with a value, and every condition holds.
+    /// The topic is a JSON topic with a value, and every condition is true.
     #[n(4)]
     #[cbor(map)]
     Json {
-        /// At most [`limits::CONSTRAINT_NODES_MAX`].
+        /// The conditions, at most [`limits::CONSTRAINT_NODES_MAX`].
         #[cbor(n(0), decode_with = "cbor::list::<_, _, { limits::CONSTRAINT_NODES_MAX }>")]
         conditions: Vec<JsonCondition>,
     },
-    /// All of the next `count` constraints hold.
+    /// All of the next `count` constraints are satisfied.
     #[n(5)]
     #[cbor(map)]
     And {
@@ -91,7 +91,7 @@ pub enum ConstraintNode {
         #[n(0)]
         count: u8,
     },
-    /// One of the next `count` constraints holds.
+    /// At least one of the next `count` constraints is satisfied.
     #[n(6)]
     #[cbor(map)]
     Or {
@@ -99,18 +99,18 @@ pub enum ConstraintNode {
         #[n(0)]
         count: u8,
     },
-    /// A lock has been held without interruption since the command `sequence` gave it to its holder.
+    /// A lock has been held without interruption since the command at index `sequence` granted it.
     #[n(7)]
     #[cbor(map)]
     Locked {
         /// The lock's name.
         #[n(0)]
         name: String,
-        /// The index of the command that gave the lock to its holder.
+        /// The index of the command that granted the lock to its holder.
         #[n(1)]
         sequence: Index,
     },
-    /// The topic's newest value was set by the command `version`.
+    /// The topic's latest value was set by the command at index `version`.
     #[n(8)]
     #[cbor(map)]
     Version {
@@ -128,10 +128,10 @@ pub struct JsonCondition {
     /// A JSON pointer (RFC 6901).
     #[n(0)]
     pub pointer: String,
-    /// How to compare; `None`: the pointer must not exist.
+    /// The comparison operator. `None` requires that nothing exists at the pointer.
     #[n(1)]
     pub operator: Option<Operator>,
-    /// The value to compare with, as JSON text; empty without an operator.
+    /// The value to compare with, as JSON. It is empty if there is no operator.
     #[cbor(n(2), with = "blob", default)]
     #[cfg_attr(feature = "server", serde(default, with = "crate::json::values::inline"))]
     pub value: Bytes,

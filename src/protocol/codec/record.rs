@@ -25,11 +25,11 @@ const NULL: u8 = 1 << 3;
 /// The target of an update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
-    /// A topic by its identifier.
+    /// A topic, specified by its identifier.
     Topic(TopicId),
-    /// A topic through an update stream.
+    /// A topic that is written through an update stream.
     Stream(TopicId, StreamId),
-    /// A topic by its path.
+    /// A topic, specified by its path.
     Path(TopicPath),
 }
 

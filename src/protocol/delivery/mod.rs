@@ -122,7 +122,8 @@ pub enum Event {
 /// session. The count of such changes is added to it.
 pub const BY_OTHERS: u64 = 1 << 62;
 
-/// Why a session is no longer subscribed. Numbers are sent, never reused.
+/// The reason why a session is no longer subscribed to a topic. The numeric codes are sent over the network, and are
+/// never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "server", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]

@@ -89,13 +89,13 @@ pub enum CredentialsVerdict {
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(default))]
 #[cbor(map)]
 pub struct Allowance {
-    /// Roles in addition to those that every named, or every anonymous, session gets.
+    /// The roles to grant in addition to the roles that every named session, or every anonymous session, receives.
     #[cbor(n(0), default, decode_with = "cbor::list::<_, _, ROLES_MAX>")]
     pub roles: Vec<String>,
     /// Session properties. They replace properties with the same keys that the client has proposed.
     #[cbor(n(1), default, decode_with = "cbor::texts::<_, PROPERTIES_MAX>")]
     pub properties: BTreeMap<String, String>,
-    /// The time after which the session is closed, in milliseconds; `None` for no limit.
+    /// The time after which the session is closed, in milliseconds, or `None` for no limit.
     #[n(2)]
     pub valid_ms: Option<u64>,
 }

@@ -20,21 +20,21 @@ pub struct Fetch {
     /// The selector of the topics.
     #[n(0)]
     pub selector: String,
-    /// Only topics from this path on.
+    /// The lower bound of the paths to include.
     #[n(1)]
     pub from: Option<Bound>,
-    /// Only topics up to this path.
+    /// The upper bound of the paths to include.
     #[n(2)]
     pub to: Option<Bound>,
-    /// The numbers of the topic types to include; empty includes all.
+    /// The numeric codes of the topic types to include. An empty list includes all types.
     #[cbor(n(3), default, decode_with = "cbor::list::<_, _, TYPES_MAX>")]
     #[cfg_attr(
         feature = "server",
         serde(default, deserialize_with = "crate::json::fields::topic_types")
     )]
     pub topic_types: Vec<u8>,
-    /// `None` fetches no values, and `Some(0)` values of any type. The number of a type fetches values,
-    /// and only from topics whose values can be read as that type.
+    /// Which values to fetch. `None` fetches no values, and `Some(0)` fetches values of any type. The numeric code of a
+    /// type fetches values only from topics whose values can be read as that type.
     #[n(4)]
     #[cfg_attr(
         feature = "server",
@@ -49,13 +49,13 @@ pub struct Fetch {
     #[cbor(n(6), default)]
     #[cfg_attr(feature = "server", serde(default))]
     pub sizes: bool,
-    /// Limit of rows, from the start or the end; `None`: the node's own limit.
+    /// The maximum number of topics, counted from the start or the end. `None` uses the node's limit.
     #[n(7)]
     pub limit: Option<Limit>,
-    /// Limit of bytes of rows; `None`: the node's own limit.
+    /// The maximum total size of the result's rows, in bytes. `None` uses the node's limit.
     #[n(8)]
     pub bytes_max: Option<u32>,
-    /// Limit of results below each branch whose root has this depth.
+    /// Limits the number of results from each branch whose root is at a given depth.
     #[n(9)]
     pub deep_branches: Option<DeepBranches>,
 }
@@ -77,15 +77,15 @@ pub struct Bound {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum Limit {
-    /// This number of topics from the start, in path order.
+    /// Returns the first *n* topics, in path order.
     #[n(0)]
     First(#[n(0)] u32),
-    /// This number of topics from the end; they too are returned in path order.
+    /// Returns the last *n* topics, also in path order.
     #[n(1)]
     Last(#[n(0)] u32),
 }
 
-/// A bound on results below deep branches.
+/// A limit on the number of results from deep branches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
@@ -93,7 +93,7 @@ pub struct DeepBranches {
     /// The depth of the branches' roots, in path segments.
     #[n(0)]
     pub depth: u32,
-    /// Limit of topics from each branch.
+    /// The maximum number of topics from each branch.
     #[n(1)]
     pub limit: u32,
 }

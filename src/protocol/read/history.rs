@@ -18,14 +18,14 @@ pub struct History {
     /// The path of the topic, which must exist.
     #[n(0)]
     pub path: String,
-    /// The start of the page; `None` starts at the oldest value, or with `newest_first` at the newest.
+    /// The start of the page. `None` starts at the oldest value, or at the newest value if `newest_first` is set.
     #[n(1)]
     pub from: Option<HistoryStart>,
     /// Whether values are listed from the newest to the oldest.
     #[cbor(n(2), default)]
     #[cfg_attr(feature = "server", serde(default))]
     pub newest_first: bool,
-    /// Limit of values in the page; `None` for the node's own limit.
+    /// The maximum number of values in the page. `None` uses the node's limit.
     #[n(3)]
     pub limit: Option<u32>,
 }
@@ -34,15 +34,16 @@ pub struct History {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum HistoryStart {
-    /// At a command.
+    /// Starts at the command with this index.
     #[n(0)]
     Command(#[n(0)] Index),
-    /// At a wall time, milliseconds since 1970. Approximate: the clocks of nodes differ.
+    /// Starts at this wall-clock time, in milliseconds since the Unix epoch. The start is approximate, because the
+    /// clocks of the nodes differ.
     #[n(1)]
     WallTime(#[n(0)] u64),
 }
 
-/// Part of a topic's history, with the headers of its values.
+/// One page of a topic's history, with the headers of its values.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
@@ -53,14 +54,14 @@ pub struct UpdatePage {
     /// The topic's type.
     #[n(1)]
     pub topic_type: u8,
-    /// At most [`HISTORY_VALUES_MAX`]. May be empty although `next` is set.
+    /// The values, at most [`HISTORY_VALUES_MAX`]. The list may be empty even if `next` is set.
     #[cbor(n(2), default, decode_with = "cbor::list::<_, _, HISTORY_VALUES_MAX>")]
     pub values: Vec<PastUpdate>,
-    /// The start of the next page; `None` if this is the last.
+    /// The start of the next page, or `None` if this is the last page.
     #[n(3)]
     pub next: Option<Index>,
-    /// The index from which the history is complete, if this node has purged older values. `None` if it
-    /// is complete since the topic was added.
+    /// The index from which the history is complete, if this node has purged older values. It is `None` if the history
+    /// goes back to when the topic was added.
     #[n(4)]
     pub purged_before: Option<Index>,
 }
@@ -74,18 +75,18 @@ impl UpdatePage {
     }
 }
 
-/// A value that a topic has had, and its headers.
+/// A value from a topic's history, with its headers.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct PastUpdate {
-    /// The command that set it.
+    /// The index of the command that set the value.
     #[n(0)]
     pub index: Index,
-    /// The leader's wall clock at that command, in milliseconds since 1970.
+    /// The leader's wall-clock time for that command, in milliseconds since the Unix epoch.
     #[n(1)]
     pub wall_time_ms: u64,
-    /// The value; `None` is the null value.
+    /// The value, or `None` for the null value.
     #[cbor(n(2), with = "blob_option", has_nil)]
     pub value: Option<Bytes>,
     /// A CBOR map, if the value has headers.
@@ -107,7 +108,7 @@ impl PastUpdate {
         Self { index, wall_time_ms, value, headers }
     }
 
-    /// The headers that the publisher sent with the value. Nodes of feature level 5 report none.
+    /// Returns the headers that the publisher sent with the value. Nodes at feature level 5 report no headers.
     #[must_use]
     pub fn headers(&self) -> Headers {
         self.headers.as_deref().and_then(|map| Headers::from_bytes(map).ok()).unwrap_or_default()

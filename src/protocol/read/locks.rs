@@ -25,25 +25,25 @@ pub struct LockWait {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedLock {
-    /// Its name.
+    /// The lock's name.
     #[n(0)]
     pub name: String,
-    /// The command that gave it to its holder.
+    /// The index of the command that granted the lock to its holder.
     #[n(1)]
     pub sequence: Index,
-    /// Its holder.
+    /// The session that holds the lock.
     #[n(2)]
     pub session: SessionId,
-    /// The holder's principal; empty is anonymous.
+    /// The holder's principal. It is empty for an anonymous session.
     #[cbor(n(3), default)]
     pub principal: String,
-    /// The node that serves the holder, or did last.
+    /// The node that is serving the holder, or that served it most recently.
     #[n(4)]
     pub node: String,
-    /// How long it is held.
+    /// The lock's scope, which determines how long the lock is held.
     #[cbor(n(5), decode_with = "growing")]
     pub scope: LockScope,
-    /// The number of sessions that wait for it.
+    /// The number of sessions that are waiting for the lock.
     #[n(6)]
     pub waiting: u32,
 }

@@ -11,50 +11,50 @@ use quorate_model::limits::COLLECTOR_PROPERTIES_MAX;
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cbor(map)]
 pub struct MetricCollector {
-    /// Sessions or topics, and how they are grouped.
+    /// Whether the collector counts sessions or topics, and how it groups them.
     #[n(0)]
     pub counted: Counted,
-    /// Limit of groups; sessions or topics of further groups are not counted. `None` means
+    /// The maximum number of groups. Sessions or topics in additional groups are not counted. `None` means
     /// [`COLLECTOR_GROUPS`](quorate_model::limits::COLLECTOR_GROUPS).
     #[n(1)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub groups_max: Option<u32>,
-    /// Whether the figures also appear on each node's page `/metrics`, which needs no credentials.
+    /// Whether the results also appear on each node's `/metrics` page, which requires no credentials.
     #[cbor(n(2), default)]
     #[cfg_attr(feature = "server", serde(default))]
     pub exported: bool,
 }
 
-/// Sessions or topics, and how they are grouped.
+/// Specifies whether a collector counts sessions or topics, and how it groups them.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "server", serde(rename_all = "snake_case"))]
 pub enum Counted {
-    /// The sessions that are connected to the node: the sum over all nodes is the cluster's.
+    /// Counts the sessions that are connected to the node. The sum over all nodes is the total for the cluster.
     #[n(0)]
     #[cbor(map)]
     Sessions {
         /// The session filter that selects the sessions to count.
         #[n(0)]
         filter: String,
-        /// Keys of properties: each combination of their values is a group. An empty list makes one
-        /// group.
+        /// The keys of the properties to group by. Each combination of their values forms a group. An empty list
+        /// creates a single group.
         #[cbor(n(1), default, decode_with = "cbor::list::<_, _, COLLECTOR_PROPERTIES_MAX>")]
         #[cfg_attr(feature = "server", serde(default))]
         by: Vec<String>,
-        /// Whether a group without sessions is left out. Otherwise it stays, with the figure 0.
+        /// Whether a group without sessions is omitted. Otherwise, the group remains with a count of 0.
         #[cbor(n(2), default)]
         #[cfg_attr(feature = "server", serde(default))]
         drops_empty: bool,
     },
-    /// The replicated topics, which are the same on each node.
+    /// Counts the replicated topics, which are the same on every node.
     #[n(1)]
     #[cbor(map)]
     Topics {
         /// The selector of the topics to count.
         #[n(0)]
         selector: String,
-        /// How they are grouped.
+        /// How the topics are grouped.
         #[n(1)]
         by: TopicGrouping,
     },
@@ -65,23 +65,23 @@ pub enum Counted {
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "server", serde(rename_all = "snake_case"))]
 pub enum TopicGrouping {
-    /// One group.
+    /// Puts all topics in one group.
     #[n(0)]
     All,
-    /// By their types.
+    /// Groups topics by type.
     #[n(1)]
     Type,
-    /// By the topic views that have made them.
+    /// Groups topics by the topic view that created them.
     #[n(2)]
     View,
-    /// By this number of leading path segments, at least one.
+    /// Groups topics by this number of leading path segments, which must be at least one.
     #[n(3)]
     Path(#[n(0)] u8),
 }
 
 impl MetricCollector {
-    /// A collector of sessions with the default limit of groups. It is not exported: only
-    /// [`NodeMetrics`] show it.
+    /// Creates a collector that counts sessions, with the default limit on groups. It is not exported, so it appears
+    /// only in [`NodeMetrics`].
     #[must_use]
     pub fn sessions(filter: &str, by: &[&str]) -> Self {
         let (filter, by) = (filter.to_owned(), by.iter().map(|key| (*key).to_owned()).collect());
@@ -89,7 +89,7 @@ impl MetricCollector {
         Self { counted, groups_max: None, exported: false }
     }
 
-    /// Counts topics, with the same defaults.
+    /// Creates a collector that counts topics, with the default limit on groups. It is not exported.
     #[must_use]
     pub fn topics(selector: &str, by: TopicGrouping) -> Self {
         let counted = Counted::Topics { selector: selector.to_owned(), by };
@@ -102,10 +102,10 @@ impl MetricCollector {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedCollector {
-    /// Its name.
+    /// The collector's name.
     #[n(0)]
     pub name: String,
-    /// Its definition; `groups_max` is always set.
+    /// The collector's definition, in which `groups_max` is always set.
     #[n(1)]
     pub collector: MetricCollector,
     /// The index of the command that defined it.
@@ -118,29 +118,28 @@ pub struct ListedCollector {
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct MetricsQuestion {
-    /// The name of one member; `None` asks all members.
+    /// The name of one member, or `None` to query all members.
     #[n(0)]
     pub node: Option<String>,
-    /// A regular expression, in the notation of selectors, that must match a metric's whole name;
-    /// `None` matches all.
+    /// A regular expression that must match a metric's whole name. It uses the same syntax as in selectors. `None`
+    /// matches all metrics.
     #[n(1)]
     pub filter: Option<String>,
 }
 
-/// A report of the members other than their metrics.
+/// Information other than metrics that members can report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum NodeDetail {
-    /// Their settings: a JSON object with the values by key, such as `client.listen`. Settings without
-    /// a value are left out.
+    /// The member's settings, as a JSON object with keys such as `client.listen`. Settings without a value are omitted.
     #[n(0)]
     Settings,
-    /// Their log lines of this many past milliseconds, as far as they are still in memory.
+    /// The member's log lines from the last *n* milliseconds, if they are still in memory.
     #[n(1)]
     LogLines(#[n(0)] u32),
 }
 
-/// The metrics of one member, or the detail that was asked for.
+/// The metrics of one member, or the requested detail.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
@@ -148,28 +147,28 @@ pub struct NodeMetrics {
     /// The member's name.
     #[n(0)]
     pub node: String,
-    /// Metrics in the text format of Prometheus, as on its page `/metrics`, with the figures of all collectors.
+    /// The metrics in the Prometheus text format, as on the member's `/metrics` page, with the results of all
+    /// collectors.
     #[cbor(n(1), default)]
     pub text: String,
-    /// Whether the text was cut to fit the answer. If so, ask for this member alone, or for fewer
-    /// metrics.
+    /// Whether the text was truncated to fit in the reply. If so, query this member alone, or request fewer metrics.
     #[cbor(n(2), default)]
     pub is_cut: bool,
-    /// The reason why the member gave no metrics, if it gave none.
+    /// The reason why the member returned no metrics, if it returned none.
     #[n(3)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub missing: Option<MissingMetrics>,
 }
 
-/// Why there are no metrics of a member.
+/// The reason why a member's metrics are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct MissingMetrics {
-    /// An [`ErrorCode`](crate::ErrorCode)'s number.
+    /// The number of an [`ErrorCode`](crate::ErrorCode).
     #[n(0)]
     pub code: u16,
-    /// Explanation for people.
+    /// A human-readable explanation.
     #[n(1)]
     pub text: String,
 }

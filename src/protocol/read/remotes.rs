@@ -16,25 +16,25 @@ pub const REMOTES_LISTED_MAX: usize = 16;
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cbor(map)]
 pub struct WireRemote {
-    /// Its name.
+    /// The remote server's name.
     #[n(0)]
     pub name: String,
     /// Nodes of the other cluster as `host:port`, in the order in which they are tried.
     #[cbor(n(1), default, decode_with = "cbor::list::<_, _, REMOTE_ADDRESSES_MAX>")]
     #[cfg_attr(feature = "server", serde(default))]
     pub addresses: Vec<String>,
-    /// The selector of the topics to copy, in the other cluster's paths.
+    /// The selector of the topics to copy. It refers to paths in the other cluster.
     #[n(2)]
     pub selector: String,
     /// The branch of this cluster below which the copies appear.
     #[n(3)]
     pub branch: String,
-    /// The principal that logs in to the other cluster; empty for an anonymous session.
+    /// The principal that logs in to the other cluster. It is empty for an anonymous session.
     #[cbor(n(4), default)]
     #[cfg_attr(feature = "server", serde(default))]
     pub principal: String,
-    /// The name of the files, in each node's directory, that hold the password and the other cluster's
-    /// certificate authority.
+    /// The base name of the two files that hold the password and the other cluster's CA certificate. The files are in
+    /// the `remotes` subdirectory of each node's data directory.
     #[n(5)]
     pub credentials: String,
 }
@@ -44,24 +44,24 @@ pub struct WireRemote {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedRemote {
-    /// Its definition.
+    /// The remote server's definition.
     #[n(0)]
     pub remote: WireRemote,
-    /// The position of the last copied event; `None` until the initial copy is complete.
+    /// The position of the last copied event, or `None` until the initial copy is complete.
     #[n(1)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub position: Option<Position>,
-    /// The other cluster's history that the position belongs to.
+    /// The lineage of the other cluster to which the position belongs.
     #[n(2)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub lineage: Option<Lineage>,
     /// The number of copied topics that exist now.
     #[n(3)]
     pub topics: u64,
-    /// How often the other cluster could not continue at the position.
+    /// The number of times that the other cluster could not continue from the position.
     #[n(4)]
     pub resets: u64,
-    /// The link, if the node that was asked runs it.
+    /// The link, if it runs on the node that was queried.
     #[n(5)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub link: Option<Link>,
@@ -79,10 +79,10 @@ pub struct Link {
     /// The link's state.
     #[cbor(n(0), decode_with = "growing")]
     pub state: LinkState,
-    /// The time at which it entered this state, in milliseconds since 1970.
+    /// The time at which the link entered this state, in milliseconds since the Unix epoch.
     #[n(1)]
     pub since_ms: u64,
-    /// The last error; empty if there was none.
+    /// The most recent error. It is empty if there has been none.
     #[cbor(n(2), default)]
     pub error: String,
 }
@@ -101,8 +101,7 @@ pub enum LinkState {
     /// No node of the other cluster can be reached or accepts the session. The link retries soon.
     #[n(2)]
     Retrying,
-    /// An operator has to act: the link's `error` says how. The link retries after half a minute at
-    /// most.
+    /// An operator has to fix the problem that the link's `error` describes. The link retries within 30 seconds.
     #[n(3)]
     Failed,
 }

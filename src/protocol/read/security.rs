@@ -42,18 +42,18 @@ impl std::fmt::Debug for SecurityChange {
     }
 }
 
-/// Whether a principal may do something.
+/// A query that asks whether a principal has a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct PermissionQuestion {
-    /// The principal's name; empty for anonymous sessions.
+    /// The principal's name. It is empty for anonymous sessions.
     #[n(0)]
     pub principal: String,
-    /// The name of a permission, in any case.
+    /// The name of a permission. It is not case-sensitive.
     #[n(1)]
     pub permission: String,
-    /// The path, for a path permission; `None` means the whole tree.
+    /// The path to check, for a path permission. `None` means the whole tree.
     #[n(2)]
     pub path: Option<String>,
 }
@@ -66,7 +66,7 @@ pub struct PermissionDecision {
     /// Whether the principal has the permission.
     #[n(0)]
     pub permitted: bool,
-    /// The rule that decides, for people.
+    /// A human-readable description of the rule that determines the result.
     #[n(1)]
     pub rule: String,
     /// The roles of the principal's sessions.
@@ -88,38 +88,38 @@ pub struct RulesPage {
     pub from: u32,
 }
 
-/// The rules of one version, or a part of them.
+/// All or part of the rules in one version of the security store.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct SecurityRules {
-    /// The version of the rules; zero before the first change.
+    /// The version of the rules. It is zero before the first change.
     #[n(0)]
     pub version: u64,
-    /// The script that makes them, one statement in each line.
+    /// A script that recreates the rules, with one statement per line.
     #[n(1)]
     pub script: String,
-    /// The first statement of the next page; `None` if this is the last page.
+    /// The number of the first statement on the next page, or `None` if this is the last page.
     #[n(2)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub next: Option<u32>,
 }
 
-/// One past change of the security store.
+/// A past change to the security store.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct SecurityRevision {
-    /// The version that it made.
+    /// The version that the change created.
     #[n(0)]
     pub version: u64,
-    /// The command that made it.
+    /// The index of the command that made the change.
     #[n(1)]
     pub index: Index,
-    /// The leader's wall clock at that command, in milliseconds since 1970.
+    /// The leader's wall-clock time for that command, in milliseconds since the Unix epoch.
     #[n(2)]
     pub wall_time_ms: u64,
-    /// The principal that made the change; empty if the cluster made it.
+    /// The principal that made the change. It is empty if the cluster made the change.
     #[cbor(n(3), default)]
     pub principal: String,
     /// Whether the script replaced the whole store.
@@ -149,28 +149,28 @@ pub struct AuditPage {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct AuditEvent {
-    /// Rises with each record.
+    /// The record's number, which increases with each record.
     #[n(0)]
     pub number: u64,
-    /// The command that made it.
+    /// The index of the command that created the record.
     #[n(1)]
     pub index: Index,
-    /// The leader's wall clock at that command, in milliseconds since 1970.
+    /// The leader's wall-clock time for that command, in milliseconds since the Unix epoch.
     #[n(2)]
     pub wall_time_ms: u64,
-    /// The kind of act, such as log-in, refusal or rules.
+    /// The kind of action, such as `log-in`, `refusal` or `rules`.
     #[n(3)]
     pub act: String,
-    /// The principal that acted; empty for an anonymous client or the cluster.
+    /// The principal that performed the action. It is empty for an anonymous client or the cluster.
     #[cbor(n(4), default)]
     pub principal: String,
-    /// The client's address; empty if it is not known.
+    /// The client's address. It is empty if the address is unknown.
     #[cbor(n(5), default)]
     pub address: String,
-    /// The object or details of the act, for people.
+    /// A human-readable description of the action's object or details.
     #[cbor(n(6), default)]
     pub what: String,
-    /// The number of acts that this record covers.
+    /// The number of actions that this record covers.
     #[n(7)]
     pub count: u32,
 }

@@ -18,23 +18,23 @@ pub struct TimeSeriesRead {
     /// The range of values or edits to read.
     #[n(1)]
     pub query: SeriesQuery,
-    /// Limit of events, of which the latest are returned; `None` for the node's own limit.
+    /// The maximum number of events. If more events match, the most recent are returned. `None` uses the node's limit.
     #[n(2)]
     pub limit: Option<u32>,
 }
 
-/// Events of a time series.
+/// One page of events from a time series.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct TimeSeriesPage {
     /// The topic's type.
     #[n(0)]
     pub topic_type: u8,
-    /// The latest of the selected events, at most [`SERIES_PAGE_EVENTS_MAX`]: values in the order of their originals, edits
-    /// in the order of the series.
+    /// The most recent of the matching events, at most [`SERIES_PAGE_EVENTS_MAX`]. Values are in the order of their
+    /// original events, and edits are in the order of the series.
     #[cbor(n(1), default, decode_with = "cbor::list::<_, _, SERIES_PAGE_EVENTS_MAX>")]
     pub events: Vec<TimeSeriesEvent>,
-    /// The number of events that the query selects. The page is complete if it has that many.
+    /// The number of events that match the query. The page is complete if it contains that many events.
     #[n(2)]
     pub selected: u64,
 }
@@ -43,25 +43,27 @@ pub struct TimeSeriesPage {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct TimeSeriesEvent {
-    /// Its number in the series, from zero on.
+    /// The event's sequence number in the series, starting at zero.
     #[n(0)]
     pub sequence: u64,
-    /// Milliseconds since 1970; never less than that of the event before.
+    /// The event's timestamp, in milliseconds since the Unix epoch. It is never earlier than the timestamp of the
+    /// previous event.
     #[n(1)]
     pub timestamp_ms: u64,
-    /// The principal that has appended it; empty is anonymous.
+    /// The principal that appended the event. It is empty for an anonymous session.
     #[cbor(n(2), default)]
     pub author: String,
-    /// The number of the event that it edits; `None` if it is an original.
+    /// The sequence number of the event that this event edits, or `None` if this is an original event.
     #[n(3)]
     pub original: Option<u64>,
-    /// Its value; `None` is the null value.
+    /// The event's value, or `None` for the null value.
     #[cbor(n(4), with = "blob_option", has_nil)]
     pub value: Option<Bytes>,
 }
 
 impl TimeSeriesPage {
-    /// Whether the page has all selected events. If not, ask for those before its first one.
+    /// Returns `true` if the page contains all matching events. Otherwise, query the events before the page's first
+    /// event to read the rest.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.events.len() as u64 == self.selected

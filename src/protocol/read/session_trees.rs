@@ -16,7 +16,7 @@ pub struct MappingRow {
     /// The session filter that selects the sessions to which the row applies.
     #[n(0)]
     pub filter: String,
-    /// The branch of the topic tree that they see.
+    /// The branch of the topic tree that the matching sessions see.
     #[n(1)]
     pub target: String,
 }
@@ -29,7 +29,7 @@ pub struct ListedMapping {
     /// The branch of the session tree.
     #[n(0)]
     pub branch: String,
-    /// The first row that matches a session applies.
+    /// The rows of the mapping. The first row that matches a session applies.
     #[cbor(n(1), default, decode_with = "cbor::list::<_, _, { limits::MAPPING_ROWS_MAX }>")]
     pub rows: Vec<MappingRow>,
 }

@@ -20,10 +20,10 @@ const ROLES_MAX: usize = 256;
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct SessionPage {
-    /// The session after which the page begins; `None` starts at the beginning.
+    /// The session after which the page begins. `None` starts at the beginning.
     #[n(0)]
     pub after: Option<SessionId>,
-    /// A session filter that the sessions must match; `None` matches all.
+    /// A session filter that the sessions must match. `None` matches all sessions.
     #[n(1)]
     pub filter: Option<String>,
     /// Whether to list the sessions' selections too.
@@ -53,26 +53,26 @@ pub struct SessionEventPage {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct SessionInfo {
-    /// Its identifier.
+    /// The session's identifier.
     #[n(0)]
     pub session: SessionId,
-    /// A counter that rises with every connect of the session.
+    /// A counter that increases every time the session connects.
     #[n(1)]
     pub epoch: u32,
-    /// Its principal; empty for an anonymous session.
+    /// The session's principal. It is empty for an anonymous session.
     #[cbor(n(2), default)]
     pub principal: String,
-    /// Its roles, sorted.
+    /// The session's roles, sorted.
     #[cbor(n(3), default, decode_with = "cbor::list::<_, _, ROLES_MAX>")]
     pub roles: Vec<String>,
-    /// Fixed and user properties.
+    /// The session's fixed properties and user properties.
     #[cbor(
         n(4),
         default,
         decode_with = "cbor::texts::<_, { 2 * quorate_model::limits::PROPERTIES_MAX }>"
     )]
     pub properties: BTreeMap<String, String>,
-    /// The node that serves it.
+    /// The node that is serving the session.
     #[n(5)]
     pub node: String,
 }
@@ -82,22 +82,22 @@ pub struct SessionInfo {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedSession {
-    /// Its description. If it is not connected, `node` is the node that served it last.
+    /// The session's details. If the session is not connected, `node` is the node that served it most recently.
     #[n(0)]
     pub info: SessionInfo,
-    /// Whether a client is connected to it.
+    /// Whether a client is connected to the session.
     #[n(1)]
     pub connected: bool,
-    /// The number of its selections, over all scopes.
+    /// The number of selections that the session has, across all scopes.
     #[n(2)]
     pub selections: u32,
-    /// The command that opened it.
+    /// The index of the command that opened the session.
     #[n(3)]
     pub opened: Index,
-    /// How long the cluster keeps it without a connection, in milliseconds.
+    /// How long the cluster keeps the session without a connection, in milliseconds.
     #[n(4)]
     pub reconnect_timeout_ms: u64,
-    /// The first selections, if they were asked for: at most [`SELECTIONS_LISTED_MAX`].
+    /// The session's first selections, if they were requested. The list has at most [`SELECTIONS_LISTED_MAX`] items.
     #[cbor(n(5), default, decode_with = "cbor::list::<_, _, SELECTIONS_LISTED_MAX>")]
     #[cbor(skip_if = "Vec::is_empty")]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Vec::is_empty"))]
@@ -120,12 +120,12 @@ pub struct ListedSelection {
     pub select: bool,
 }
 
-/// A change of a session.
+/// A change to a session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct SessionEvent {
-    /// Position of the event.
+    /// The position of the event.
     #[n(0)]
     pub position: Position,
     /// The kind of change.
@@ -134,34 +134,35 @@ pub struct SessionEvent {
     /// The session after the change, or as it was when it ended.
     #[n(2)]
     pub session: SessionInfo,
-    /// The time of the change, in milliseconds of log time. Use it for differences only: log time does
-    /// not advance while the whole cluster is stopped. `None` if a node of an earlier version has
-    /// answered.
+    /// The time of the change, in milliseconds of log time. Use it only to calculate differences, because log time does
+    /// not advance while the whole cluster is stopped. It is `None` if the reply came from a node that runs an earlier
+    /// version.
     #[n(3)]
     #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
     pub log_time_ms: Option<u64>,
 }
 
-/// The kind of change of a session.
+/// The kind of change to a session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum SessionChanged {
-    /// It was opened.
+    /// The session was opened.
     #[n(0)]
     Opened,
-    /// Its connection was lost; the session waits for its client to reconnect.
+    /// The connection was lost, and the session is waiting for its client to reconnect.
     #[n(1)]
     Disconnected,
-    /// Its client has reconnected to the same node.
+    /// The client reconnected to the same node.
     #[n(2)]
     Reconnected,
-    /// It has moved to another node. The field names the node that served it before.
+    /// The session moved to another node. The field is the name of the previous node.
     #[n(3)]
     FailedOver(#[n(0)] String),
-    /// Its roles or properties were changed.
+    /// The session's roles or properties were changed.
     #[n(4)]
     Changed(#[n(0)] FormerProperties),
-    /// It has ended, with the [`ErrorCode`](crate::ErrorCode) of this number; 0: its client closed it.
+    /// The session ended. The field is the number of an [`ErrorCode`](crate::ErrorCode), or 0 if the client closed the
+    /// session.
     #[n(5)]
     Closed(#[n(0)] u16),
 }

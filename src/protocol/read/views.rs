@@ -16,28 +16,28 @@ pub const VIEW_TOPICS_LISTED_MAX: usize = 1_000;
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedView {
-    /// Its name.
+    /// The view's name.
     #[n(0)]
     pub name: String,
-    /// Its text, in the language of `docs/views.md`.
+    /// The view's definition, in the language that `docs/views.md` describes.
     #[n(1)]
     pub specification: String,
-    /// The principal that defined it; empty for an anonymous session.
+    /// The principal that defined the view. It is empty for an anonymous session.
     #[cbor(n(2), default)]
     pub principal: String,
-    /// The roles of the session that defined it.
+    /// The roles of the session that defined the view.
     #[cbor(n(3), default, decode_with = "cbor::list::<_, _, 256>")]
     pub roles: Vec<String>,
-    /// The index of the command that defined it.
+    /// The index of the command that defined the view.
     #[n(4)]
     pub put: Index,
-    /// Its place in the order of precedence: the lower number comes first.
+    /// The view's rank in the order of precedence. A lower number takes precedence.
     #[n(5)]
     pub precedence: u64,
-    /// The number of reference topics that it maps to, including those whose paths other topics occupy.
+    /// The number of reference topics that the view maps to, including any whose path is occupied by another topic.
     #[n(6)]
     pub references: u64,
-    /// Whether it has been applied to all topics.
+    /// Whether the view has been applied to all topics.
     #[cbor(n(7), decode_with = "growing")]
     pub state: ViewState,
 }
@@ -115,10 +115,10 @@ pub struct ViewResult {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ViewTopic {
-    /// Its path.
+    /// The reference topic's path.
     #[n(0)]
     pub path: String,
-    /// Whether the reference topic exists; `false` if another topic occupies the path.
+    /// Whether the reference topic exists. It is `false` if another topic occupies the path.
     #[n(1)]
     pub is_there: bool,
 }
@@ -141,10 +141,10 @@ pub struct ViewTrial {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ViewPreview {
-    /// The number of source topics that it selects.
+    /// The number of source topics that the view selects.
     #[n(0)]
     pub sources: u64,
-    /// The number of reference topics that it would derive.
+    /// The number of reference topics that the view would derive.
     #[n(1)]
     pub references: u64,
     /// A sample of the reference topics, up to the requested limit.
@@ -159,18 +159,18 @@ pub struct ViewPreview {
     pub is_cut: bool,
 }
 
-/// A reference topic that a view would make.
+/// A reference topic that a view would create.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct PreviewedTopic {
-    /// Its path.
+    /// The reference topic's path.
     #[n(0)]
     pub path: String,
     /// The path of the source topic.
     #[n(1)]
     pub source: String,
-    /// Its value as JSON, or the beginning of a long one.
+    /// The reference topic's value as JSON. A long value is truncated.
     #[n(2)]
     pub value: String,
 }
