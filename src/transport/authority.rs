@@ -9,26 +9,26 @@ use rustls::pki_types::CertificateDer;
 use super::error::TlsError;
 use super::tls::{certificates, parse_certificates};
 
-/// The trusted certificate authorities. Clones share them, and so do the TLS settings of a node: after
-/// [`renew`](Self::renew) it judges every new handshake by the new ones, of peers and of clients.
+/// The trusted certificate authorities (CAs). Clones share the same CAs, and so do a node's TLS settings. After
+/// [`renew`](Self::renew), the node verifies every new handshake, from peers and from clients, against the new CAs.
 #[derive(Debug, Clone)]
 pub struct Authority {
     roots: Arc<RwLock<Arc<RootCertStore>>>,
 }
 
 impl Authority {
-    /// Reads one or more authority certificates from a PEM file.
+    /// Reads one or more CA certificates from a PEM file.
     ///
     /// # Errors
-    /// [`TlsError::Read`], [`TlsError::Pem`] or [`TlsError::Authority`].
+    /// Returns [`TlsError::Read`], [`TlsError::Pem`] or [`TlsError::Authority`] if the file cannot be used.
     pub fn load(path: &Path) -> Result<Self, TlsError> {
         Self::new(certificates(path)?)
     }
 
-    /// The same from a text in memory.
+    /// Parses one or more CA certificates from a PEM string.
     ///
     /// # Errors
-    /// [`TlsError::Pem`] or [`TlsError::Authority`].
+    /// Returns [`TlsError::Pem`] or [`TlsError::Authority`] if the certificates cannot be used.
     pub fn from_pem(pem: &str) -> Result<Self, TlsError> {
         Self::new(parse_certificates(pem.as_bytes(), Path::new("authority"))?)
     }
@@ -45,7 +45,7 @@ impl Authority {
         Arc::clone(&self.roots.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Trusts the authorities of `other` instead, from the next handshake on.
+    /// Replaces the trusted CAs with the CAs of `other`, starting with the next handshake.
     #[cfg(feature = "server")]
     pub fn renew(&self, other: &Self) {
         let roots = other.roots();

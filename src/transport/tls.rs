@@ -119,26 +119,27 @@ pub fn check_identity(
 #[cfg(feature = "server")]
 const NO_LEAF: rustls::Error = rustls::Error::NoCertificatesPresented;
 
-/// A certificate chain and its key. Clones share it, and so do TLS settings made from it: after
-/// [`renew`](Self::renew) every new handshake uses the new certificate.
+/// A certificate chain and its private key. Clones share the same certificate, and so do the TLS settings created from
+/// it. After [`renew`](Self::renew), every new handshake uses the new certificate.
 #[derive(Debug, Clone)]
 pub struct Identity {
     shown: Arc<RwLock<Arc<CertifiedKey>>>,
 }
 
 impl Identity {
-    /// Reads a chain (leaf first) and a private key from PEM files.
+    /// Reads a certificate chain (leaf first) and a private key from PEM files.
     ///
     /// # Errors
-    /// [`TlsError::Read`], [`TlsError::Pem`] or [`TlsError::Unmatched`], naming the file.
+    /// Returns [`TlsError::Read`], [`TlsError::Pem`] or [`TlsError::Unmatched`] if the files cannot be used. The error
+    /// identifies the file.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         Self::new((certificate, &read(certificate)?), (key, &read(key)?))
     }
 
-    /// The same from texts in memory.
+    /// Parses a certificate chain (leaf first) and a private key from PEM strings.
     ///
     /// # Errors
-    /// [`TlsError::Pem`] or [`TlsError::Unmatched`].
+    /// Returns [`TlsError::Pem`] or [`TlsError::Unmatched`] if the chain or the key cannot be used.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, TlsError> {
         let certificate = (Path::new("certificate"), certificate.as_bytes());
         Self::new(certificate, (Path::new("key"), key.as_bytes()))
@@ -155,7 +156,7 @@ impl Identity {
         Ok(Self { shown: Arc::new(RwLock::new(Arc::new(shown))) })
     }
 
-    /// Replaces the certificate by that of `other`, from the next handshake on.
+    /// Replaces the certificate with the certificate of `other`, starting with the next handshake.
     pub fn renew(&self, other: &Self) {
         let shown = other.shown();
         *self.shown.write().unwrap_or_else(PoisonError::into_inner) = shown;
@@ -170,21 +171,21 @@ impl Identity {
         self.shown().cert.first().cloned()
     }
 
-    /// The DNS names in the leaf certificate.
+    /// Returns the DNS names in the leaf certificate.
     #[cfg(feature = "server")]
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.leaf().map(|leaf| super::certificate::dns_names(&leaf)).unwrap_or_default()
     }
 
-    /// The hosts in the leaf certificate: names and IP addresses.
+    /// Returns the host names and IP addresses in the leaf certificate.
     #[cfg(feature = "server")]
     #[must_use]
     pub fn hosts(&self) -> Vec<String> {
         self.leaf().map(|leaf| super::certificate::hosts(&leaf)).unwrap_or_default()
     }
 
-    /// Whether browsers accept a certificate that is valid for so long.
+    /// Returns `true` if the certificate's validity period is short enough for browsers to accept it.
     #[cfg(feature = "server")]
     #[must_use]
     pub fn suits_browsers(&self) -> bool {
@@ -193,7 +194,7 @@ impl Identity {
         lifetime.is_none_or(|lifetime| lifetime <= longest)
     }
 
-    /// Whether a client that dials `host`, a DNS name or an IP address, accepts the certificate.
+    /// Returns `true` if the certificate is valid for `host`, which is a DNS name or an IP address.
     #[cfg(feature = "server")]
     #[must_use]
     pub fn covers(&self, host: &str) -> bool {
@@ -204,7 +205,7 @@ impl Identity {
             .is_ok_and(|leaf| verify_server_name(&leaf, &host).is_ok())
     }
 
-    /// When the first certificate of the chain expires, in milliseconds since the Unix epoch.
+    /// Returns the earliest expiry time of any certificate in the chain, in milliseconds since the Unix epoch.
     #[cfg(feature = "server")]
     #[must_use]
     pub fn ends_at_ms(&self) -> Option<u64> {
