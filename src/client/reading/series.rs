@@ -27,7 +27,8 @@ pub struct AppendedEvent {
 impl Client {
     /// Appends an event to a time series, and returns its sequence number and timestamp. An ordinary update of the
     /// topic also appends an event, but cannot specify the timestamp. `timestamp_ms` is in milliseconds since the Unix
-    /// epoch, and must not be earlier than the timestamp of the newest event. `None` uses the current time.
+    /// epoch, and must not be earlier than the timestamp of the newest event, unless that timestamp is far ahead of the
+    /// cluster's clock. `None` uses the current time.
     ///
     /// ```no_run
     /// # mod quorate { pub use quorate_client as client; }

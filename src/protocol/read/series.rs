@@ -47,7 +47,7 @@ pub struct TimeSeriesEvent {
     #[n(0)]
     pub sequence: u64,
     /// The event's timestamp, in milliseconds since the Unix epoch. It is never earlier than the timestamp of the
-    /// previous event.
+    /// previous event, unless that timestamp was far ahead of the cluster's clock.
     #[n(1)]
     pub timestamp_ms: u64,
     /// The principal that appended the event. It is empty for an anonymous session.
