@@ -1,7 +1,5 @@
 //! A session's events as messages for its client, and the retained messages of new subscriptions among them.
 
-mod in_flight;
-mod ledger;
 mod packets;
 pub(super) mod record;
 mod remainder;
@@ -19,7 +17,6 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use self::ledger::Ledger;
 use self::packets::{Addressed, Packets};
 use self::record::{Message, NEVER, Record, ValueRecord};
 use self::remainder::Redelivery;
@@ -28,6 +25,7 @@ pub(super) use self::retained::RETAINED_PER_TURN;
 use self::retained::{Beginning, Retained};
 use self::sender::Sender;
 use self::subscriptions::{Subscriptions, Wanted};
+use self::window::ledger::Ledger;
 use self::window::{Source, Ticket, Window};
 use super::codec::{Acknowledgement, FilterOptions, Qos, RetainHandling, id};
 use super::handshake::Accepted;

@@ -1,7 +1,10 @@
 //! The messages on their way to one client: its Receive Maximum, packet identifiers, and the steps of QoS 1 and 2. Pure.
 
-use super::in_flight::InFlight;
-use super::ledger::{Ledger, POSITIONAL_IDS, positional_id};
+mod in_flight;
+pub(super) mod ledger;
+
+use self::in_flight::InFlight;
+use self::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use crate::codec::{Acknowledgement, Qos, Reason, Step};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::limits::EXCHANGES_MAX;
