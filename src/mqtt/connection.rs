@@ -12,7 +12,7 @@ use super::codec::{ClientPacket, Reason, ServerPacket};
 use super::conversation::{Cause, Conversation, Exit};
 use super::handshake::{Accepted, PACKET_BYTES_MAX};
 use super::incoming::publish_rate;
-use super::outgoing::{Events, Pause};
+use super::outgoing::{Chunks, Pause};
 use super::reasons::{self, Refusal};
 use super::server_reference::last_packet;
 use super::socket::{Progress, Socket};
@@ -60,7 +60,7 @@ pub(super) struct Connection {
     conversation: Conversation,
     responses: Vec<Response>,
     /// None before the first subscription.
-    events: Option<BoxStream<'static, Events>>,
+    events: Option<BoxStream<'static, Chunks>>,
     pause: Pause,
     /// The socket has no whole packet.
     lacks_input: bool,
@@ -443,18 +443,18 @@ fn detailed(reply: Reply) -> Result<(), Refusal> {
 }
 
 /// The events of a source as a stream, whose wait is cancel-safe.
-fn records_of(source: Box<EventSource>) -> BoxStream<'static, Events> {
+fn records_of(source: Box<EventSource>) -> BoxStream<'static, Chunks> {
     let next = |mut source: Box<EventSource>| async move {
         loop {
             if let Delivery::Events(records) = source.next().await {
-                return Some((Events { records, interest: source.interest() }, source));
+                return Some((Chunks { records, interest: source.interest() }, source));
             }
         }
     };
     futures::stream::unfold(source, next).boxed()
 }
 
-async fn next_records(events: &mut Option<BoxStream<'static, Events>>) -> Events {
+async fn next_records(events: &mut Option<BoxStream<'static, Chunks>>) -> Chunks {
     match events {
         Some(events) => events.next().await.expect("the stream does not end"),
         None => std::future::pending().await,

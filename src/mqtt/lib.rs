@@ -3,8 +3,8 @@
 //! | from the client | file | to the client | file |
 //! |---|---|---|---|
 //! | CONNECT | `handshake.rs` | events as records | `outgoing/record.rs` |
-//! | packets and their answers | `conversation/` | records as messages | `outgoing/mod.rs` |
-//! | messages as commands | `incoming/`, `commands.rs` | packet identifiers, receipts | `outgoing/window.rs`, `outgoing/ledger.rs` |
+//! | packets and their answers | `conversation/` | records as messages | `outgoing/events.rs` |
+//! | messages as commands | `incoming/`, `commands.rs` | packet identifiers, receipts | `outgoing/window/` |
 //!
 //! | task | how many | ends with |
 //! |---|---|---|

@@ -142,7 +142,7 @@ impl Conversation {
         let FilterAnswers { reasons, joins, .. } = &mut self.filters;
         match (purpose, result) {
             (FilterPurpose::Subscribe(filter, options, join), Ok(())) => {
-                self.outgoing.subscribe((Some(request), index), &filter, options);
+                self.outgoing.subscribe(Some(request), index, &filter, options);
                 joins.extend(join.map(|join| (join, FilterPurpose::Join(filter, reasons.len()))));
                 reasons.push(Reason(options.qos as u8));
             }

@@ -3,14 +3,16 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use tokio::time::Instant;
 
+use super::batch::{Batch, Recipient};
 use super::record::{RECORDS, Record};
-use super::sender::Sender;
-use super::subscriptions::{Wanted, restored};
+use super::subscriptions::{Subscriptions, Wanted, restored};
 use super::window::{Source, Window};
 use crate::codec::{FilterOptions, Qos};
 use crate::names;
@@ -26,10 +28,85 @@ use quorate_replication::replica::{JournalReader, Read};
 
 /// Blocks of the journal that are searched before other tasks take their turn.
 const BLOCKS_PER_READ: usize = 64;
+/// The time between two searches of a member of a group for the remainders of others.
+const REMAINDER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The remainders of the client's groups as a source of messages. They are delivered one at a time.
+#[derive(Debug, Default)]
+pub(super) struct Remainders {
+    current: Option<Box<Redelivery>>,
+    /// The time of the next search for a remainder.
+    search_at: Option<Instant>,
+}
+
+impl Remainders {
+    /// The client has become a member of a group, with QoS 1 or 2.
+    pub(super) fn joined(&mut self, now: Instant) {
+        self.search_at = Some(now + REMAINDER_INTERVAL);
+    }
+
+    /// The time of the next search.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.search_at
+    }
+
+    /// Begins the next remainder, if the client is the member to deliver one.
+    pub(super) fn find(
+        &mut self,
+        recipient: &Recipient,
+        subscriptions: &Subscriptions,
+        window: &Window,
+    ) {
+        let view = recipient.context.replication.view();
+        self.search_at =
+            subscriptions.has_shared().then(|| recipient.context.clock.now() + REMAINDER_INTERVAL);
+        // Messages in flight of a remainder that the client has given up would count for the next.
+        if self.current.is_none()
+            && window.remainder_bound().is_none()
+            && let Some((remainder, is_last_member)) =
+                view.sessions().remainder_for(recipient.session)
+        {
+            let found = Redelivery::new(recipient, remainder, is_last_member, view.applied());
+            self.current = Some(Box::new(found));
+        }
+    }
+
+    /// Waits for more messages of the current remainder. Cancel-safe.
+    pub(super) async fn read(&mut self) {
+        match &mut self.current {
+            Some(redelivery) => redelivery.read().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Searches if that is due, and appends the messages that have been read.
+    pub(super) fn write(&mut self, batch: &mut Batch<'_>) {
+        if self.search_at.is_some_and(|at| at <= batch.now) {
+            self.find(batch.recipient, batch.subscriptions, &batch.sender.window);
+        }
+        let Some(redelivery) = &mut self.current else { return };
+        match batch.subscriptions.options(&redelivery.remainder.name) {
+            Some(own) if own.qos != Qos::AtMostOnce => redelivery.write(own, batch),
+            _ => self.current = None,
+        }
+    }
+
+    /// Ends the current remainder if the client has done its part, or leaves after some of it.
+    pub(super) fn take_settlement(
+        &mut self,
+        window: &Window,
+        leaves: bool,
+    ) -> Option<SettleRemainder> {
+        let settlement = self.current.as_ref()?.settlement(window, leaves)?;
+        // A search would find the same remainder until the command is answered.
+        *self = Self::default();
+        Some(settlement)
+    }
+}
 
 /// The delivery of one remainder.
-pub(super) struct Redelivery {
-    pub(super) remainder: Remainder,
+struct Redelivery {
+    remainder: Remainder,
     /// `None` after the last.
     pages: Option<BoxStream<'static, Bytes>>,
     records: Bytes,
@@ -55,16 +132,18 @@ struct Search {
 
 impl Redelivery {
     /// For a remainder of the state after the entry `until`.
-    pub(super) fn new(
-        context: &Arc<GatewayContext>,
-        session: SessionId,
-        (remainder, is_last_member): (&Remainder, bool),
-        until: u64,
-    ) -> Self {
+    fn new(recipient: &Recipient, remainder: &Remainder, is_last_member: bool, until: u64) -> Self {
         let Remainder { since, after, .. } = *remainder;
-        let (context, journal) = (Arc::clone(context), context.replication.journal_reader());
-        let search =
-            Search { context, session, since, after, until, journal, past: None, is_last_member };
+        let search = Search {
+            context: Arc::clone(&recipient.context),
+            session: recipient.session,
+            since,
+            after,
+            until,
+            journal: recipient.context.replication.journal_reader(),
+            past: None,
+            is_last_member,
+        };
         let next = |mut search: Search| async move { Some((search.page().await?, search)) };
         let pages = Some(futures::stream::unfold(search, next).boxed());
         Self {
@@ -76,8 +155,8 @@ impl Redelivery {
         }
     }
 
-    /// What the log is sent when this member has done its part, or leaves after some of it.
-    pub(super) fn settlement(&self, window: &Window, leaves: bool) -> Option<SettleRemainder> {
+    /// The command for the log when this member has done its part, or leaves after some of it.
+    fn settlement(&self, window: &Window, leaves: bool) -> Option<SettleRemainder> {
         let Remainder { name, since, after, .. } = &self.remainder;
         let until = match self.pages.is_none() && window.remainder_bound().is_none() {
             true => self.is_passed.then_some(self.sent),
@@ -90,7 +169,7 @@ impl Redelivery {
     }
 
     /// Reads the next records once the former ones have been sent. Cancel-safe.
-    pub(super) async fn read(&mut self) {
+    async fn read(&mut self) {
         let Some(pages) = self.pages.as_mut().filter(|_| self.records.is_empty()) else {
             return std::future::pending().await;
         };
@@ -101,15 +180,10 @@ impl Redelivery {
     }
 
     /// Appends messages for the client's own subscription, as the window allows.
-    pub(super) fn write(
-        &mut self,
-        own: FilterOptions,
-        sender: &mut Sender,
-        output: &mut BytesMut,
-        now_ms: u64,
-    ) {
-        let (mut rest, former) = (&self.records[..], restored(self.remainder.of_front));
-        while sender.takes_more(output)
+    fn write(&mut self, own: FilterOptions, batch: &mut Batch<'_>) {
+        let former = restored(self.remainder.of_front);
+        let mut rest = &self.records[..];
+        while batch.takes_more()
             && let Some(record) = Record::take(&mut rest)
         {
             let (position, value) = match record {
@@ -127,7 +201,7 @@ impl Redelivery {
                     .is_some_and(|it| names::matches(it, &name))
             {
                 let wanted = Wanted::by(FilterOptions { qos: Qos::AtLeastOnce, ..own });
-                sender.send(output, wanted.address(&name, &value), source, now_ms);
+                batch.send(wanted.address(&name, &value), source);
             }
         }
         self.records.advance(self.records.len() - rest.len());

@@ -5,7 +5,6 @@ use bytes::BytesMut;
 use super::packets::{Addressed, Packets};
 use super::record::Message;
 use super::window::{Source, Ticket, Window, Withheld};
-use crate::codec::Qos;
 use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 
 /// Makes packets of messages, as the window allows.
@@ -19,7 +18,7 @@ pub(super) struct Sender {
 
 impl Sender {
     pub(super) fn takes_more(&self, output: &BytesMut) -> bool {
-        let is_held = self.window.ledger.as_ref().is_some_and(|it| it.holds_back(BATCH_BYTES_SOFT));
+        let is_held = self.window.holds_back(BATCH_BYTES_SOFT);
         !self.window.is_full() && output.len() < BATCH_BYTES_SOFT && !is_held
     }
 
@@ -56,8 +55,7 @@ impl Sender {
         ticket: Ticket,
         now_ms: u64,
     ) -> bool {
-        let is_new_exchange = ticket.qos == Qos::ExactlyOnce && !ticket.is_repeated;
-        let held = self.window.ledger.as_mut().and_then(|ledger| ledger.buffer(is_new_exchange));
+        let held = self.window.held_buffer(ticket);
         let fits = self.packets.put(held.unwrap_or(output), addressed, ticket, now_ms);
         self.sent += u64::from(fits);
         fits

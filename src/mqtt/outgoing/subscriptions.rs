@@ -210,7 +210,8 @@ impl Subscriptions {
     pub(super) fn wanted(
         &self,
         name: &str,
-        (index, made_before): (Index, Index),
+        index: Index,
+        made_before: Index,
         is_own: bool,
         may_be_repeated: bool,
     ) -> Option<Wanted> {

@@ -15,7 +15,7 @@ use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Identifiers up to this one are functions of positions; the others are counted.
-pub(crate) const POSITIONAL_IDS: u16 = 60_000;
+pub(super) const POSITIONAL_IDS: u16 = 60_000;
 /// Messages with QoS 2 that are unfinished, or finished after an unacknowledged message.
 const EXCHANGES_OPEN_MAX: usize = 64;
 /// Acknowledgements after which receipts are recorded at once, and the pause between records of fewer. As many messages with
@@ -38,14 +38,14 @@ struct Held {
 }
 
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub(super) struct Ledger {
     /// All events up to here have been sent, or were not wanted.
-    pub(crate) handled: Position,
+    pub(super) handled: Position,
     /// Earlier events were published before this connection began.
-    pub(crate) resumed_at: Position,
+    pub(super) resumed_at: Position,
     /// Messages up to here may have been sent on an earlier connection.
-    pub(crate) repeats_until: Position,
-    pub(crate) exchanges: Vec<Exchange>,
+    pub(super) repeats_until: Position,
+    pub(super) exchanges: Vec<Exchange>,
     /// `handled` at the last record, and the acknowledgements since.
     recorded: (Position, usize),
     held: Held,
@@ -56,7 +56,7 @@ pub(crate) struct Ledger {
 }
 
 /// The packet identifier of a copy of the event at a position. Neighbours in an entry have different ones.
-pub(crate) fn positional_id(Position { index, ordinal }: Position, copy: u16) -> u16 {
+pub(super) fn positional_id(Position { index, ordinal }: Position, copy: u16) -> u16 {
     let number = index.entry() * 257
         + u64::from(index.offset())
         + u64::from(ordinal) * 7_919
@@ -66,7 +66,7 @@ pub(crate) fn positional_id(Position { index, ordinal }: Position, copy: u16) ->
 
 impl Ledger {
     /// For the connection with this epoch. Its events begin after `handled`.
-    pub(crate) fn new(
+    pub(super) fn new(
         receipts: &Receipts,
         epoch: u32,
         handled: Position,
@@ -92,49 +92,49 @@ impl Ledger {
         new
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.exchanges.len() < EXCHANGES_OPEN_MAX
     }
 
     /// The unfinished exchange with this identifier.
-    pub(crate) fn open_exchange(&mut self, number: u16) -> Option<&mut Exchange> {
+    pub(super) fn open_exchange(&mut self, number: u16) -> Option<&mut Exchange> {
         self.exchanges.iter_mut().find(|it| it.number == number && it.stage != Stage::Completed)
     }
 
     /// Forgets the finished exchanges that will not be met again: those of retained messages, and of events up to `position`.
-    pub(crate) fn forget_until(&mut self, position: Position) {
+    pub(super) fn forget_until(&mut self, position: Position) {
         let is_passed = |it: &Exchange| it.position <= position || it.position.ordinal == u32::MAX;
         self.exchanges.retain(|it| it.stage != Stage::Completed || !is_passed(it));
     }
 
     /// Sends PUBREL once the log has the next record.
-    pub(crate) fn release(&mut self, number: u16) {
+    pub(super) fn release(&mut self, number: u16) {
         put_release(&mut self.held.releases, number);
     }
 
     /// A message has been acknowledged, or will not be sent.
-    pub(crate) fn settled(&mut self) {
+    pub(super) fn settled(&mut self) {
         self.recorded.1 += 1;
     }
 
     /// A message with QoS 2 is complete. Some clients disconnect at a repeated PUBREL, so this is recorded at once.
-    pub(crate) fn completed(&mut self) {
+    pub(super) fn completed(&mut self) {
         self.recorded.1 += SETTLED_MAX;
     }
 
     /// Where the next message is appended, if not to the output.
-    pub(crate) fn buffer(&mut self, is_new_exchange: bool) -> Option<&mut BytesMut> {
+    pub(super) fn buffer(&mut self, is_new_exchange: bool) -> Option<&mut BytesMut> {
         (is_new_exchange || !self.held.messages.is_empty()).then_some(&mut self.held.messages)
     }
 
     /// Whether further messages have to wait for those that are held.
-    pub(crate) fn holds_back(&self, bytes_max: usize) -> bool {
+    pub(super) fn holds_back(&self, bytes_max: usize) -> bool {
         self.held.messages.len() >= bytes_max
             || self.recording.as_ref().is_some_and(|held| !held.messages.is_empty())
     }
 
     /// How long after the last record the next one is due; `None` if there is nothing to record.
-    pub(crate) fn pause(&self, has_queue: bool) -> Option<Duration> {
+    pub(super) fn pause(&self, has_queue: bool) -> Option<Duration> {
         let (position, settled) = self.recorded;
         let is_awaited = !self.held.messages.is_empty() || !self.held.releases.is_empty();
         let grown = self.handled.index.entry().saturating_sub(position.index.entry());
@@ -152,7 +152,7 @@ impl Ledger {
     }
 
     /// The receipts that are recorded now; all messages up to `position` are acknowledged.
-    pub(crate) fn take_receipts(&mut self, position: Position, retained: Index) -> Receipts {
+    pub(super) fn take_receipts(&mut self, position: Position, retained: Index) -> Receipts {
         let position =
             if is_planted(PlantedFault::RecordsUnacknowledged) { self.handled } else { position };
         self.forget_until(position);
@@ -165,14 +165,14 @@ impl Ledger {
     }
 
     /// The log has them.
-    pub(crate) fn recorded(&mut self) {
+    pub(super) fn recorded(&mut self) {
         let Held { messages, releases } = self.recording.take().unwrap_or_default();
         self.ready.unsplit(releases);
         self.ready.unsplit(messages);
     }
 
     /// Appends the packets that have waited for a record.
-    pub(crate) fn put_ready(&mut self, output: &mut BytesMut) {
+    pub(super) fn put_ready(&mut self, output: &mut BytesMut) {
         if !self.ready.is_empty() {
             output.unsplit(std::mem::take(&mut self.ready));
         }

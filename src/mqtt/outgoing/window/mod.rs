@@ -1,13 +1,18 @@
 //! The messages on their way to one client: its Receive Maximum, packet identifiers, and the steps of QoS 1 and 2. Pure.
 
 mod in_flight;
-pub(super) mod ledger;
+mod ledger;
+
+use std::time::Duration;
+
+use bytes::BytesMut;
 
 use self::in_flight::InFlight;
 use self::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use crate::codec::{Acknowledgement, Qos, Reason, Step};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::limits::EXCHANGES_MAX;
+use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 
 /// Messages with QoS 1 or 2 that a client has not acknowledged, whatever it allows.
@@ -70,20 +75,32 @@ enum Bound {
 }
 
 #[derive(Debug)]
-pub(crate) struct Window {
+pub(super) struct Window {
     in_flight_max: usize,
     /// The step that is expected of the client for each packet identifier.
     in_flight: InFlight<(Step, Bound)>,
     last_id: u16,
     /// `None` if the session ends with its connection, and shares no subscription.
-    pub(super) ledger: Option<Box<Ledger>>,
+    ledger: Option<Box<Ledger>>,
     /// Messages with QoS 2 that were sent on an earlier connection, and not on this one so far.
     unmet: usize,
 }
 
 impl Window {
-    /// For a client with this Receive Maximum.
-    pub(super) fn new(receive_maximum: Option<u32>, ledger: Option<Ledger>) -> Self {
+    /// The window of the connection with this epoch. `lasting` is the state of a session that may outlast it.
+    pub(super) fn of_connection(
+        receive_maximum: Option<u32>,
+        lasting: Option<&Messaging>,
+        epoch: u32,
+        resumed_at: Position,
+    ) -> Self {
+        let ledger = lasting.map(|it| {
+            Ledger::new(it.receipts(), epoch, it.queued_after().unwrap_or(resumed_at), resumed_at)
+        });
+        Self::new(receive_maximum, ledger)
+    }
+
+    fn new(receive_maximum: Option<u32>, ledger: Option<Ledger>) -> Self {
         let allowed = receive_maximum.map_or(usize::MAX, |most| most as usize);
         let at =
             |stage| ledger.iter().flat_map(|it| &it.exchanges).filter(move |it| it.stage == stage);
@@ -244,7 +261,7 @@ impl Window {
     }
 
     /// Takes the client's PUBACK, PUBREC or PUBCOMP; gives the PUBREL that follows at once.
-    pub(crate) fn acknowledged(&mut self, answer: Acknowledgement) -> Option<Acknowledgement> {
+    pub(super) fn acknowledged(&mut self, answer: Acknowledgement) -> Option<Acknowledgement> {
         let Acknowledgement { step, packet_id, reason } = answer;
         let is_receipt = step == Step::Received && !reason.is_failure();
         let recorded = self.ledger.as_mut().and_then(|it| Some(it.open_exchange(packet_id)?.stage));
@@ -262,7 +279,7 @@ impl Window {
         if !is_receipt {
             if expected == Some(step) {
                 self.in_flight.remove(packet_id);
-                self.ledger.iter_mut().for_each(|ledger| ledger.settled());
+                self.settled();
             }
             return None;
         }
@@ -274,6 +291,61 @@ impl Window {
             _ => Reason::PACKET_ID_NOT_FOUND,
         };
         Some(Acknowledgement { step: Step::Released, packet_id, reason })
+    }
+
+    /// Keeps receipts from now on, even if the session ends with its connection.
+    pub(super) fn keep_receipts(&mut self) {
+        let new = || Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
+        self.ledger.get_or_insert_with(|| Box::new(new()));
+    }
+
+    pub(super) fn keeps_receipts(&self) -> bool {
+        self.ledger.is_some()
+    }
+
+    /// The position up to which all events have been sent or dropped; the start of the log without receipts.
+    pub(super) fn handled_until(&self) -> Position {
+        self.ledger.as_ref().map_or(Position::START, |it| it.handled)
+    }
+
+    /// Whether an earlier connection may have sent the event at this position.
+    pub(super) fn may_repeat(&self, position: Position) -> bool {
+        self.ledger.as_ref().is_some_and(|it| position <= it.repeats_until)
+    }
+
+    /// Whether the next connection may have to repeat a message of this or an earlier one.
+    pub(super) fn has_unfinished(&self) -> bool {
+        self.ledger.as_ref().is_some_and(|it| self.in_flight() > 0 || it.handled < it.repeats_until)
+    }
+
+    /// Whether further messages have to wait for a record of receipts.
+    pub(super) fn holds_back(&self, bytes_max: usize) -> bool {
+        self.ledger.as_ref().is_some_and(|it| it.holds_back(bytes_max))
+    }
+
+    /// The buffer for the packet of a ticket, if that packet has to wait for a record of receipts.
+    pub(super) fn held_buffer(&mut self, ticket: Ticket) -> Option<&mut BytesMut> {
+        self.ledger.as_mut()?.buffer(ticket.qos == Qos::ExactlyOnce && !ticket.is_repeated)
+    }
+
+    /// Appends the packets that have waited for a record of receipts.
+    pub(super) fn put_ready(&mut self, output: &mut BytesMut) {
+        self.ledger.iter_mut().for_each(|ledger| ledger.put_ready(output));
+    }
+
+    /// Counts a change that the next receipts have to record.
+    pub(super) fn settled(&mut self) {
+        self.ledger.iter_mut().for_each(|ledger| ledger.settled());
+    }
+
+    /// The time from the last record of receipts to the next; `None` if there is nothing to record.
+    pub(super) fn record_pause(&self, has_queue: bool) -> Option<Duration> {
+        self.ledger.as_ref()?.pause(has_queue)
+    }
+
+    /// The log has the receipts that were taken.
+    pub(super) fn recorded(&mut self) {
+        self.ledger.iter_mut().for_each(|ledger| ledger.recorded());
     }
 
     /// The receipts that are recorded now. `retained`: subscriptions up to here have no retained messages to send.
@@ -296,105 +368,4 @@ fn acknowledged_until(in_flight: &InFlight<(Step, Bound)>, ledger: &Ledger) -> P
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(entry: u64) -> Position {
-        Position { index: Index::new(entry, 0), ordinal: 0 }
-    }
-
-    fn send(window: &mut Window, qos: Qos, entry: u64) -> Result<Ticket, Withheld> {
-        let source = Source::Event(at(entry), 0);
-        let ticket = window.ticket(qos, source, false);
-        ticket.iter().for_each(|ticket| window.sent(*ticket, source));
-        if ticket != Err(Withheld::Waits) {
-            window.handled(at(entry));
-        }
-        ticket
-    }
-
-    fn answer(window: &mut Window, step: Step, ticket: Ticket) -> Option<Step> {
-        let answer = Acknowledgement { step, packet_id: ticket.packet_id, reason: Reason::SUCCESS };
-        window.acknowledged(answer).map(|release| release.step)
-    }
-
-    /// The window of a connection that has begun at the entry 100.
-    fn resumed(receipts: &Receipts) -> Window {
-        Window::new(None, Some(Ledger::new(receipts, 2, receipts.position, at(100))))
-    }
-
-    #[test]
-    fn a_packet_identifier_in_flight_names_one_message() {
-        for mut window in [Window::new(None, None), resumed(&Receipts::default())] {
-            let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
-            for entry in 2..70_000 {
-                let Ok(ticket) = send(&mut window, Qos::AtLeastOnce, entry) else {
-                    assert_eq!(entry, 1 + u64::from(POSITIONAL_IDS));
-                    continue;
-                };
-                assert_ne!(ticket.packet_id, first.packet_id);
-                answer(&mut window, Step::Acknowledged, ticket);
-            }
-            for entry in 1..IN_FLIGHT_MAX as u64 {
-                assert!(
-                    !window.is_full()
-                        && send(&mut window, Qos::AtLeastOnce, 70_000 + entry).is_ok()
-                );
-            }
-            assert!(window.is_full());
-        }
-    }
-
-    #[test]
-    fn qos_2_keeps_its_place_until_it_is_complete_or_refused() {
-        let mut window = Window::new(Some(1), None);
-        let ticket = send(&mut window, Qos::ExactlyOnce, 1).unwrap();
-        assert_eq!(answer(&mut window, Step::Acknowledged, ticket), None);
-        assert_eq!(answer(&mut window, Step::Received, ticket), Some(Step::Released));
-        assert!(window.is_full());
-        assert_eq!((answer(&mut window, Step::Completed, ticket), window.is_full()), (None, false));
-        let packet_id = send(&mut window, Qos::ExactlyOnce, 2).unwrap().packet_id;
-        let refusal =
-            Acknowledgement { step: Step::Received, packet_id, reason: Reason::UNSPECIFIED };
-        assert_eq!((window.acknowledged(refusal), window.is_full()), (None, false));
-    }
-
-    #[test]
-    fn another_connection_sends_again_what_was_not_acknowledged_and_releases_what_is_gone() {
-        let mut first = resumed(&Receipts::default());
-        let [done, open, complete, gone, sent] = [(1, 1), (1, 2), (2, 3), (2, 4), (2, 5)]
-            .map(|(qos, entry)| send(&mut first, Qos::of(qos).unwrap(), entry).unwrap());
-        answer(&mut first, Step::Acknowledged, done);
-        // PUBREL waits for the record.
-        assert_eq!(answer(&mut first, Step::Received, complete), None);
-        answer(&mut first, Step::Completed, complete);
-        let receipts = first.take_receipts(Index(0)).unwrap();
-        assert_eq!(receipts.position, at(1));
-
-        let mut second = resumed(&receipts);
-        assert_eq!(send(&mut second, Qos::AtLeastOnce, 2), Ok(open));
-        assert_eq!(send(&mut second, Qos::ExactlyOnce, 3), Err(Withheld::Dropped));
-        assert_eq!(
-            send(&mut second, Qos::ExactlyOnce, 5),
-            Ok(Ticket { is_repeated: true, ..sent })
-        );
-        assert_eq!(send(&mut second, Qos::AtMostOnce, 6), Err(Withheld::Dropped));
-        let exchanges = second.take_receipts(Index(0)).unwrap().exchanges;
-        let released = exchanges.iter().filter(|it| it.stage == Stage::Received);
-        assert_eq!(released.map(|it| it.number).collect::<Vec<_>>(), [gone.packet_id]);
-    }
-
-    #[test]
-    fn recorded_exchanges_are_bounded_also_behind_an_unacknowledged_message() {
-        let mut window = resumed(&Receipts::default());
-        let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
-        let mut entry = 2;
-        while let Ok(ticket) = send(&mut window, Qos::ExactlyOnce, entry) {
-            answer(&mut window, Step::Received, ticket);
-            answer(&mut window, Step::Completed, ticket);
-            entry += 1;
-        }
-        answer(&mut window, Step::Acknowledged, first);
-        assert_eq!((entry - 2, send(&mut window, Qos::ExactlyOnce, entry).is_ok()), (64, true));
-    }
-}
+mod tests;

@@ -1,0 +1,111 @@
+use super::*;
+
+fn at(entry: u64) -> Position {
+    Position { index: Index::new(entry, 0), ordinal: 0 }
+}
+
+fn send(window: &mut Window, qos: Qos, entry: u64) -> Result<Ticket, Withheld> {
+    let source = Source::Event(at(entry), 0);
+    let ticket = window.ticket(qos, source, false);
+    ticket.iter().for_each(|ticket| window.sent(*ticket, source));
+    if ticket != Err(Withheld::Waits) {
+        window.handled(at(entry));
+    }
+    ticket
+}
+
+fn answer(window: &mut Window, step: Step, ticket: Ticket) -> Option<Step> {
+    let answer = Acknowledgement { step, packet_id: ticket.packet_id, reason: Reason::SUCCESS };
+    window.acknowledged(answer).map(|release| release.step)
+}
+
+/// The window of a connection that has begun at the entry 100.
+fn resumed(receipts: &Receipts) -> Window {
+    Window::new(None, Some(Ledger::new(receipts, 2, receipts.position, at(100))))
+}
+
+#[test]
+fn a_packet_identifier_in_flight_names_one_message() {
+    for mut window in [Window::new(None, None), resumed(&Receipts::default())] {
+        let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+        for entry in 2..70_000 {
+            let Ok(ticket) = send(&mut window, Qos::AtLeastOnce, entry) else {
+                assert_eq!(entry, 1 + u64::from(POSITIONAL_IDS));
+                continue;
+            };
+            assert_ne!(ticket.packet_id, first.packet_id);
+            answer(&mut window, Step::Acknowledged, ticket);
+        }
+        for entry in 1..IN_FLIGHT_MAX as u64 {
+            assert!(
+                !window.is_full() && send(&mut window, Qos::AtLeastOnce, 70_000 + entry).is_ok()
+            );
+        }
+        assert!(window.is_full());
+    }
+}
+
+#[test]
+fn qos_2_keeps_its_place_until_it_is_complete_or_refused() {
+    let mut window = Window::new(Some(1), None);
+    let ticket = send(&mut window, Qos::ExactlyOnce, 1).unwrap();
+    assert_eq!(answer(&mut window, Step::Acknowledged, ticket), None);
+    assert_eq!(answer(&mut window, Step::Received, ticket), Some(Step::Released));
+    assert!(window.is_full());
+    assert_eq!((answer(&mut window, Step::Completed, ticket), window.is_full()), (None, false));
+    let packet_id = send(&mut window, Qos::ExactlyOnce, 2).unwrap().packet_id;
+    let refusal = Acknowledgement { step: Step::Received, packet_id, reason: Reason::UNSPECIFIED };
+    assert_eq!((window.acknowledged(refusal), window.is_full()), (None, false));
+}
+
+#[test]
+fn another_connection_sends_again_what_was_not_acknowledged_and_releases_what_is_gone() {
+    let mut first = resumed(&Receipts::default());
+    let [done, open, complete, gone, sent] = [(1, 1), (1, 2), (2, 3), (2, 4), (2, 5)]
+        .map(|(qos, entry)| send(&mut first, Qos::of(qos).unwrap(), entry).unwrap());
+    answer(&mut first, Step::Acknowledged, done);
+    // PUBREL waits for the record.
+    assert_eq!(answer(&mut first, Step::Received, complete), None);
+    answer(&mut first, Step::Completed, complete);
+    let receipts = first.take_receipts(Index(0)).unwrap();
+    assert_eq!(receipts.position, at(1));
+
+    let mut second = resumed(&receipts);
+    assert_eq!(send(&mut second, Qos::AtLeastOnce, 2), Ok(open));
+    assert_eq!(send(&mut second, Qos::ExactlyOnce, 3), Err(Withheld::Dropped));
+    assert_eq!(send(&mut second, Qos::ExactlyOnce, 5), Ok(Ticket { is_repeated: true, ..sent }));
+    assert_eq!(send(&mut second, Qos::AtMostOnce, 6), Err(Withheld::Dropped));
+    let exchanges = second.take_receipts(Index(0)).unwrap().exchanges;
+    let released = exchanges.iter().filter(|it| it.stage == Stage::Received);
+    assert_eq!(released.map(|it| it.number).collect::<Vec<_>>(), [gone.packet_id]);
+}
+
+#[test]
+fn recorded_exchanges_are_bounded_also_behind_an_unacknowledged_message() {
+    let mut window = resumed(&Receipts::default());
+    let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+    let mut entry = 2;
+    while let Ok(ticket) = send(&mut window, Qos::ExactlyOnce, entry) {
+        answer(&mut window, Step::Received, ticket);
+        answer(&mut window, Step::Completed, ticket);
+        entry += 1;
+    }
+    answer(&mut window, Step::Acknowledged, first);
+    assert_eq!((entry - 2, send(&mut window, Qos::ExactlyOnce, entry).is_ok()), (64, true));
+}
+
+#[test]
+fn only_a_window_with_receipts_repeats_messages_and_has_unfinished_ones() {
+    let mut window = Window::new(None, None);
+    send(&mut window, Qos::AtLeastOnce, 1).unwrap();
+    assert!(!window.keeps_receipts() && !window.has_unfinished() && !window.may_repeat(at(1)));
+    assert_eq!((window.handled_until(), window.record_pause(true)), (Position::START, None));
+
+    let mut window = resumed(&Receipts::default());
+    assert!(window.may_repeat(at(100)) && !window.may_repeat(at(101)) && window.has_unfinished());
+    window.handled(at(100));
+    assert!(!window.has_unfinished());
+    send(&mut window, Qos::AtLeastOnce, 101).unwrap();
+    window.keep_receipts();
+    assert!(window.has_unfinished() && window.handled_until() == at(101));
+}
