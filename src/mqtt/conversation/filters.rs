@@ -123,7 +123,8 @@ impl Conversation {
     pub(super) fn conclude_filter(
         &mut self,
         purpose: FilterPurpose,
-        (request, index): (u64, Index),
+        request: u64,
+        index: Index,
         result: Result<(), Refusal>,
         output: &mut BytesMut,
     ) {

@@ -217,13 +217,14 @@ impl Conversation {
     /// [`Exit`]: the client is refused.
     pub(super) fn take_answer(
         &mut self,
-        (request, index): (u64, Index),
+        request: u64,
+        index: Index,
         result: Result<(), Refusal>,
         output: &mut BytesMut,
     ) -> Result<(), Exit> {
         let before = self.answer_decided(output);
         let Some(purpose) = self.commands.answered(request) else { return before };
-        let concluded = self.conclude(purpose, (request, index), result, output);
+        let concluded = self.conclude(purpose, request, index, result, output);
         before.and(concluded)
     }
 
@@ -234,7 +235,7 @@ impl Conversation {
     pub(super) fn answer_decided(&mut self, output: &mut BytesMut) -> Result<(), Exit> {
         let mut first = Ok(());
         while let Some((purpose, result)) = self.commands.decided() {
-            let concluded = self.conclude(purpose, (0, Index::default()), result, output);
+            let concluded = self.conclude(purpose, 0, Index::default(), result, output);
             first = first.and(concluded);
         }
         first
@@ -243,7 +244,8 @@ impl Conversation {
     fn conclude(
         &mut self,
         purpose: Purpose,
-        (request, index): (u64, Index),
+        request: u64,
+        index: Index,
         result: Result<(), Refusal>,
         output: &mut BytesMut,
     ) -> Result<(), Exit> {
@@ -270,7 +272,7 @@ impl Conversation {
                 self.format.put(output, &ServerPacket::Acknowledgement(answer), "");
             }
             (Purpose::Filter(purpose), result) => {
-                self.conclude_filter(*purpose, (request, index), result, output)
+                self.conclude_filter(*purpose, request, index, result, output)
             }
             (Purpose::Left(filter), _) => _ = self.outgoing.subscriptions.remove(&filter, request),
             (Purpose::Receipts, Ok(())) => self.outgoing.recorded(),

@@ -1,0 +1,85 @@
+//! The end of a connection: its cause, and the last commands and packets.
+
+use std::net::IpAddr;
+
+use super::Connection;
+use super::phase::Phase;
+use super::timers::Deadline;
+use crate::codec::{Reason, ServerPacket};
+use crate::conversation::{Cause, Exit};
+use crate::reasons;
+use crate::server_reference::last_packet;
+use quorate_gateway::session::service::End;
+use quorate_runtime::telemetry::metrics;
+
+impl Connection {
+    /// Stops serving the client, and sends the last commands. The first cause counts.
+    pub(super) fn leave(&mut self, exit: Exit) {
+        if self.phase.is_serving() {
+            self.conversation.take_leave(&exit);
+            self.phase = Phase::Leaving(exit);
+        }
+    }
+
+    /// Acts on a deadline that has passed. The exit, if any, does not wait for the answers to commands.
+    pub(super) fn check_deadlines(&mut self) -> Option<Exit> {
+        let now = self.context.clock.now();
+        match self.timers.passed(self.conditions(now), now)? {
+            Deadline::Stalled(code) => {
+                self.phase.take_exit().or_else(|| Some(Exit::by_node(reasons::of_end(code), code)))
+            }
+            Deadline::Unread => {
+                Some(Exit::by_node(Reason::QUOTA_EXCEEDED, "retained messages were not taken"))
+            }
+            Deadline::Silent => {
+                self.leave(Exit::by_node(Reason::KEEP_ALIVE_TIMEOUT, "no packet came in time"));
+                None
+            }
+        }
+    }
+
+    /// The exit of a session that has ended. A client that has said goodbye before keeps its will unpublished.
+    pub(super) fn ended(&mut self, end: End) -> (Exit, Option<End>) {
+        let is_closing = |exit: &Exit| matches!(self.conversation.end_of(exit), End::Goodbye);
+        self.phase
+            .take_exit()
+            .filter(is_closing)
+            .map_or((Exit::LOST, Some(end)), |exit| (exit, None))
+    }
+
+    /// Informs the log and the client of the end.
+    pub(super) async fn finish(&mut self, exit: Exit, end: Option<End>, address: Option<IpAddr>) {
+        self.events = None;
+        metrics::mqtt_delivery(0, -(self.in_flight as f64));
+        let closing = self.session.end(end.unwrap_or_else(|| self.conversation.end_of(&exit)));
+        let Exit { cause, reason } = exit;
+        if closing.is_none() && cause != Cause::Goodbye {
+            metrics::connection_lost("stream_ended");
+        }
+        let closing = closing.filter(|_| cause != Cause::Goodbye);
+        let reason = reason.or_else(|| closing.map(|it| (reasons::of_end(it.code), it.text)));
+        let context = &self.context;
+        let violator = address.filter(|_| cause == Cause::Violation);
+        let wait = violator.and_then(|it| context.flapping.violated(it, context.clock.now()));
+        if let Some((pause, _)) = wait {
+            // That time runs already, and the client needs most of it.
+            let most = self.conversation.time_to_resume(&context.replication.view()) / 10;
+            self.socket.linger(context.pause(pause.min(most))).await;
+        }
+        if let Some((reason, text)) = reason {
+            let packet = match self.conversation.is_accepted {
+                is_accepted if reason == Reason::SHUTTING_DOWN => {
+                    last_packet(&self.context, &self.front, self.socket.port, is_accepted)
+                }
+                true => ServerPacket::Disconnect(reason),
+                false => ServerPacket::Refused(Reason::UNAVAILABLE),
+            };
+            self.conversation.format.put(&mut self.socket.output, &packet, &text);
+        }
+        // A client that does not read is disconnected all the same.
+        tokio::select! {
+            () = self.socket.finish() => {}
+            () = self.context.close_timeout() => {}
+        }
+    }
+}
