@@ -1,23 +1,19 @@
 //! Has a client answer a call, whichever node serves it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::choice::{Choice, PassedOver, PathCall, choose};
 use crate::context::{GatewayContext, REQUEST_TIMEOUT_MAX};
-use crate::routing::Candidate;
 use crate::session::credentials::rights_cache::RightsCache;
 use quorate_domain::id::SessionId;
-use quorate_domain::limits::CALL_PROPERTIES_BYTES_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
-use quorate_domain::session::filter::{Filtered as _, FilteredSession};
 use quorate_domain::session::handlers::HandlerKind;
-use quorate_domain::session::record::Session;
 use quorate_domain::session::state::SessionState;
 use quorate_protocol::read::requests::{CallAnswer, CallOutcome, ForwardedCall, SessionCall};
 use quorate_replication::{CallPurpose, PeerFault};
@@ -28,24 +24,7 @@ const CONNECTED_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after which handlers that could not be reached are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// All fixed properties of a session.
-const ALL_FIXED: &str = "$*";
-/// All other properties of a session.
-const ALL_OTHERS: &str = "*";
-
-/// A call to whoever handles a path.
-pub(super) struct PathCall<'a> {
-    pub(super) kind: HandlerKind,
-    pub(super) path: &'a str,
-    /// Who asks or selects.
-    pub(super) sender: SessionId,
-    /// See [`Router::choose`](crate::routing::Router::choose).
-    pub(super) spread: bool,
-    /// Makes the call for the handler at this path, which has asked for these properties of the sender.
-    pub(super) call: &'a (dyn Fn(&str, BTreeMap<String, String>) -> SessionCall + Send + Sync),
-}
-
-/// What became of a call to the handler of a path.
+/// The outcome of a call to the handler of a path.
 #[derive(Debug)]
 pub(super) enum Handled {
     /// The handler has answered.
@@ -71,9 +50,10 @@ pub(super) async fn to_handler(
     asked: PathCall<'_>,
     deadline: Instant,
 ) -> Handled {
-    let (mut passed_over, mut is_busy) = (PassedOver::default(), false);
+    let mut passed_over = PassedOver::default();
+    let mut is_busy = false;
     loop {
-        let found = {
+        let choice = {
             let view = context.replication.view();
             if asked.kind == HandlerKind::Requests {
                 let needed = PathPermission::SendToMessageHandler;
@@ -83,21 +63,18 @@ pub(super) async fn to_handler(
                     return Handled::Denied(denied);
                 }
             }
-            find(context, &view, &asked, &passed_over).map(|(path, handler)| {
-                let handler = handler?;
-                let properties = properties(context, &view, &asked, &path, handler);
-                Some((handler, properties.map(|properties| (asked.call)(&path, properties))))
-            })
+            choose(context, &view, &asked, &passed_over)
         };
-        let (handler, call) = match found {
-            Some(Some((_, None))) => return Handled::TooManyProperties,
-            Some(Some((handler, Some(call)))) => (handler, call),
-            // There is none, or their clients do not take calls.
-            None => return Handled::NoHandler,
-            Some(None) if is_busy => return Handled::Busy,
-            Some(None) => {
-                // They are connected as far as this node knows, and could not be reached: they may be moving to other
-                // nodes, or their nodes fail.
+        let (handler, call) = match choice {
+            Choice::Handler { session, path, properties } => {
+                (session, (asked.call)(&path, properties))
+            }
+            Choice::NoHandler => return Handled::NoHandler,
+            Choice::TooManyProperties => return Handled::TooManyProperties,
+            Choice::AllTried if is_busy => return Handled::Busy,
+            Choice::AllTried => {
+                // The handlers are connected as far as this node knows, and could not be reached: they may be moving
+                // to other nodes, or their nodes fail.
                 passed_over.unreached.clear();
                 let again = context.clock.now() + RETRY_INTERVAL;
                 if again >= deadline {
@@ -163,85 +140,6 @@ pub(crate) fn is_permitted(
         Some(_) => is_sent(PathPermission::SendToMessageHandler) && may_handle(),
         None => is_sent(PathPermission::SendToSession),
     }
-}
-
-/// The handlers that have been tried, and have not received the call.
-#[derive(Debug, Default)]
-struct PassedOver {
-    /// They do not handle the path any more.
-    gone: BTreeSet<SessionId>,
-    /// Too many calls wait for them, or their connections.
-    unreached: BTreeSet<SessionId>,
-}
-
-/// The nearest path with connected handlers, and the one that gets the call; none of them if all have been tried. No
-/// handler of a path further up gets what belongs to them.
-fn find(
-    context: &GatewayContext,
-    view: &Machine,
-    asked: &PathCall<'_>,
-    passed_over: &PassedOver,
-) -> Option<(Arc<str>, Option<SessionId>)> {
-    let mut places = view.sessions().handlers().upwards(asked.kind, asked.path);
-    places.find_map(|(path, handlers)| {
-        let candidates = handlers.keys().filter(|session| !passed_over.gone.contains(session));
-        let candidates = candidates.filter_map(|session| {
-            let session = view.session(*session)?;
-            let may =
-                context.rights.of(view, session).may_globally(GlobalPermission::RegisterHandler);
-            (may && session.state() == SessionState::Active)
-                .then(|| Candidate { session: session.id(), host: session.host() })
-        });
-        let mut candidates: Vec<Candidate> = candidates.collect();
-        if candidates.is_empty() {
-            return None;
-        }
-        candidates.retain(|candidate| !passed_over.unreached.contains(&candidate.session));
-        let is_first = passed_over.unreached.is_empty();
-        let chosen = context.router.choose(asked.sender, path, asked.spread, is_first, candidates);
-        Some((Arc::clone(path), chosen))
-    })
-}
-
-/// The properties of the sender that a handler has asked for and may see; none if they are too many for a call.
-fn properties(
-    context: &GatewayContext,
-    view: &Machine,
-    asked: &PathCall<'_>,
-    path: &str,
-    handler: SessionId,
-) -> Option<BTreeMap<String, String>> {
-    let registered = view.sessions().handlers().get(asked.kind, path, handler);
-    let keys = registered.map_or(&[][..], |registered| &registered.properties);
-    let (Some(sender), Some(session)) = (view.session(asked.sender), view.session(handler)) else {
-        return Some(BTreeMap::new());
-    };
-    if keys.is_empty()
-        || !context.rights.of(view, session).may_globally(GlobalPermission::ViewSession)
-    {
-        return Some(BTreeMap::new());
-    }
-    let found = chosen_properties(view, sender, keys);
-    let bytes = found.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-    (bytes <= CALL_PROPERTIES_BYTES_MAX).then_some(found)
-}
-
-fn chosen_properties(
-    view: &Machine,
-    sender: &Session,
-    keys: &[String],
-) -> BTreeMap<String, String> {
-    let seen = FilteredSession::of(sender, view.configuration().members());
-    let own = || sender.properties().keys().map(String::as_str);
-    let computed = ["$SessionId", "$ServerName", "$Roles"];
-    let keys = keys.iter().flat_map(|key| -> Vec<&str> {
-        match key.as_str() {
-            ALL_FIXED => own().filter(|key| key.starts_with('$')).chain(computed).collect(),
-            ALL_OTHERS => own().filter(|key| !key.starts_with('$')).collect(),
-            key => vec![key],
-        }
-    });
-    keys.filter_map(|key| Some((key.to_owned(), seen.property(key)?.into_owned()))).collect()
 }
 
 /// Has a session answer a call.
@@ -341,6 +239,8 @@ async fn answer(context: &GatewayContext, question: &Bytes) -> Option<CallOutcom
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use quorate_domain::command::entry::{Payload, Proposal};
     use quorate_domain::command::{Command, OpenSession};

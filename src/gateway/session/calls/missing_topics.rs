@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::deliver::{Handled, PathCall, to_handler};
+use super::choice::PathCall;
+use super::deliver::{Handled, to_handler};
 use crate::context::GatewayContext;
 use crate::delivery::topic_walk::TopicWalk;
 use quorate_domain::id::SessionId;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::deliver::{Handled, PathCall, check_sender, to_handler, to_session};
+use super::choice::PathCall;
+use super::deliver::{Handled, check_sender, to_handler, to_session};
 use crate::context::GatewayContext;
 use crate::session::refusal::RETRY_MS;
 use crate::session::request::reads::{Reader, refused};
