@@ -131,6 +131,7 @@ impl StoredCommand for PublishMessage {
 impl CommandRules for PublishMessage {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
         self.update.target()

@@ -26,6 +26,7 @@ pub struct SetByPath {
 impl CommandRules for SetByPath {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
+    const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
         let value = Some(&self.value);

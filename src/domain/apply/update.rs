@@ -28,6 +28,7 @@ pub struct Update {
 impl CommandRules for Update {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
+    const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
         Target::Id(self.topic, &self.value)

@@ -40,6 +40,7 @@ impl AnyUpdate {
 impl CommandRules for UpdateWith {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::UPDATE_OPTIONS;
+    const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {
         match &self.update {

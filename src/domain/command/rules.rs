@@ -26,6 +26,9 @@ pub(crate) trait CommandRules {
     const SENDER: Sender;
     /// The feature level that introduced it.
     const LEVEL: FeatureLevel;
+    /// Whether it is an update of a topic's value. The host does not call [`authorize`](Self::authorize) for an update
+    /// of a session that may update every topic.
+    const IS_UPDATE: bool = false;
 
     /// The level of a later field that it uses. [`feature_level`] covers those that several commands have.
     fn level_of_fields(&self) -> Option<FeatureLevel> {

@@ -151,6 +151,16 @@ impl Command {
         ask!(self, command => sender_of(command))
     }
 
+    /// Whether it is an update of a topic's value, which a session that may update every topic sends without
+    /// further checks.
+    #[must_use]
+    pub fn is_update(&self) -> bool {
+        fn is_update<C: CommandRules>(_: &C) -> bool {
+            C::IS_UPDATE
+        }
+        ask!(self, command => is_update(command))
+    }
+
     /// The lowest feature level of a cluster whose log may contain it.
     #[must_use]
     pub fn feature_level(&self) -> FeatureLevel {

@@ -2,52 +2,28 @@
 
 use tokio::time::Instant;
 
+use super::permission::Permission;
 use super::{End, INVALID_OR_EXPENSIVE, RequestedCommand, Response, Session};
 use crate::log::Log;
 use crate::session::calls::missing_topics;
 use crate::session::local_log::SessionCommands;
 use crate::session::refusal::{self, Answer, RETRY_MS};
 use crate::session::registry::Ending;
-use crate::session::request::translate::{self, CheckedCommand, InvalidRequest, ParsedCommand};
-use crate::session::request::{locks, placement};
+use crate::session::request::locks;
+use crate::session::request::translate::{CheckedCommand, InvalidRequest};
 use crate::session::request_window::{Admission, Note, Selected};
-use quorate_domain::command::Command;
-use quorate_domain::command::authorize::{
-    authorize, authorize_removal, is_decided, updates_unknown,
-};
-use quorate_domain::command::disclosure::authorize_indirect;
 use quorate_domain::id::{Index, LOCAL};
 use quorate_domain::machine::Answered;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
-use quorate_domain::security::disclosure::Asker;
-use quorate_domain::security::permission::PathPermission;
 use quorate_protocol::ErrorCode;
-use quorate_protocol::command::ClientCommand;
 use quorate_protocol::server_message::Reply;
 use quorate_replication::replica::{NumberedCommand, Refusal};
 use quorate_runtime::telemetry::metrics;
 
-/// Topics that a session is known to be permitted to update; past it the checks begin anew.
-const PERMITTED_MAX: usize = 32_768;
 /// Changes of a session's interest that have been applied and whose items have not all been sent; further
 /// ones are refused until the client has read some of them.
 const CHANGES_AHEAD_MAX: usize = 4_096;
-
-/// The result of a permission check that a command has passed on this node.
-#[derive(Debug, Clone, Copy)]
-enum Permission {
-    /// It holds unless roles or rules change before the command is applied.
-    Final,
-    /// It depends on topics that may change, and is checked again when the command is applied.
-    CheckAgain,
-}
-
-impl Permission {
-    fn final_if(is_decided: bool) -> Self {
-        if is_decided { Self::Final } else { Self::CheckAgain }
-    }
-}
 
 impl Session {
     /// Proposes the commands that have been received.
@@ -135,86 +111,6 @@ impl Session {
         }
         commands.batch.push(NumberedCommand { request, bytes, is_decided });
         Ok(())
-    }
-
-    /// A final permission to update a topic is remembered, so that further updates of it are only parsed.
-    fn parse_and_permit(
-        &mut self,
-        command: RequestedCommand,
-        log: Log,
-    ) -> Result<(ParsedCommand, Permission), InvalidRequest> {
-        let (updated, parsed) = match command {
-            RequestedCommand::Update(record) => {
-                (Command::updated_topic(&record), translate::update(record)?)
-            }
-            RequestedCommand::Other(command) => (None, translate::command(Ok(*command))?),
-            RequestedCommand::Encoded(body) => {
-                (None, translate::command(ClientCommand::decode(&body))?)
-            }
-            RequestedCommand::Made(command) => (None, ParsedCommand::of(*command)),
-            RequestedCommand::Undecodable(error) => (None, translate::command(Err(error))?),
-        };
-        if updated.is_some_and(|topic| Log::of(topic.0) == log && self.permitted.contains(&topic)) {
-            return Ok((parsed, Permission::Final));
-        }
-        let permission = self.permit(&parsed.command, log)?;
-        if let (Some(topic), Permission::Final) = (updated, permission)
-            && self.rights.decided_everywhere(PathPermission::UpdateTopic).is_none()
-        {
-            if self.permitted.len() >= PERMITTED_MAX {
-                self.permitted.clear();
-            }
-            self.permitted.insert(topic);
-        }
-        Ok((parsed, permission))
-    }
-
-    /// Checks whether the session may send a command to a log, by the state that this node has applied.
-    fn permit(&self, command: &Command, log: Log) -> Result<Permission, InvalidRequest> {
-        if let Some(local) = self.context.local() {
-            placement::check(command, local.replicated(), log)?;
-            // Clients of earlier versions send removals to both logs, and the one without the topic does not know its owner.
-            if !placement::removes_here(command, local.replicated(), log) {
-                return Ok(Permission::Final);
-            }
-        }
-        let is_update = matches!(
-            command,
-            Command::Update(_)
-                | Command::SetByPath(_)
-                | Command::UpdateWith(_)
-                | Command::PublishMessage(_)
-        );
-        if is_update && self.rights.decided_everywhere(PathPermission::UpdateTopic) == Some(true) {
-            return Ok(Permission::Final);
-        }
-        // The session may not know its newest rights yet.
-        let view = self.context.replication.view();
-        let newest = view.session(self.session).map(|record| self.context.rights.of(&view, record));
-        let rights = newest.as_ref().unwrap_or(&self.rights);
-        let local = self.context.local().filter(|_| log == Log::Node).map(|local| local.view());
-        let topics = local.as_ref().unwrap_or(&view).topics();
-        let asker = Asker { rights, principal: &self.principal };
-        authorize(command, rights, &self.principal, topics)
-            .and_then(|()| authorize_indirect(command, asker, view.sessions()))
-            .map_err(InvalidRequest::denied)?;
-        if log == Log::Cluster {
-            // Before there are rules, the machine has none to decide by.
-            let has_rules = view.configuration().feature_level() >= FeatureLevel::SECURITY;
-            return Ok(Permission::final_if(!has_rules || is_decided(command, rights, topics)));
-        }
-        // The local log does not know the session's permissions: its writer asks for them to check again.
-        if updates_unknown(command, topics) {
-            let (code, text) = (ErrorCode::NoSuchTopic, "no topic has this identifier");
-            return Err(InvalidRequest { code, text: text.to_owned() });
-        }
-        if let Command::RemoveTopics(remove) = command {
-            authorize_removal(remove, rights, &self.principal, topics)
-                .map_err(InvalidRequest::denied)?;
-            // Other topics may match when it is written.
-            return Ok(Permission::CheckAgain);
-        }
-        Ok(Permission::final_if(is_decided(command, rights, topics)))
     }
 
     /// A change of interest has room only if the client reads what belongs to those before it.

@@ -8,6 +8,7 @@
 mod commands;
 mod end;
 mod event;
+mod permission;
 mod reads;
 mod response;
 mod subscriptions;

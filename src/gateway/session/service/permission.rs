@@ -1,0 +1,184 @@
+//! The permission of a session to send a command, by the state that this node has applied.
+
+use super::{RequestedCommand, Session};
+use crate::log::Log;
+use crate::session::request::placement;
+use crate::session::request::translate::{self, InvalidRequest, ParsedCommand};
+use quorate_domain::command::Command;
+use quorate_domain::command::authorize::{
+    authorize, authorize_removal, is_decided, updates_unknown,
+};
+use quorate_domain::command::disclosure::authorize_indirect;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::disclosure::Asker;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::topic::tree::TopicTree;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::command::ClientCommand;
+
+/// Topics that a session is known to be permitted to update; past it the checks begin anew.
+const PERMITTED_MAX: usize = 32_768;
+
+/// The result of a permission check that a command has passed on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Permission {
+    /// It holds unless roles or rules change before the command is applied.
+    Final,
+    /// It depends on topics that may change, and is checked again when the command is applied.
+    CheckAgain,
+}
+
+impl Permission {
+    fn final_if(is_decided: bool) -> Self {
+        if is_decided { Self::Final } else { Self::CheckAgain }
+    }
+}
+
+impl Session {
+    /// A final permission to update a topic is remembered, so that further updates of it are only parsed.
+    pub(super) fn parse_and_permit(
+        &mut self,
+        command: RequestedCommand,
+        log: Log,
+    ) -> Result<(ParsedCommand, Permission), InvalidRequest> {
+        let (updated, parsed) = match command {
+            RequestedCommand::Update(record) => {
+                (Command::updated_topic(&record), translate::update(record)?)
+            }
+            RequestedCommand::Other(command) => (None, translate::command(Ok(*command))?),
+            RequestedCommand::Encoded(body) => {
+                (None, translate::command(ClientCommand::decode(&body))?)
+            }
+            RequestedCommand::Made(command) => (None, ParsedCommand::of(*command)),
+            RequestedCommand::Undecodable(error) => (None, translate::command(Err(error))?),
+        };
+        if updated.is_some_and(|topic| Log::of(topic.0) == log && self.permitted.contains(&topic)) {
+            return Ok((parsed, Permission::Final));
+        }
+        let permission = self.permit(&parsed.command, log)?;
+        if let (Some(topic), Permission::Final) = (updated, permission)
+            && self.rights.decided_everywhere(PathPermission::UpdateTopic).is_none()
+        {
+            if self.permitted.len() >= PERMITTED_MAX {
+                self.permitted.clear();
+            }
+            self.permitted.insert(topic);
+        }
+        Ok((parsed, permission))
+    }
+
+    /// Checks whether the session may send a command to a log.
+    fn permit(&self, command: &Command, log: Log) -> Result<Permission, InvalidRequest> {
+        let local = self.context.local();
+        if let Some(local) = local {
+            placement::check(command, local.replicated(), log)?;
+            // Clients of earlier versions send removals to both logs, and the one without the topic does not know its owner.
+            if !placement::removes_here(command, local.replicated(), log) {
+                return Ok(Permission::Final);
+            }
+        }
+        if command.is_update()
+            && self.rights.decided_everywhere(PathPermission::UpdateTopic) == Some(true)
+        {
+            return Ok(Permission::Final);
+        }
+        // The session may not know its newest rights yet.
+        let view = self.context.replication.view();
+        let newest = view.session(self.session).map(|record| self.context.rights.of(&view, record));
+        let rights = newest.as_ref().unwrap_or(&self.rights);
+        let asker = Asker { rights, principal: &self.principal };
+        match (log, local) {
+            (Log::Node, Some(local)) => {
+                permit_in_local_log(command, asker, &view, local.view().topics())
+            }
+            // A node without a local log gives no command a number for one.
+            (Log::Cluster, _) | (Log::Node, None) => permit_in_cluster_log(command, asker, &view),
+        }
+    }
+}
+
+fn permit_in_cluster_log(
+    command: &Command,
+    asker: Asker<'_>,
+    view: &Machine,
+) -> Result<Permission, InvalidRequest> {
+    check_rights(command, asker, view, view.topics())?;
+    // Before there are rules, the machine has none to decide by.
+    let has_rules = view.configuration().feature_level() >= FeatureLevel::SECURITY;
+    Ok(Permission::final_if(!has_rules || is_decided(command, asker.rights, view.topics())))
+}
+
+/// The local log does not know the session's permissions: its writer asks for them to check again. `view` is the
+/// cluster's state, and `topics` are the local topics.
+fn permit_in_local_log(
+    command: &Command,
+    asker: Asker<'_>,
+    view: &Machine,
+    topics: &TopicTree,
+) -> Result<Permission, InvalidRequest> {
+    check_rights(command, asker, view, topics)?;
+    if updates_unknown(command, topics) {
+        let text = "no topic has this identifier".to_owned();
+        return Err(InvalidRequest { code: ErrorCode::NoSuchTopic, text });
+    }
+    if let Command::RemoveTopics(remove) = command {
+        authorize_removal(remove, asker.rights, asker.principal, topics)
+            .map_err(InvalidRequest::denied)?;
+        // Other topics may match when it is written.
+        return Ok(Permission::CheckAgain);
+    }
+    Ok(Permission::final_if(is_decided(command, asker.rights, topics)))
+}
+
+/// Checks the permissions that the command names, and the permissions for what its outcome discloses.
+fn check_rights(
+    command: &Command,
+    asker: Asker<'_>,
+    view: &Machine,
+    topics: &TopicTree,
+) -> Result<(), InvalidRequest> {
+    authorize(command, asker.rights, asker.principal, topics)
+        .and_then(|()| authorize_indirect(command, asker, view.sessions()))
+        .map_err(InvalidRequest::denied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_domain::command::{RemoveTopics, SetByPath, Update};
+    use quorate_domain::id::TopicId;
+    use quorate_domain::security::rights::Rights;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::TopicType;
+    use quorate_domain::topic::value::TypedValue;
+
+    #[test]
+    fn the_local_log_needs_more_checks_than_the_log_of_the_cluster() {
+        use Permission::{CheckAgain, Final};
+
+        let value = || TypedValue { value_type: TopicType::String, bytes: None };
+        let path = TopicPath::parse("a").unwrap();
+        let set = Command::SetByPath(SetByPath { path, value: value() });
+        let unknown = Command::Update(Update { topic: TopicId(7), stream: None, value: value() });
+        let remove = Command::RemoveTopics(RemoveTopics { selector: ">a".to_owned(), from: None });
+        assert!(set.is_update() && unknown.is_update() && !remove.is_update());
+        let all = Rights::all();
+        let none = Rights::default();
+        let denied = Err(ErrorCode::PermissionDenied);
+        // This state has no rules yet.
+        let view = Machine::new();
+        for (command, rights, in_cluster_log, in_local_log) in [
+            (&set, &all, Ok(Final), Ok(Final)),
+            (&set, &none, denied, denied),
+            (&unknown, &all, Ok(Final), Err(ErrorCode::NoSuchTopic)),
+            (&remove, &all, Ok(Final), Ok(CheckAgain)),
+        ] {
+            let asker = Asker { rights, principal: "ann" };
+            let cluster = permit_in_cluster_log(command, asker, &view);
+            assert_eq!(cluster.map_err(|invalid| invalid.code), in_cluster_log, "{command:?}");
+            let local = permit_in_local_log(command, asker, &view, &TopicTree::default());
+            assert_eq!(local.map_err(|invalid| invalid.code), in_local_log, "{command:?}");
+        }
+    }
+}
