@@ -1,11 +1,13 @@
 //! Commands of a client: topics, values, removals.
 
+mod placement;
 pub(crate) mod publisher;
 pub(crate) mod update_stream;
 
 use bytes::{BufMut, BytesMut};
 use tokio::sync::oneshot;
 
+use self::placement::belongs_locally;
 use self::update_stream::UpdateStream;
 use crate::Client;
 use crate::completion::{Answered, Detail, Pending, Waiter};
@@ -288,7 +290,7 @@ impl Client {
         command: &ClientCommand,
         select_for: Option<u64>,
     ) -> Result<Pending, RequestError> {
-        let is_local = self.shared().belongs_locally(command);
+        let is_local = belongs_locally(command, &self.shared().replicated);
         self.command_to(command, is_local, select_for).await
     }
 
@@ -373,19 +375,6 @@ impl Client {
 }
 
 impl Shared {
-    /// Whether a command is about a topic that is not replicated.
-    fn belongs_locally(&self, command: &ClientCommand) -> bool {
-        let (ClientCommand::AddTopic { path, .. }
-        | ClientCommand::OpenTopic { path }
-        | ClientCommand::SetTopic { path, .. }
-        | ClientCommand::OpenStream { path, .. }) = command
-        else {
-            return false;
-        };
-        !self.replicated.is_all()
-            && TopicPath::parse(path).is_ok_and(|path| !self.replicated.contains(&path))
-    }
-
     /// Waits for `weight` places of the window; the command's answer returns them.
     pub(crate) async fn place(&self, weight: u32) -> Result<(), RequestError> {
         match self.window.places().acquire_many(weight).await {
