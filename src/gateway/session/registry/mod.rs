@@ -149,6 +149,7 @@ impl Registry {
 
     /// Sessions connected here.
     #[must_use]
+    #[expect(clippy::len_without_is_empty, reason = "callers report or compare the number")]
     pub fn len(&self) -> usize {
         self.lock().len()
     }
