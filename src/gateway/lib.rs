@@ -29,7 +29,7 @@
 //! | rebalance | one, once a node with many sessions has taken one over | the gateway |
 //! | client: handshake, then connection | per connection | its connection |
 //! | event writer | per session with events | its connection |
-//! | bulk stream, read | as many as the limits allow | its work, or its connection |
+//! | bulk stream, read, request to another client | as many as the limits allow | its work, or its connection |
 //! | password | per password that is checked, as many as the limits allow | its work |
 //! | detach | per session whose end is to be recorded | its work, or the gateway |
 //! | missing topics | per selection that may need a handler, as many as the limits allow | its work, or the gateway |

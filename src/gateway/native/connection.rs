@@ -208,6 +208,9 @@ impl NativeConnection {
                 }
             }
             Response::Read(job) => self.spawn_read(job),
+            Response::Request(job) => {
+                self.context.supervisor.spawn("request", job.run());
+            }
             Response::Events(source) => {
                 let (context, connection) = (Arc::clone(&self.context), self.connection.clone());
                 let run = event_writer::run(context, connection, source, self.session.id());

@@ -33,7 +33,10 @@ pub fn message_of(response: Response) -> Option<ServerMessage> {
         Response::Suspended { code, retry_ms } => ServerMessage::Suspended { code, retry_ms },
         Response::Resumed => ServerMessage::Resumed,
         Response::Heartbeat { applied } => ServerMessage::Heartbeat { applied },
-        Response::Acknowledged { .. } | Response::Read(_) | Response::Events(_) => return None,
+        Response::Acknowledged { .. }
+        | Response::Read(_)
+        | Response::Request(_)
+        | Response::Events(_) => return None,
     })
 }
 

@@ -1,9 +1,9 @@
 //! Reads and their answers. A read carries a correlation id, not a request number. Changes of security
 //! and of members, and requests to other clients, are sent as reads too.
 //!
-//! A new read is a variant of `Query` with its answer, an arm in `reads.rs` and in `authorize.rs` of
-//! `gateway/session/request`, a method of `Client`, a row in `docs/internals/protocol.md` and lines in
-//! `tests/fixtures/protocol`. One that reads topics belongs in `check_quarantine` too.
+//! A new read is a variant of `Query` with its answer, a method of `Client`, a row in
+//! `docs/internals/protocol.md` and lines in `tests/fixtures/protocol`. The compiler asks for its arms in
+//! `reads/rules.rs`, `reads/evaluate.rs` and `authorize.rs` of `gateway/session/request`.
 
 pub mod authentication;
 mod fetch;

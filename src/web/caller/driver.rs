@@ -349,6 +349,7 @@ impl Driver {
                 | Response::Resumed
                 | Response::Heartbeat { .. }
                 | Response::Call { .. }
+                | Response::Request(_)
                 | Response::Events(_) => {}
             }
         }

@@ -239,6 +239,9 @@ impl SocketConnection {
             Response::Read(job) => {
                 self.context.supervisor.spawn("read", job.answer_in_reply());
             }
+            Response::Request(job) => {
+                self.context.supervisor.spawn("request", job.run());
+            }
             Response::Events(source) => {
                 let (sender, pieces) = mpsc::channel(1);
                 let run = event_writer::run(Arc::clone(&self.context), source, sender);

@@ -1,5 +1,6 @@
 //! Requests of clients to other clients: to the handler of a path, or to a session.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +9,9 @@ use tokio::time::Instant;
 use super::choice::PathCall;
 use super::deliver::{Handled, check_sender, to_handler, to_session};
 use crate::context::GatewayContext;
+use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::refusal::RETRY_MS;
-use crate::session::request::reads::{Reader, refused};
+use crate::session::request::reads::{has_ended, refused};
 use crate::session::request::translate::{self, InvalidRequest};
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::RECIPIENTS_MAX;
@@ -34,39 +36,67 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Characters of a handler's explanation that the sender receives.
 const REASON_LETTERS_MAX: usize = 1_024;
 
-/// Sends a request and waits for its answer, at most for `patience`. A refusal with a time for a retry means that nobody
-/// has received it.
-pub(crate) async fn send(
-    context: &Arc<GatewayContext>,
-    reader: &Reader,
+/// Checks the sender of a request, its permission, the form of the request and the feature level, in this order.
+///
+/// # Errors
+/// The refusal.
+pub(super) fn check(
+    known: &RightsCache,
+    view: &Machine,
+    sender: SessionId,
     asked: &SendRequest,
-    patience: Duration,
-) -> Result<Answer, Answer> {
+) -> Result<(), Answer> {
+    view.session(sender).ok_or_else(has_ended)?;
+    check_sender(known, view, sender, permission_for(asked), &asked.path)
+        .map_err(|missing| denied(&missing))?;
+    check_form(asked)?;
+    if view.configuration().feature_level() < FeatureLevel::VIEWS {
+        // The session may be connected to a node that cannot pass it on.
+        let text = "every node of the cluster has to be upgraded before";
+        return Err(refused(ErrorCode::FeatureLevel, text, None));
+    }
+    Ok(())
+}
+
+/// The permission that the sender of a request needs at its path.
+pub(crate) fn permission_for(asked: &SendRequest) -> PathPermission {
+    match asked.session {
+        Some(_) => PathPermission::SendToSession,
+        None => PathPermission::SendToMessageHandler,
+    }
+}
+
+fn check_form(asked: &SendRequest) -> Result<(), Answer> {
     let invalid = |invalid: InvalidRequest| refused(invalid.code, &invalid.text, None);
     translate::path(&asked.path).map_err(invalid)?;
     translate::typed_value(asked.value.clone()).map_err(invalid)?;
-    {
-        let view = context.replication.view();
-        if view.session(reader.session).is_none() {
-            return Err(refused(ErrorCode::NoSuchSession, "a request needs a session", None));
-        }
-        if view.configuration().feature_level() < FeatureLevel::VIEWS {
-            // The session may be connected to a node that cannot pass it on.
-            let text = "every node of the cluster has to be upgraded before";
-            return Err(refused(ErrorCode::FeatureLevel, text, None));
-        }
-    }
+    Ok(())
+}
+
+/// The refusal of a request from a client without a session.
+pub(crate) fn refuse_sessionless(asked: &SendRequest) -> Answer {
+    let no_session = || refused(ErrorCode::NoSuchSession, "a request needs a session", None);
+    check_form(asked).err().unwrap_or_else(no_session)
+}
+
+/// Sends a request that has passed [`check`], and waits for its answer. A refusal with a time for a retry means that no
+/// client has received it.
+pub(super) async fn send(
+    context: &Arc<GatewayContext>,
+    sender: SessionId,
+    network: Option<IpAddr>,
+    asked: &SendRequest,
+    deadline: Instant,
+) -> Result<Answer, Answer> {
     let bytes = asked.value.bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let network = reader.client.network;
     let permit = (bytes > SMALL_VALUE_BYTES).then(|| context.permits.large_requests.take(network));
     if matches!(permit, Some(None)) {
         let text = "too many large requests wait, of this address or of all clients";
         return Err(refused(ErrorCode::TooManyRequests, text, Some(RETRY_MS)));
     }
-    let deadline = context.clock.now() + patience;
     let answer = match asked.session {
-        Some(session) => ask_session(context, reader.session, session, asked, deadline).await?,
-        None => ask_handler(context, reader.session, asked, deadline).await?,
+        Some(session) => ask_session(context, sender, session, asked, deadline).await?,
+        None => ask_handler(context, sender, asked, deadline).await?,
     };
     response(answer)
 }
@@ -238,6 +268,40 @@ mod tests {
         let filter = SessionFilter::parse("all").unwrap();
         assert_eq!(connected(&view, &filter, 3).unwrap(), [1, 3, 4].map(SessionId));
         assert_eq!(connected(&view, &filter, 2), None);
+    }
+
+    #[test]
+    fn a_request_is_refused_for_the_first_check_that_it_fails() {
+        let [client, without_roles, ended] = [1, 2, 3].map(SessionId);
+        let open = |session, roles: &[&str]| {
+            let roles = roles.iter().copied().map(str::to_owned).collect();
+            let open = OpenSession { roles, ..OpenSession::plain(session, NodeId(1), 1) };
+            Proposal { origin: Origin::default(), command: Command::OpenSession(open).encode() }
+        };
+        let proposals = vec![open(client, &["CLIENT"]), open(without_roles, &[])];
+        let mut view = Machine::new();
+        view.apply(1, &Payload { log_time_ms: 0, wall_time_ms: 0, proposals });
+        let request = |path: &str, session| SendRequest {
+            path: path.to_owned(),
+            value: WireValue { value_type: 2, bytes: Some(bytes::Bytes::from_static(b"{}")) },
+            session,
+            spread: false,
+        };
+        let code = |refusal: Answer| match refusal {
+            Answer::Refused { code, .. } => ErrorCode::from(code),
+            other => panic!("{other:?}"),
+        };
+        for (sender, asked, expected) in [
+            (ended, request("", None), ErrorCode::NoSuchSession),
+            (without_roles, request("", None), ErrorCode::PermissionDenied),
+            (client, request("a", Some(without_roles)), ErrorCode::PermissionDenied),
+            (client, request("", None), ErrorCode::InvalidPath),
+        ] {
+            let refusal = check(&RightsCache::default(), &view, sender, &asked).unwrap_err();
+            assert_eq!(code(refusal), expected, "{asked:?}");
+        }
+        assert_eq!(code(refuse_sessionless(&request("", None))), ErrorCode::InvalidPath);
+        assert_eq!(code(refuse_sessionless(&request("a", None))), ErrorCode::NoSuchSession);
     }
 
     #[test]

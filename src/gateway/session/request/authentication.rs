@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::context::GatewayContext;
 use crate::session::credentials::authenticate::{Authenticated, authenticate};
 use crate::session::refusal::OpenRefused;
-use crate::session::request::reads::{Reader, configured, not_proposed, refused};
+use crate::session::request::reads::configure::{configured, not_proposed};
+use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{Command, Reauthenticate};
 use quorate_domain::id::SessionId;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -84,8 +85,9 @@ pub(super) async fn reauthenticate(
         let text = "every node of the cluster has to be upgraded before";
         return Err(refused(ErrorCode::FeatureLevel, text, None));
     }
-    let outcome = context.replication.propose(&command, patience).await;
-    configured(outcome.map_err(not_proposed)?)
+    let (outcome, _) =
+        context.replication.propose(&command, patience).await.map_err(not_proposed)?;
+    configured(outcome)
 }
 
 /// Passes the decision of a handler on.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::session::calls::requests;
 use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::request::reads::{Reader, has_ended, refused};
 use quorate_domain::id::SessionId;
@@ -17,7 +18,7 @@ use quorate_domain::topic::series::range::SeriesQuery;
 use quorate_domain::views::ViewSpecification;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::metrics::NodeDetail;
-use quorate_protocol::read::requests::{RecipientsQuery, SendRequest};
+use quorate_protocol::read::requests::RecipientsQuery;
 use quorate_protocol::read::series::TimeSeriesRead;
 use quorate_protocol::read::views::ViewTrial;
 use quorate_protocol::read::{Answer, Fetch, History, Query};
@@ -115,12 +116,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         Query::Sessions(_) | Query::SessionEvents(_) | Query::Handlers(_) => {
             globally(GlobalPermission::ViewSession)
         }
-        Query::Request(SendRequest { path, session: None, .. }) => {
-            at(PathPermission::SendToMessageHandler, path)
-        }
-        Query::Request(SendRequest { path, session: Some(_), .. }) => {
-            at(PathPermission::SendToSession, path)
-        }
+        Query::Request(asked) => at(requests::permission_for(asked), &asked.path),
         Query::Recipients(RecipientsQuery { path, filter }) => {
             at(PathPermission::SendToSession, path)?;
             // One that cannot be parsed is refused for that.

@@ -36,7 +36,7 @@ pub enum SessionEvent {
     Goodbye,
     /// Commands of the session have been applied.
     Applied(Vec<Answered>),
-    /// A read has been answered.
+    /// A read, or a request to another client, has been answered.
     ReadDone(Box<ReadDone>),
     /// The client may have a call to answer.
     Called,

@@ -5,6 +5,7 @@
 //! not wait and knows no frames and no sockets: a front turns bytes into events and responses into bytes,
 //! and runs the tasks that a response asks for.
 
+mod calls;
 mod commands;
 mod end;
 mod event;
@@ -17,6 +18,7 @@ pub use self::end::{Closing, End};
 pub use self::event::{RequestedCommand, SessionEvent};
 pub use self::response::Response;
 pub(super) use self::subscriptions::Events;
+pub use crate::session::calls::request_job::RequestJob;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,8 +29,6 @@ use tokio::time::Instant;
 
 use self::reads::ReadPermits;
 use crate::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
-use crate::session::calls::deliver::is_permitted;
-use crate::session::calls::requests;
 use crate::session::local_log::{LocalPart, SessionCommands};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, SUSPENDED_RETRY_MS};
@@ -173,9 +173,7 @@ impl Session {
             }
             SessionEvent::ReadDone(done) => self.take_read_reply(*done, now, out),
             SessionEvent::Called => self.take_call(out),
-            SessionEvent::CallAnswered { call, answer } => {
-                self.context.registry.answered(self.session, call, requests::checked(answer));
-            }
+            SessionEvent::CallAnswered { call, answer } => self.take_call_answer(call, answer),
             SessionEvent::NodeChanged => self.node_changed(out),
             SessionEvent::RecordChanged => {
                 // They were checked against the former roles, and are void if those have changed.
@@ -224,17 +222,6 @@ impl Session {
             || waits_locally;
         let can_come = matches!(self.suspended, None | Some(ErrorCode::Draining));
         waits && can_come && self.context.replication.reaches_quorum()
-    }
-
-    /// Passes on the next call. It may have waited, and is withheld if a right to it was revoked meanwhile: the sender's
-    /// node decides again.
-    fn take_call(&self, out: &mut Vec<Response>) {
-        let Some((call, asked)) = self.context.registry.next_call(self.session) else { return };
-        let view = self.context.replication.view();
-        match is_permitted(&self.context.rights, &view, self.session, &asked) {
-            true => out.push(Response::Call { call, asked: Box::new(asked) }),
-            false => self.context.registry.withhold(self.session, call),
-        }
     }
 
     /// Takes on what others may have changed: the roles, the delivery and the selections that the session has

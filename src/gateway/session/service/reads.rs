@@ -6,8 +6,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use super::{INVALID_OR_EXPENSIVE, Response, Session};
-use crate::context::READS_MAX;
+use crate::context::{READS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::session::refusal::RETRY_MS;
+use crate::session::request::reads::freshness::Freshness;
+use crate::session::request::reads::rules::QueryRules;
 use crate::session::request::reads::{ReadDone, ReadJob, Reader, refused};
 use quorate_protocol::read::{Answer as ReadAnswer, Query, Read, ReadReply};
 use quorate_protocol::{DecodeError, ErrorCode};
@@ -26,6 +28,7 @@ pub(super) struct ReadPermits {
 }
 
 impl Session {
+    /// A request to another client arrives as a read, and leaves the path of the reads here.
     pub(super) fn take_read(
         &mut self,
         correlation: u64,
@@ -33,52 +36,66 @@ impl Session {
         now: Instant,
         out: &mut Vec<Response>,
     ) {
-        if let Ok(Read { query: Query::Request(_) | Query::NextCredentials(_), .. }) = &read {
-            // Unlike other reads, these exchanges do not survive a move.
+        let read = match read {
+            Ok(read) => read,
+            Err(error) => {
+                self.rate_limiter.record(INVALID_OR_EXPENSIVE, now);
+                return self.refuse(correlation, error.code(), &error.to_string(), None, out);
+            }
+        };
+        let for_request = Freshness::of(&read, self.answered, REQUEST_TIMEOUT_MAX);
+        match read.query {
+            Query::Request(asked) => self.send_request(correlation, asked, for_request, out),
+            _ => self.start_read(correlation, read, out),
+        }
+    }
+
+    fn start_read(&self, correlation: u64, read: Read, out: &mut Vec<Response>) {
+        if QueryRules::of(&read.query).pins_session {
             self.context.registry.pin(self.session);
         }
-        let places = match &read {
-            Ok(Read { query: Query::Request(_), .. }) => &self.reads.requests,
-            _ => &self.reads.all,
+        let Ok(permit) = Arc::clone(&self.reads.all).try_acquire_owned() else {
+            return self.refuse_over_limit(correlation, out);
         };
-        let permit = Arc::clone(places).try_acquire_owned().ok();
-        let refusal = match (read, permit) {
-            (Ok(read), Some(permit)) => {
-                let reader = Reader {
-                    session: self.session,
-                    rights: Arc::clone(&self.rights),
-                    principal: Arc::clone(&self.principal),
-                    address: Arc::clone(&self.address),
-                    client: Arc::clone(&self.client),
-                    answered: self.answered,
-                    fetches: Arc::clone(&self.reads.fetches),
-                    sessionless: None,
-                    seen: None,
-                };
-                out.push(Response::Read(Box::new(ReadJob {
-                    context: Arc::clone(&self.context),
-                    subscriber: Arc::clone(&self.events.subscriber),
-                    reader,
-                    correlation,
-                    read,
-                    permit: Arc::new(permit),
-                    done: self.reads.done.clone(),
-                })));
-                return;
-            }
-            (Ok(_), None) => {
-                let text = format!("{READS_MAX} reads wait already");
-                refused(ErrorCode::TooManyRequests, &text, Some(RETRY_MS))
-            }
-            (Err(error), _) => {
-                self.rate_limiter.record(INVALID_OR_EXPENSIVE, now);
-                refused(error.code(), &error.to_string(), None)
-            }
+        let reader = Reader {
+            session: self.session,
+            rights: Arc::clone(&self.rights),
+            principal: Arc::clone(&self.principal),
+            address: Arc::clone(&self.address),
+            client: Arc::clone(&self.client),
+            answered: self.answered,
+            fetches: Arc::clone(&self.reads.fetches),
+            sessionless: None,
+            seen: None,
         };
-        if let ReadAnswer::Refused { code, .. } = &refusal {
-            metrics::request_refused(*code);
-        }
-        let reply = ReadReply { index: self.answered, age_ms: 0, stale: false, answer: refusal };
+        out.push(Response::Read(Box::new(ReadJob {
+            context: Arc::clone(&self.context),
+            subscriber: Arc::clone(&self.events.subscriber),
+            reader,
+            correlation,
+            read,
+            permit: Arc::new(permit),
+            done: self.reads.done.clone(),
+        })));
+    }
+
+    /// Refuses a read or a request for which the session has no permit.
+    pub(super) fn refuse_over_limit(&self, correlation: u64, out: &mut Vec<Response>) {
+        let text = format!("{READS_MAX} reads wait already");
+        self.refuse(correlation, ErrorCode::TooManyRequests, &text, Some(RETRY_MS), out);
+    }
+
+    fn refuse(
+        &self,
+        correlation: u64,
+        code: ErrorCode,
+        text: &str,
+        retry_ms: Option<u32>,
+        out: &mut Vec<Response>,
+    ) {
+        metrics::request_refused(code.number());
+        let answer = refused(code, text, retry_ms);
+        let reply = ReadReply { index: self.answered, age_ms: 0, stale: false, answer };
         out.push(Response::ReadReply { correlation, reply: Box::new(reply) });
     }
 

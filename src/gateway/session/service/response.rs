@@ -1,6 +1,7 @@
 //! What a front does for a session: messages to its client, and tasks.
 
 use crate::delivery::event_source::EventSource;
+use crate::session::calls::request_job::RequestJob;
 use crate::session::request::reads::ReadJob;
 use quorate_domain::id::Index;
 use quorate_protocol::ErrorCode;
@@ -56,6 +57,8 @@ pub enum Response {
     Call { call: u64, asked: Box<SessionCall> },
     /// Answer a read in a separate task.
     Read(Box<ReadJob>),
+    /// Send a request to another client, in a separate task.
+    Request(Box<RequestJob>),
     /// Begin to send the events of one log, in a separate task; comes once for each.
     Events(Box<EventSource>),
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use crate::context::GatewayContext;
 use crate::drain::drain_member;
-use crate::session::request::reads::{
-    Reader, asked_by, check_again, configure, configured, refused,
-};
+use crate::session::request::reads::configure::{asked_by, check_again, configure, configured};
+use crate::session::request::reads::{Reader, refused};
 use crate::session::request::security;
 use quorate_domain::command::{Command, SetMemberRole};
 use quorate_domain::id::NodeId;
@@ -31,7 +30,8 @@ pub(in crate::session::request) async fn remove(
     security::record(context, reader, &format!("remove {name}"), patience).await?;
     let role = Some(MemberRole::Leaving);
     let command = Command::SetMemberRole(SetMemberRole { node, role, asked_by });
-    configured(configure(context, reader, &command, patience).await?)
+    let (outcome, _) = configure(context, reader, &command, patience).await?;
+    configured(outcome)
 }
 
 /// Transfers leadership to the member `to`, or to any other if that is `None`.

@@ -1,0 +1,149 @@
+//! The dispatch of a query to the function that answers it.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::configure::{configure, configured};
+use super::rules::QueryRules;
+use super::{Reader, has_ended, topics};
+use crate::context::GatewayContext;
+use crate::metrics::{definitions, members};
+use crate::remotes;
+use crate::session::calls::requests;
+use crate::session::request::cluster::{membership, status_json};
+use crate::session::request::{authentication, authorize, locks, security, sessions, views};
+use quorate_domain::command::{Command, SetAnonymous, SetPassword};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_protocol::read::{Answer, NewPassword, Query};
+
+/// Answers a query from a state, if the reader has the permissions for it.
+pub(super) async fn evaluate(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    query: &Query,
+    view: Machine,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    let rights = authorize::rights_for(&context.rights, &view, reader, query)?;
+    let reader = &Reader { rights, ..reader.clone() };
+    let answer = dispatch(context, reader, query, view, patience).await?;
+    if QueryRules::of(query).checks_rights_again {
+        authorize::rights_for(&context.rights, &context.replication.view(), reader, query)?;
+    }
+    Ok(answer)
+}
+
+/// The evaluation of a query. The state is released on return unless the evaluation takes it, since a state that is
+/// held during a wait keeps all that changes meanwhile in memory.
+fn dispatch<'a>(
+    context: &'a Arc<GatewayContext>,
+    reader: &'a Reader,
+    query: &'a Query,
+    view: Machine,
+    left: Duration,
+) -> BoxFuture<'a, Result<Answer, Answer>> {
+    let session = reader.session;
+    let level = view.configuration().feature_level();
+    let now = |answer: Result<Answer, Answer>| ready(answer).boxed();
+    match query {
+        Query::Ping => now(Ok(Answer::Pong)),
+        Query::Fetch(read) => topics::fetch(context, reader, read, view).boxed(),
+        Query::History(read) => topics::history(context, reader, read, view).boxed(),
+        Query::TimeSeries(read) => topics::time_series(context, reader, read, view).boxed(),
+
+        Query::SessionInfo => now(session_info(reader, &view)),
+        Query::Sessions(page) => sessions::page(context, page, view).boxed(),
+        Query::SessionEvents(page) => sessions::events(context, page, left).boxed(),
+        Query::BranchMappings(after) => {
+            now(Ok(sessions::branch_mappings(&view, &reader.rights, after.as_deref())))
+        }
+        Query::Lock(wait) => locks::wait(context, session, wait, left).map(Ok).boxed(),
+        Query::Locks(after) => now(Ok(locks::page(&view, after.as_deref()))),
+        Query::Handlers(after) => now(Ok(sessions::handlers(&view, after.as_ref()))),
+        Query::Recipients(query) => requests::recipients(context, query, view).boxed(),
+        Query::Request(asked) => now(Err(requests::refuse_sessionless(asked))),
+
+        Query::SetAnonymous(allow) => set_anonymous(context, reader, *allow, level, left).boxed(),
+        Query::SetPassword(new) => set_password(context, reader, new, level, left).boxed(),
+        Query::ChangeSecurity(change) => security::change(context, reader, change, left).boxed(),
+        Query::AddToken(asked) => security::add_token(context, reader, asked, left).boxed(),
+        Query::SecurityRules(page) => now(security::rules(reader, &view, *page)),
+        Query::SecurityRevisions => now(Ok(security::revisions(reader, &view))),
+        Query::Decide(question) => now(security::decide(&view, question)),
+        Query::Audit(page) => security::audit(context, page, left).map(Ok).boxed(),
+        Query::NextCredentials(wait) => {
+            authentication::next(context, session, wait, left).map(Ok).boxed()
+        }
+        Query::DecideCredentials(made) => now(authentication::decide(context, session, made)),
+        Query::Reauthenticate(credentials) => {
+            authentication::reauthenticate(context, reader, credentials, left).boxed()
+        }
+
+        Query::Views(after) => now(Ok(views::page(&view, after.as_deref()))),
+        Query::ExplainTopic(path) => views::explain(context, reader, view, path, left).boxed(),
+        Query::TryView(trial) => views::attempt(context, reader, view, trial, left).boxed(),
+        Query::Remotes(after) => now(Ok(remotes::page(context, &view, after.as_deref()))),
+
+        Query::Collectors => now(Ok(definitions::list(&view))),
+        Query::Metrics(question) => members::metrics(context, session, question, left).boxed(),
+        Query::MetricHistory => members::metric_history(context, session, left).boxed(),
+        Query::NodeDetails(detail) => members::details(context, session, *detail, left).boxed(),
+
+        Query::ClusterStatus => cluster_status(context, left).map(Ok).boxed(),
+        Query::RemoveMember(name) => membership::remove(context, reader, name, view, left).boxed(),
+        Query::DrainMember(name) => membership::drain(context, reader, name, view, left).boxed(),
+        Query::TransferLeadership(to) => {
+            membership::transfer(context, reader, to.as_deref(), view, left).boxed()
+        }
+    }
+}
+
+fn session_info(reader: &Reader, view: &Machine) -> Result<Answer, Answer> {
+    let session = view.session(reader.session).ok_or_else(has_ended)?;
+    Ok(Answer::Session(sessions::own(view, session)))
+}
+
+async fn cluster_status(context: &GatewayContext, patience: Duration) -> Answer {
+    let status = context.replication.status(patience).await;
+    Answer::ClusterStatus { json: Bytes::from(status_json(&status)) }
+}
+
+/// Changes the rules by a script, or by the older command if the cluster's feature level has no scripts.
+async fn set_anonymous(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    allowed: bool,
+    level: FeatureLevel,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    if level >= FeatureLevel::SECURITY {
+        return security::set_anonymous(context, reader, allowed, patience).await;
+    }
+    let command = Command::SetAnonymous(SetAnonymous { allowed });
+    let (outcome, _) = configure(context, reader, &command, patience).await?;
+    configured(outcome)
+}
+
+/// Sets a password by a script, or by the older command if the cluster's feature level has no scripts.
+async fn set_password(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    new: &NewPassword,
+    level: FeatureLevel,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    let hash = security::hash(context, &new.password).await?;
+    if level >= FeatureLevel::SECURITY {
+        return security::set_password(context, reader, &new.principal, hash, patience).await;
+    }
+    let principal = new.principal.clone();
+    let command = Command::SetPassword(SetPassword { principal, password: Some(hash) });
+    let (outcome, _) = configure(context, reader, &command, patience).await?;
+    configured(outcome)
+}

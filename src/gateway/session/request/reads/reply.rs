@@ -1,0 +1,111 @@
+//! The reply to a read or to a request to another client, and its way back to the session.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use crate::context::GatewayContext;
+use crate::session::network_permits::NetworkPermit;
+use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
+use crate::session::request::{history, series};
+use quorate_domain::id::Index;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::{Answer, ReadReply};
+use quorate_runtime::telemetry::metrics;
+
+/// A reply, and the permits that it holds until the connection takes it, which it does while little else
+/// waits to be sent.
+#[derive(Debug)]
+pub struct ReadDone {
+    pub(crate) correlation: u64,
+    pub(crate) reply: ReadReply,
+    _permits: HeldPermits,
+}
+
+/// The permits that an answer holds until it is sent.
+#[derive(Debug)]
+pub(crate) struct HeldPermits {
+    _unanswered: Arc<OwnedSemaphorePermit>,
+    _fetch: Option<OwnedSemaphorePermit>,
+    /// The node's permit for a large answer.
+    pub(super) node: Option<NetworkPermit>,
+}
+
+impl HeldPermits {
+    /// `unanswered` counts the session's reads or requests, and `fetch` its large results.
+    pub(crate) fn new(
+        unanswered: Arc<OwnedSemaphorePermit>,
+        fetch: Option<OwnedSemaphorePermit>,
+        node: Option<NetworkPermit>,
+    ) -> Self {
+        Self { _unanswered: unanswered, _fetch: fetch, node }
+    }
+}
+
+/// Hands a reply to the inbox of its session.
+pub(crate) fn send_reply(
+    done: &mpsc::Sender<Box<ReadDone>>,
+    correlation: u64,
+    reply: ReadReply,
+    permits: HeldPermits,
+) {
+    if let Answer::Refused { code, .. } = &reply.answer {
+        metrics::request_refused(*code);
+    }
+    // The channel has room for as many replies as have permits; when it is closed the session is over.
+    let _ = done.try_send(Box::new(ReadDone { correlation, reply, _permits: permits }));
+}
+
+/// The reply with an answer from the state whose newest entry is `entry`.
+pub(crate) fn reply_at(context: &GatewayContext, entry: u64, answer: Answer) -> ReadReply {
+    let stale = !context.replication.quorum().borrow().is_quorate();
+    ReadReply { index: Index::new(entry, u16::MAX), age_ms: context.age_ms(), stale, answer }
+}
+
+/// The reply with a refusal, which names the newest entry of the node.
+pub(crate) fn reply_refusing(context: &GatewayContext, refusal: Answer) -> ReadReply {
+    reply_at(context, context.replication.journal().applied_now(), refusal)
+}
+
+/// Takes a permit of the node for a large answer. If there is none, a refusal with `retry_ms` replaces the answer.
+pub(crate) fn hold_if_large(
+    context: &GatewayContext,
+    network: Option<IpAddr>,
+    answer: &mut Answer,
+    retry_ms: Option<u32>,
+) -> Option<NetworkPermit> {
+    if counted_bytes(answer) <= INLINE_ROWS_BYTES_MAX {
+        return None;
+    }
+    let permit = context.permits.unsent_rows.take(network);
+    if permit.is_none() {
+        let text = "too many fetched rows wait to be read, of this address or of all clients";
+        *answer = refused(ErrorCode::TooManyRequests, text, retry_ms);
+    }
+    permit
+}
+
+/// The size of an answer, roughly, if it is of a kind that counts against the node's limit of unsent rows.
+fn counted_bytes(answer: &Answer) -> usize {
+    match answer {
+        Answer::Rows { rows, .. } => rows_bytes(rows),
+        Answer::History(page) => history::page_bytes(page),
+        Answer::TimeSeries(page) => series::page_bytes(page),
+        Answer::Response(value) => value.bytes.as_ref().map_or(0, Bytes::len),
+        Answer::Metrics { nodes } => nodes.iter().map(|node| node.text.len()).sum(),
+        _ => 0,
+    }
+}
+
+/// The refusal for a session that has ended.
+pub(crate) fn has_ended() -> Answer {
+    refused(ErrorCode::NoSuchSession, "the session has ended", None)
+}
+
+/// A refusal as an answer.
+#[must_use]
+pub(crate) fn refused(code: ErrorCode, text: &str, retry_ms: Option<u32>) -> Answer {
+    Answer::Refused { code: code.number(), text: text.to_owned(), retry_ms }
+}
