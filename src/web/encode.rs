@@ -16,11 +16,11 @@ use bytes::BytesMut;
 use quorate_domain::id::Position;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::info::TopicInfo;
-use quorate_gateway::delivery::item::{Encoding, Item};
+use quorate_gateway::delivery::item::{Encoding, Item, Slot};
 use quorate_protocol::json;
 
 /// Items as lines of JSON. Clients of it read headers and transient values, and no deltas.
-pub(super) const JSON: Encoding = Encoding::new(1, put);
+pub(super) const JSON: Encoding = Encoding::new(Slot::Json, put);
 
 fn put(buffer: &mut BytesMut, item: &Item<'_>) {
     // A buffer in memory takes everything.

@@ -12,13 +12,32 @@ use quorate_protocol::delivery::{NotifiedChange, UnsubscribeReason};
 use quorate_protocol::handshake::ResetReason;
 use quorate_protocol::topic::WireSpecification;
 
-/// Encodings that a node can have; a block keeps its items encoded once for each.
-pub const ENCODINGS_MAX: usize = 5;
+/// The place in which a block keeps its items in one encoding. No two encodings of a process may share a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slot {
+    /// The native protocol.
+    Native,
+    /// The native protocol for clients of its first version.
+    NativeWithoutHeaders,
+    /// The native protocol with values as deltas.
+    NativeDeltas,
+    /// The JSON protocol.
+    Json,
+    /// MQTT.
+    Mqtt,
+    /// Server-sent events.
+    ServerSentEvents,
+}
+
+impl Slot {
+    /// The number of slots; it follows from the last variant.
+    pub(super) const COUNT: usize = Self::ServerSentEvents as usize + 1;
+}
 
 /// How one front writes items.
 #[derive(Debug, Clone, Copy)]
 pub struct Encoding {
-    slot: usize,
+    slot: Slot,
     put: fn(&mut BytesMut, &Item<'_>),
     /// For items whose receiver has the value before.
     deltas: Option<&'static Self>,
@@ -130,11 +149,9 @@ pub enum Item<'a> {
 }
 
 impl Encoding {
-    /// The encoding of one front. `slot`: a number below [`ENCODINGS_MAX`] that no other front of the
-    /// process uses.
+    /// The encoding of one front.
     #[must_use]
-    pub const fn new(slot: usize, put: fn(&mut BytesMut, &Item<'_>)) -> Self {
-        assert!(slot < ENCODINGS_MAX, "there are only so many slots");
+    pub const fn new(slot: Slot, put: fn(&mut BytesMut, &Item<'_>)) -> Self {
         Self { slot, put, deltas: None, is_stateless: false }
     }
 
@@ -174,7 +191,7 @@ impl Encoding {
     }
 
     pub(super) fn slot(&self) -> usize {
-        self.slot
+        self.slot as usize
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a session receives: its interest, the events of its topics in order, and initial values. Items
-//! here, bytes in an encoding that the front provides; nothing here names a frame, a stream or a front.
+//! here, bytes in an encoding that the front provides; nothing here names a frame or a stream, and only the
+//! slots of the encodings name the fronts.
 
 pub mod bulk_permit;
 pub mod event_source;

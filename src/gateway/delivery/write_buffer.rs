@@ -128,9 +128,10 @@ impl WriteBuffer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::delivery::item::Slot;
 
     /// The number of initial values as two letters.
-    const LETTERS: Encoding = Encoding::new(1, |buffer, item| {
+    const LETTERS: Encoding = Encoding::new(Slot::Json, |buffer, item| {
         if let Item::CurrentEnd { count } = item {
             buffer.extend_from_slice(&[b'a' + *count as u8; 2]);
         }

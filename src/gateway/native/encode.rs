@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use crate::delivery::item::{Encoding, Item, wire_specification};
+use crate::delivery::item::{Encoding, Item, Slot, wire_specification};
 use crate::session::service::Response;
 use quorate_domain::id::Position;
 use quorate_domain::topic::headers::Headers;
@@ -10,12 +10,12 @@ use quorate_protocol::delivery::{self, BulkMessage, Event, EventMessage};
 use quorate_protocol::{ServerMessage, handshake};
 
 /// Items as frames of the native protocol.
-pub const NATIVE: Encoding = Encoding::new(0, put);
+pub const NATIVE: Encoding = Encoding::new(Slot::Native, put);
 /// The same for clients that take deltas.
 const WITH_DELTAS: Encoding = NATIVE.with_deltas(&DELTAS);
-static DELTAS: Encoding = Encoding::new(3, put_as_delta);
+static DELTAS: Encoding = Encoding::new(Slot::NativeDeltas, put_as_delta);
 /// The same for clients of the first version.
-const WITHOUT_HEADERS: Encoding = Encoding::new(2, put_without_headers);
+const WITHOUT_HEADERS: Encoding = Encoding::new(Slot::NativeWithoutHeaders, put_without_headers);
 
 /// The message for a response; `None` for acknowledgements, which a connection gathers, and for tasks.
 pub fn message_of(response: Response) -> Option<ServerMessage> {

@@ -17,10 +17,10 @@ use bytes::{Buf, BufMut, BytesMut};
 use crate::codec::Qos;
 use crate::message::{Envelope, payload_of};
 use quorate_domain::id::{Index, Position, SessionId};
-use quorate_gateway::delivery::item::{Encoding, Item};
+use quorate_gateway::delivery::item::{Encoding, Item, Slot};
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
-pub(crate) const RECORDS: Encoding = Encoding::new(4, put).stateless();
+pub(crate) const RECORDS: Encoding = Encoding::new(Slot::Mqtt, put).stateless();
 
 const VALUE: u8 = 1;
 const SELECTED: u8 = 2;

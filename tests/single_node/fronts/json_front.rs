@@ -13,7 +13,7 @@ use quorate::domain::id::{Index, Lineage, Position, SessionId};
 use quorate::domain::topic::specification::TopicType;
 use quorate::gateway::Gateway;
 use quorate::gateway::delivery::event_source::{Delivery, EventSource};
-use quorate::gateway::delivery::item::{Encoding, Item};
+use quorate::gateway::delivery::item::{Encoding, Item, Slot};
 use quorate::gateway::delivery::write_buffer::WriteBuffer;
 use quorate::gateway::session::open::{ClientAddress, Front, Opened};
 use quorate::gateway::session::service::{End, RequestedCommand, Response, SessionEvent};
@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 
 use crate::harness::{Node, soon};
 
-const JSON: Encoding = Encoding::new(1, put);
+const JSON: Encoding = Encoding::new(Slot::Json, put);
 const FRONT: Front = Front { encoding: JSON, message_bytes_max: 64 * 1024 };
 
 /// An item as one line.

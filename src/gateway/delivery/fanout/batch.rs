@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::delivery::item::{ENCODINGS_MAX, Encoding, Item};
+use crate::delivery::item::{Encoding, Item, Slot};
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::id::{Index, TopicId};
 use quorate_domain::topic::info::TopicInfo;
@@ -20,7 +20,7 @@ pub struct BlockItems {
     items: Vec<BlockItem>,
     /// By the number of the event: the value before, for deltas.
     bases: HashMap<u32, Base>,
-    encoded: [OnceLock<Encoded>; ENCODINGS_MAX],
+    encoded: [OnceLock<Encoded>; Slot::COUNT],
 }
 
 /// A topic's value before an event, and the command that set it.
@@ -227,7 +227,7 @@ mod tests {
     use quorate_domain::topic::specification::{Specification, TopicType};
 
     /// Two letters for each value.
-    const LETTERS: Encoding = Encoding::new(1, |buffer, item| {
+    const LETTERS: Encoding = Encoding::new(Slot::Json, |buffer, item| {
         if let Item::Value { topic, .. } = item {
             buffer.extend_from_slice(&[b'a' + topic.0 as u8; 2]);
         }

@@ -367,7 +367,7 @@ mod tests {
         Next, QUEUE_EVENTS_MAX, QUEUE_MARK_BYTES_MAX, SessionQueue,
     };
     use crate::delivery::interest::Listener;
-    use crate::delivery::item::Encoding;
+    use crate::delivery::item::{Encoding, Slot};
     use crate::delivery::write_buffer::WriteBuffer;
     use quorate_domain::effect::Event;
     use quorate_domain::id::Index;
@@ -376,7 +376,7 @@ mod tests {
     use quorate_domain::topic::path::TopicPath;
     use quorate_domain::topic::specification::{Specification, TopicType};
 
-    const NOTHING: Encoding = Encoding::new(1, |_, _| {});
+    const NOTHING: Encoding = Encoding::new(Slot::Json, |_, _| {});
 
     fn joined(fanout: &mut Fanout, interest: &Arc<Interest>) -> Arc<Outbox> {
         let queue = SessionQueue::new(Position::START, Arc::clone(interest), Position::START);
