@@ -60,7 +60,7 @@ use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::address::WebAddress;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
-use quorate_gateway::native::encode::NATIVE;
+use quorate_gateway::delivery::item::Encoding;
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
@@ -186,11 +186,12 @@ async fn open_session(
     gateway: &Arc<GatewayContext>,
     client: ClientAddress,
     hello: Hello,
+    encoding: Encoding,
 ) -> Result<Opened, OpenRefused> {
     let _permit = gateway.permits.handshakes.take(client.network).ok_or_else(|| {
         OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
     })?;
-    let front = Front { encoding: NATIVE, message_bytes_max: PAYLOAD_BYTES_MAX };
+    let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
     let deadline = gateway.clock.now() + gateway.limits.handshake_timeout;
     let mut stop = gateway.supervisor.stop_signal();
     tokio::select! {

@@ -17,6 +17,7 @@ use crate::{http_hello, open_session};
 use quorate_domain::id::Index;
 use quorate_domain::session::record::Session as Record;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX, READS_MAX};
+use quorate_gateway::native::encode::NATIVE;
 use quorate_gateway::session::inbox::{Inbox, wait_until};
 use quorate_gateway::session::network_permits::NetworkPermit;
 use quorate_gateway::session::open::{ClientAddress, Opened};
@@ -141,7 +142,7 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
     let Start { context, endpoint, client, credentials, accounts, admitted } = start;
     let network = client.network;
     let hello = http_hello("web", credentials, HEARTBEAT_MAX);
-    let failure = match Box::pin(open_session(&context, client, hello)).await {
+    let failure = match Box::pin(open_session(&context, client, hello, NATIVE)).await {
         Ok(Opened { session, inbox, welcome }) => {
             let now = context.clock.now();
             let principal = {

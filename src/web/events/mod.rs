@@ -4,6 +4,7 @@
 //! continues there. It gives up for good when the answer is an error. So a stream that cannot begin for a
 //! reason that passes answers 200, says why in the event `parked`, and ends.
 
+mod record;
 mod stream;
 mod text;
 mod writer;

@@ -10,6 +10,7 @@ use tokio::time::MissedTickBehavior;
 use crate::caller::{STREAMS_MAX, Taken, TopicRoom};
 use crate::credentials::count_guess;
 use crate::credentials::tickets::StreamTicket;
+use crate::events::record::RECORDS;
 use crate::events::text::EventText;
 use crate::events::writer::EventWriter;
 use crate::events::{RETRY_MS, last_event};
@@ -134,7 +135,7 @@ async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRe
         features: Some(if is_page { HEADERS | CONTINUES } else { HEADERS }),
         ..http_hello("web events", asked.credentials.clone(), COMMENT_INTERVAL)
     };
-    open_session(&context.gateway, asked.client.clone(), hello).await
+    open_session(&context.gateway, asked.client.clone(), hello, RECORDS).await
 }
 
 /// Serves an open session; an error if the stream has not begun.

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-use crate::events::text::{EventText, TOPICS_MAX, TooManyTopics, take_frame};
+use crate::events::record::{RECORDS, Record};
+use crate::events::text::{EventText, TOPICS_MAX, TooManyTopics};
 use crate::events::{FULL_RETRY_MS, LONG_RETRY_MS, last_event};
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::bulk_permit::BulkPermit;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
-use quorate_gateway::delivery::item::{Encoding, topic_of};
+use quorate_gateway::delivery::item::topic_of;
 use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::write_buffer::WriteBuffer;
 use quorate_protocol::ErrorCode;
-use quorate_protocol::delivery::{BulkMessage, EventMessage};
 use quorate_replication::replica::{Block, Read};
 
 /// What ends a stream.
@@ -49,11 +49,11 @@ impl EventWriter {
     pub(super) async fn run(mut self, mut source: Box<EventSource>) {
         loop {
             let written = match source.next().await {
-                Delivery::Events(chunks) => self.write(chunks).await,
+                Delivery::Events(chunks) => self.write_events(chunks).await,
                 Delivery::InitialValues(order, permit) => {
                     let context = Arc::clone(&self.context);
                     // Boxed: a session needs the memory for moments only.
-                    let writing = Box::pin(self.write_initial(*order, source.encoding()));
+                    let writing = Box::pin(self.write_initial(*order));
                     let written = tokio::select! {
                         written = writing => written,
                         // The session is about to be ended, and this with it. Its page must not continue from
@@ -86,43 +86,21 @@ impl EventWriter {
         }
     }
 
-    async fn write(&mut self, chunks: Vec<Bytes>) -> Result<(), Stopped> {
-        let mut out = BytesMut::new();
-        for mut frames in chunks {
-            while let Some((kind, body)) = take_frame(&mut frames) {
-                let Ok(message) = EventMessage::decode(kind, body) else { continue };
-                if let Some((position, topic)) = self.text.unknown(&message)
-                    && let Some(info) = self.find(position, topic).await
-                {
-                    let topic_type = info.specification.topic_type().code();
-                    self.text.introduce(topic, info.path, topic_type)?;
-                }
-                self.text.put(&mut out, message)?;
-            }
-        }
+    async fn write_events(&mut self, chunks: Vec<Bytes>) -> Result<(), Stopped> {
+        let out = self.text_of(chunks).await?;
         self.send(out).await
     }
 
     /// Writes initial values to their end, page by page.
-    async fn write_initial(
-        &mut self,
-        mut order: BulkOrder,
-        encoding: Encoding,
-    ) -> Result<(), Stopped> {
+    async fn write_initial(&mut self, mut order: BulkOrder) -> Result<(), Stopped> {
         let context = Arc::clone(&self.context);
         let mut permit = BulkPermit::new(&context.permits.bulk, context.clock);
-        let mut write_buffer = WriteBuffer::new(encoding);
+        let mut write_buffer = WriteBuffer::new(RECORDS);
         loop {
             permit.renew().await;
             let is_last = order.write(&mut write_buffer);
             if is_last || write_buffer.is_full() {
-                let mut out = BytesMut::new();
-                for mut frames in write_buffer.take() {
-                    while let Some((kind, body)) = take_frame(&mut frames) {
-                        let Ok(message) = BulkMessage::decode(kind, body) else { continue };
-                        self.text.put_initial(&mut out, message)?;
-                    }
-                }
+                let out = self.text_of(write_buffer.take()).await?;
                 // Others write while the client reads.
                 permit.release();
                 // The state is kept in memory until all of its values have been sent.
@@ -135,6 +113,23 @@ impl EventWriter {
             // The walk itself never waits.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// The events of whole records. Only the removal of an unknown topic waits, for the journal.
+    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<BytesMut, TooManyTopics> {
+        let mut out = BytesMut::new();
+        for chunk in chunks {
+            let mut records = &chunk[..];
+            while let Some(record) = Record::take(&mut records) {
+                if let Some((position, topic)) = self.text.unknown(&record)
+                    && let Some(info) = self.find(position, topic).await
+                {
+                    self.text.introduce(topic, info.path.as_str())?;
+                }
+                self.text.put(&mut out, record)?;
+            }
+        }
+        Ok(out)
     }
 
     async fn send(&self, out: BytesMut) -> Result<(), Stopped> {
