@@ -15,6 +15,7 @@ use super::listening::{ConnectionLimits, SharedPort};
 use super::profile::{EndpointRole, PACKET_BYTES_MAX};
 #[cfg(feature = "simulation")]
 use super::simulated;
+use super::socket_layer::SocketLayer as _;
 use super::steady_socket::{ReceiveFault, Receiving, SteadySocket};
 use super::tls::ClientTls;
 use quorate_runtime::telemetry::event;
@@ -81,7 +82,7 @@ impl IdleSocket {
             .wrap_udp_socket(socket.into())
             .map_err(|source| BindError::Socket { address, source })?;
         let receiving = Arc::default();
-        let socket = Arc::new(SteadySocket::new(socket, role, Arc::clone(&receiving)));
+        let socket = SteadySocket::new(socket, role, Arc::clone(&receiving)).into_socket();
         Ok(Self {
             socket,
             receiving,

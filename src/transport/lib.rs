@@ -24,6 +24,7 @@ mod listening;
 pub mod profile;
 #[cfg(feature = "simulation")]
 pub mod simulated;
+mod socket_layer;
 mod steady_socket;
 pub mod tls;
 #[cfg(feature = "websocket")]

@@ -6,18 +6,18 @@
 
 use std::future::Future as _;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::time::{Instant, Sleep};
 
 use super::profile::EndpointRole;
+use super::socket_layer::SocketLayer;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::event;
 #[cfg(feature = "server")]
@@ -128,9 +128,9 @@ impl SteadySocket {
     }
 }
 
-impl AsyncUdpSocket for SteadySocket {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Arc::clone(&self.socket).create_io_poller()
+impl SocketLayer for SteadySocket {
+    fn inner(&self) -> &Arc<dyn AsyncUdpSocket> {
+        &self.socket
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -169,29 +169,15 @@ impl AsyncUdpSocket for SteadySocket {
             }
         }
     }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-
-    fn max_transmit_segments(&self) -> usize {
-        self.socket.max_transmit_segments()
-    }
-
-    fn max_receive_segments(&self) -> usize {
-        self.socket.max_receive_segments()
-    }
-
-    fn may_fragment(&self) -> bool {
-        self.socket.may_fragment()
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
     use std::sync::atomic::AtomicU32;
 
     use futures::future::poll_fn;
+    use quinn::UdpPoller;
 
     use super::*;
 

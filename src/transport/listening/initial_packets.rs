@@ -12,13 +12,12 @@
 
 use std::future::Future as _;
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, UdpPoller};
+use quinn::AsyncUdpSocket;
+use quinn::udp::RecvMeta;
 use tokio::time::{Instant, Sleep};
 
 use super::connection_ids::{ConnectionIds, LONG_HEADER, destination_id};
@@ -27,6 +26,7 @@ use super::datagrams;
 use super::packet_queue::{ENTRIES, FIRST_DATAGRAM_BYTES_MIN, InitialPacketQueue};
 use crate::endpoint::QUIC_VERSION;
 use crate::profile::EndpointRole;
+use crate::socket_layer::SocketLayer;
 use quorate_runtime::telemetry::metrics;
 
 /// A socket that queues the Initial packets of new connections.
@@ -166,13 +166,9 @@ impl InitialPacketLimiter {
     }
 }
 
-impl AsyncUdpSocket for InitialPacketLimiter {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Arc::clone(&self.socket).create_io_poller()
-    }
-
-    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.try_send(transmit)
+impl SocketLayer for InitialPacketLimiter {
+    fn inner(&self) -> &Arc<dyn AsyncUdpSocket> {
+        &self.socket
     }
 
     fn poll_recv(
@@ -217,22 +213,6 @@ impl AsyncUdpSocket for InitialPacketLimiter {
         }
         Poll::Pending
     }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
-
-    fn max_transmit_segments(&self) -> usize {
-        self.socket.max_transmit_segments()
-    }
-
-    fn max_receive_segments(&self) -> usize {
-        self.socket.max_receive_segments()
-    }
-
-    fn may_fragment(&self) -> bool {
-        self.socket.may_fragment()
-    }
 }
 
 /// Sets the timer that wakes the task.
@@ -247,9 +227,12 @@ fn set_timer(timer: &mut Option<Pin<Box<Sleep>>>, at: Instant, context: &mut Con
 #[cfg(test)]
 mod tests {
     use std::collections::VecDeque;
+    use std::net::SocketAddr;
     use std::time::Duration;
 
     use futures::task::noop_waker;
+    use quinn::UdpPoller;
+    use quinn::udp::Transmit;
     use quinn_proto::ConnectionIdGenerator as _;
 
     use super::*;

@@ -42,6 +42,7 @@ use super::error::{AcceptError, BindError, Closed};
 use super::profile::{EndpointRole, HANDSHAKE_TIMEOUT};
 #[cfg(feature = "simulation")]
 use super::simulated;
+use super::socket_layer::SocketLayer as _;
 use quorate_runtime::telemetry::metrics;
 
 /// TLS alerts about bad, untrusted or missing certificates (RFC 8446 §6).
@@ -127,7 +128,7 @@ impl Endpoint {
         let start = |(mut idle, number): (IdleSocket, u8)| -> Result<Self, BindError> {
             let _entered = enter(number);
             let (limits, ids) = (Arc::clone(&connection_limits), ConnectionIds::new(key, number));
-            idle.socket = Arc::new(InitialPacketLimiter::new(idle.socket, role, limits, ids));
+            idle.socket = InitialPacketLimiter::new(idle.socket, role, limits, ids).into_socket();
             let server = Some(tls.config(packet_bytes));
             let mut endpoint =
                 idle.start(endpoint_config(reset_key, number), server, packet_bytes)?;

@@ -9,19 +9,19 @@
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::{Context, Poll};
 
+use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::Socket;
 use tokio::sync::mpsc;
 
 use super::connection_ids::{ConnectionIds, destination_id};
 use super::datagrams::{self, QueuedPacket};
 use crate::profile::PACKET_BYTES_MAX;
+use crate::socket_layer::SocketLayer;
 use quorate_runtime::telemetry::event;
 
 /// Sockets of one port: a connection id names its socket by one byte.
@@ -66,13 +66,14 @@ impl SharedPort {
             binding: Once::new(),
         });
         for ((socket, inbox), number) in sockets.iter_mut().zip(receivers).zip(0..=u8::MAX) {
-            **socket = Arc::new(WorkerSocket {
+            let worker = WorkerSocket {
                 socket: Arc::clone(socket),
                 number,
                 ids: ConnectionIds::new(key, number),
                 port: Arc::clone(&port),
                 inbox: Mutex::new(inbox),
-            });
+            };
+            **socket = worker.into_socket();
         }
         Some(port)
     }
@@ -131,9 +132,9 @@ impl WorkerSocket {
     }
 }
 
-impl AsyncUdpSocket for WorkerSocket {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Arc::clone(&self.socket).create_io_poller()
+impl SocketLayer for WorkerSocket {
+    fn inner(&self) -> &Arc<dyn AsyncUdpSocket> {
+        &self.socket
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -175,18 +176,6 @@ impl AsyncUdpSocket for WorkerSocket {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.port.address)
-    }
-
-    fn max_transmit_segments(&self) -> usize {
-        self.socket.max_transmit_segments()
-    }
-
-    fn max_receive_segments(&self) -> usize {
-        self.socket.max_receive_segments()
-    }
-
-    fn may_fragment(&self) -> bool {
-        self.socket.may_fragment()
     }
 }
 
