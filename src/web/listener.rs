@@ -33,7 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 
 use crate::WebContext;
-use crate::client_stream::{BODIES_MAX, ClientConnection, ClientStream};
+use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
 use crate::unread;
@@ -145,7 +145,7 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
 /// One connection, until it ends or becomes a WebSocket.
 async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client) {
     let Some(stream) = tcp::register(stream) else { return };
-    let stream = ClientStream::new(stream, Arc::clone(&client.connection));
+    let stream = ClientWatcher::watch(stream, Arc::clone(&client.connection));
     let Some(acceptor) = &server.tls else {
         metrics::connection_accepted(EDGE);
         return Box::pin(server.http1(stream, client)).await;

@@ -1,18 +1,17 @@
 //! The TCP stream of one client, which ends when nothing moves on it.
 
-use std::io::{self, IoSlice};
-use std::pin::Pin;
+pub(crate) mod idle;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
+use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
 use quorate_gateway::tcp::REFUSED_PAUSE;
 use quorate_protocol::ErrorCode;
@@ -148,7 +147,7 @@ impl ClientConnection {
         self.has_ended.load(Ordering::Relaxed)
     }
 
-    /// Completes when nothing has moved for [`IDLE_TIMEOUT`], or up to twice as long. [`ClientStream`] notices that only
+    /// Completes when nothing has moved for [`IDLE_TIMEOUT`], or up to twice as long. [`IdleStream`] notices that only
     /// while it is read or written: a request may wait with an unread body long after its client has left.
     pub(super) async fn stalled(&self) {
         let mut known = None;
@@ -162,106 +161,54 @@ impl ClientConnection {
     }
 }
 
-/// The stream. It holds the connection's permit.
-pub(super) struct ClientStream {
-    stream: TcpStream,
+/// The watcher of a client's stream. It holds the connection's permit.
+pub(super) struct ClientWatcher {
     connection: Arc<ClientConnection>,
-    timer: Pin<Box<Sleep>>,
     /// The system waits as long as it does by default until what was written is taken.
     is_patient: bool,
 }
 
-impl ClientStream {
-    /// The timer begins now.
-    pub(super) fn new(stream: TcpStream, connection: Arc<ClientConnection>) -> Self {
-        let timer = Box::pin(tokio::time::sleep(IDLE_TIMEOUT));
-        let stream = Self { stream, connection, timer, is_patient: false };
-        stream.limit_unread();
-        stream
+impl ClientWatcher {
+    /// The stream of a client; its timer begins now.
+    pub(super) fn watch(stream: TcpStream, connection: Arc<ClientConnection>) -> IdleStream<Self> {
+        let watcher = Self { connection, is_patient: false };
+        watcher.limit_unread(&stream);
+        IdleStream::new(stream, watcher)
     }
 
     /// Without a limit the system waits a quarter of an hour for a client that is gone: an event stream sends little, and its
     /// socket takes all of it. But the limit also ends the connection of a client that sends for longer and reads afterwards.
-    fn limit_unread(&self) {
+    fn limit_unread(&self, stream: &TcpStream) {
         #[cfg(target_os = "linux")]
         {
             let limit_ms = if self.is_patient { 0 } else { IDLE_TIMEOUT.as_millis() as u32 };
-            let _later = rustix::net::sockopt::set_tcp_user_timeout(&self.stream, limit_ms);
+            let _later = rustix::net::sockopt::set_tcp_user_timeout(stream, limit_ms);
         }
+        #[cfg(not(target_os = "linux"))]
+        let _has_no_limit = stream;
+    }
+}
+
+impl Watcher for ClientWatcher {
+    // The stream is dropped at once, or after the pause of a refusal.
+    const SENDS_SHUTDOWN: bool = false;
+
+    fn idle_timeout(&self) -> Duration {
+        IDLE_TIMEOUT
     }
 
-    /// Progress restarts the timer; an operation that waits fails when it runs out.
-    fn watched<T>(
-        &mut self,
-        moved: Poll<io::Result<T>>,
-        context: &mut Context<'_>,
-    ) -> Poll<io::Result<T>> {
+    fn observe(&mut self, stream: &TcpStream, outcome: Outcome) {
         let is_patient = self.connection.reads_last.load(Ordering::Relaxed);
         if is_patient != self.is_patient {
             self.is_patient = is_patient;
-            self.limit_unread();
+            self.limit_unread(stream);
         }
-        let watched = if moved.is_ready() {
-            let deadline = Clock::system().now() + IDLE_TIMEOUT;
-            self.timer.as_mut().reset(deadline);
+        if matches!(outcome, Outcome::Moved | Outcome::Closed) {
             self.connection.moves.fetch_add(1, Ordering::Relaxed);
-            moved
-        } else {
-            self.timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
-        };
-        if matches!(watched, Poll::Ready(Err(_))) {
+        }
+        if matches!(outcome, Outcome::Closed | Outcome::TimedOut) {
             self.connection.end();
         }
-        watched
-    }
-}
-
-impl AsyncRead for ClientStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let room = buffer.remaining();
-        let moved = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if moved.is_ready() && room > 0 && buffer.remaining() == room {
-            self.connection.end();
-        }
-        self.watched(moved, context)
-    }
-}
-
-impl AsyncWrite for ClientStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let moved = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.watched(moved, context)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let moved = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.watched(moved, context)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A TCP stream has nothing to flush, so this is no progress.
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The client learns of the end when the stream is dropped: at once, or after the pause of a refusal.
-        Poll::Ready(Ok(()))
     }
 }
 
