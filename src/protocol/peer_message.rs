@@ -6,12 +6,11 @@
 //! Each node sends another hello when its own changes. Every other stream begins with a lane byte as
 //! well, followed by frames. A hello is CBOR with numbered fields; unknown fields are skipped.
 
-use bytes::{Bytes, BytesMut};
-use minicbor::bytes::ByteVec;
+use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
 use super::DecodeError;
-use super::codec::cbor;
+use super::codec::cbor::{self, blob};
 use quorate_model::id::{ClusterId, NodeId};
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::name::NodeName;
@@ -37,63 +36,88 @@ pub const LOG_ENDS_MAX: usize = 64;
 /// Kind and body of a hello's frame.
 pub const HELLO_BYTES_MAX: usize = EXTRA_BYTES_MAX + 32 * 1024;
 
-/// A node's description of itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A node's description of itself. Only [`Hello::decode`] checks its limits.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
 pub struct Hello {
     /// The oldest version that it supports.
+    #[n(0)]
     pub version_min: u16,
     /// The newest version that it supports.
+    #[n(1)]
     pub version_max: u16,
     /// Its name, which its certificate must carry.
+    #[n(2)]
     pub name: NodeName,
     /// Its cluster; `None` before the bootstrap.
+    #[n(3)]
     pub cluster: Option<ClusterId>,
     /// Its id; `None` before it has one.
+    #[n(4)]
     pub node: Option<NodeId>,
     /// Random number, drawn when its data directory was created: a wiped directory gets another one.
+    #[n(5)]
     pub directory_nonce: u64,
     /// Rises with each start on this directory.
+    #[n(6)]
     pub incarnation: u64,
     /// Rises with each change of the hello while the node runs. Hellos of one run can overtake each
     /// other on two connections; the one with the highest revision is the newest.
+    #[n(11)]
     pub revision: u64,
     /// Where peers connect to it; filled in by the mesh.
+    #[n(7)]
     pub peer_address: Option<NodeAddress>,
     /// Where clients connect to it.
+    #[n(8)]
     pub client_address: Option<NodeAddress>,
     /// Its HTTP address.
+    #[n(9)]
     pub http_address: Option<NodeAddress>,
     /// Data of `replication`: pledges, verified log ends.
+    #[cbor(n(10), with = "blob")]
     pub extra: Bytes,
     /// The peers that it is connected to; `None` from a version that does not list them.
+    #[n(12)]
     pub links: Option<Vec<PeerLink>>,
     /// Earlier incarnations of its directory, oldest first, as far as they are kept. A directory that
     /// does not list the newest known one is a copy or an older state. Empty from a version that does
     /// not list them.
+    #[cbor(n(13), with = "or_default", has_nil)]
     pub earlier: Vec<u64>,
     /// This run has not been part of a quorum yet. Another run from a copy of the same directory that
     /// has been takes precedence.
+    #[cbor(n(14), with = "or_default", has_nil)]
     pub provisional: bool,
     /// The number of the entry after the last one in its log, when this run opened the log or had
     /// recovered what was lost of it; `None` without a log.
+    #[n(15)]
     pub log_next: Option<u64>,
     /// The term of that last entry; `None` from a version that does not send it.
+    #[n(16)]
     pub log_term: Option<u64>,
     /// Lower bounds of the members' log ends, as this node knows them from leading. Empty if it has not
     /// led in this run.
+    #[cbor(n(17), with = "or_default", has_nil)]
     pub log_ends: Vec<LogEnd>,
     /// The replicated branches, as text; `None` if everything is replicated. Equal for all members.
+    #[n(18)]
     pub switches: Option<String>,
     /// Where browsers connect to it; `None` from a version that does not serve them.
+    #[n(19)]
     pub web_address: Option<WebAddress>,
     /// The number of live voters that it needs to serve as a leader, if its settings ask for more than
     /// a majority.
+    #[n(20)]
     pub quorum: Option<u64>,
     /// It leads, and fewer than its `quorum` are live: neither it nor the nodes that follow it serve.
+    #[cbor(n(21), with = "or_default", has_nil)]
     pub lacks_voters: bool,
     /// The member from which it wants the log, in place of the leader.
+    #[n(22)]
     pub upstream: Option<NodeName>,
     /// It gets the log from there now.
+    #[cbor(n(23), with = "or_default", has_nil)]
     pub is_fed: bool,
 }
 
@@ -128,60 +152,6 @@ pub struct PeerLink {
     /// The address of that node.
     #[n(2)]
     pub address: Option<NodeAddress>,
-}
-
-/// A hello as CBOR: a map of numbered fields.
-#[derive(Encode, Decode)]
-#[cbor(map)]
-struct Fields {
-    #[n(0)]
-    version_min: u16,
-    #[n(1)]
-    version_max: u16,
-    #[n(2)]
-    name: NodeName,
-    #[n(3)]
-    cluster: Option<ClusterId>,
-    #[n(4)]
-    node: Option<NodeId>,
-    #[n(5)]
-    directory_nonce: u64,
-    #[n(6)]
-    incarnation: u64,
-    #[n(7)]
-    peer_address: Option<NodeAddress>,
-    #[n(8)]
-    client_address: Option<NodeAddress>,
-    #[n(9)]
-    http_address: Option<NodeAddress>,
-    #[n(10)]
-    extra: ByteVec,
-    #[n(11)]
-    revision: u64,
-    #[n(12)]
-    links: Option<Vec<PeerLink>>,
-    #[n(13)]
-    earlier: Option<Vec<u64>>,
-    #[n(14)]
-    provisional: Option<bool>,
-    #[n(15)]
-    log_next: Option<u64>,
-    #[n(16)]
-    log_term: Option<u64>,
-    #[n(17)]
-    log_ends: Option<Vec<LogEnd>>,
-    #[n(18)]
-    switches: Option<String>,
-    #[n(19)]
-    web_address: Option<WebAddress>,
-    #[n(20)]
-    quorum: Option<u64>,
-    #[n(21)]
-    lacks_voters: Option<bool>,
-    #[n(22)]
-    upstream: Option<NodeName>,
-    #[n(23)]
-    is_fed: Option<bool>,
 }
 
 impl Hello {
@@ -261,35 +231,7 @@ impl Hello {
     /// The body of a hello's frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut body = BytesMut::new();
-        let fields = Fields {
-            version_min: self.version_min,
-            version_max: self.version_max,
-            name: self.name.clone(),
-            cluster: self.cluster,
-            node: self.node,
-            directory_nonce: self.directory_nonce,
-            incarnation: self.incarnation,
-            peer_address: self.peer_address.clone(),
-            client_address: self.client_address.clone(),
-            http_address: self.http_address.clone(),
-            extra: self.extra.to_vec().into(),
-            revision: self.revision,
-            links: self.links.clone(),
-            earlier: (!self.earlier.is_empty()).then(|| self.earlier.clone()),
-            provisional: self.provisional.then_some(true),
-            log_next: self.log_next,
-            log_term: self.log_term,
-            log_ends: (!self.log_ends.is_empty()).then(|| self.log_ends.clone()),
-            switches: self.switches.clone(),
-            web_address: self.web_address.clone(),
-            quorum: self.quorum,
-            lacks_voters: self.lacks_voters.then_some(true),
-            upstream: self.upstream.clone(),
-            is_fed: self.is_fed.then_some(true),
-        };
-        cbor::put(&mut body, &fields);
-        body.freeze()
+        cbor::encode(self)
     }
 
     /// Reads the body of a hello's frame.
@@ -297,50 +239,47 @@ impl Hello {
     /// # Errors
     /// [`DecodeError`] if the bytes are not a hello, or a field exceeds its limit.
     pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
-        let fields: Fields = cbor::take(body)?;
-        if fields.version_min > fields.version_max {
-            return Err(DecodeError::Field { field: "version_max" });
+        let hello: Self = cbor::take(body)?;
+        let limits = [
+            ("version_max", hello.version_min <= hello.version_max),
+            ("extra", hello.extra.len() <= EXTRA_BYTES_MAX),
+            ("links", hello.links.as_ref().is_none_or(|links| links.len() <= LINKS_MAX)),
+            ("earlier", hello.earlier.len() <= EARLIER_MAX),
+            ("log_ends", hello.log_ends.len() <= LOG_ENDS_MAX),
+        ];
+        match limits.into_iter().find(|(_, is_kept)| !is_kept) {
+            Some((field, _)) => Err(DecodeError::Field { field }),
+            None => Ok(hello),
         }
-        if fields.extra.len() > EXTRA_BYTES_MAX {
-            return Err(DecodeError::Field { field: "extra" });
-        }
-        if fields.links.as_ref().is_some_and(|links| links.len() > LINKS_MAX) {
-            return Err(DecodeError::Field { field: "links" });
-        }
-        let earlier = fields.earlier.unwrap_or_default();
-        if earlier.len() > EARLIER_MAX {
-            return Err(DecodeError::Field { field: "earlier" });
-        }
-        let log_ends = fields.log_ends.unwrap_or_default();
-        if log_ends.len() > LOG_ENDS_MAX {
-            return Err(DecodeError::Field { field: "log_ends" });
-        }
-        Ok(Self {
-            version_min: fields.version_min,
-            version_max: fields.version_max,
-            name: fields.name,
-            cluster: fields.cluster,
-            node: fields.node,
-            directory_nonce: fields.directory_nonce,
-            incarnation: fields.incarnation,
-            revision: fields.revision,
-            peer_address: fields.peer_address,
-            client_address: fields.client_address,
-            http_address: fields.http_address,
-            extra: Vec::from(fields.extra).into(),
-            links: fields.links,
-            earlier,
-            provisional: fields.provisional.unwrap_or_default(),
-            log_next: fields.log_next,
-            log_term: fields.log_term,
-            log_ends,
-            switches: fields.switches,
-            web_address: fields.web_address,
-            quorum: fields.quorum,
-            lacks_voters: fields.lacks_voters.unwrap_or_default(),
-            upstream: fields.upstream,
-            is_fed: fields.is_fed.unwrap_or_default(),
-        })
+    }
+}
+
+/// A field that is left out while it has its default value. An absent field and CBOR null are read as that value.
+mod or_default {
+    use minicbor::encode::{Error as WriteError, Write};
+    use minicbor::{Decode, Decoder, Encode, Encoder};
+
+    pub(super) fn encode<Ctx, T: Encode<Ctx>, W: Write>(
+        value: &T,
+        encoder: &mut Encoder<W>,
+        context: &mut Ctx,
+    ) -> Result<(), WriteError<W::Error>> {
+        value.encode(encoder, context)
+    }
+
+    pub(super) fn decode<'b, Ctx, T: Decode<'b, Ctx> + Default>(
+        decoder: &mut Decoder<'b>,
+        context: &mut Ctx,
+    ) -> Result<T, minicbor::decode::Error> {
+        Option::<T>::decode(decoder, context).map(Option::unwrap_or_default)
+    }
+
+    pub(super) fn nil<T: Default>() -> Option<T> {
+        Some(T::default())
+    }
+
+    pub(super) fn is_nil<T: Default + PartialEq>(value: &T) -> bool {
+        *value == T::default()
     }
 }
 
@@ -403,6 +342,15 @@ mod tests {
         let leader = Hello { quorum: Some(3), lacks_voters: true, ..full() };
         assert_eq!(Hello::decode(&leader.encode()).unwrap(), leader);
         assert_eq!(leader.encode()[1..], [&expected[1..], b"\x14\x03\x15\xf5"].concat());
+    }
+
+    #[test]
+    fn a_field_with_a_default_may_be_null_or_spelled_out() {
+        let fields: [&[u8]; 4] = [b"\x0d\xf6", b"\x0e\xf6", b"\x11\x80", b"\x17\xf4"];
+        for field in fields {
+            let body = [&[0xac][..], &full().encode()[1..], field].concat();
+            assert_eq!(Hello::decode(&body).unwrap(), full(), "{field:?}");
+        }
     }
 
     #[test]
