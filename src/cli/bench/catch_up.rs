@@ -9,9 +9,8 @@ use crate::output;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Report, Row, column};
-use super::testbed::{self, TestbedArguments};
-use super::workload;
+use super::report::{Column, Row, column};
+use super::testbed::setup::TestbedArguments;
 use super::workload::closed_loop::ClosedLoop;
 
 const VALUE_BYTES: usize = 128;
@@ -36,9 +35,9 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    testbed::run(&arguments.testbed, None, 3, async |testbed| {
+    arguments.testbed.setup("catch-up", COLUMNS, 3).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
-        let targets = testbed.run(workload::add_topics(&client, TOPICS, VALUE_BYTES)).await?;
+        let targets = testbed.add_topics(&client, TOPICS, VALUE_BYTES).await?;
         let follower = (testbed.leader().await? + 1) % 3;
         testbed.stop_node(follower, false).await?;
         output::note(format!("{} updates without one of three nodes", arguments.updates));
@@ -59,12 +58,11 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         let equal = clock.since(started);
         client.close().await;
-        let mut settings = testbed.settings();
-        settings.insert("updates".into(), arguments.updates.into());
-        let mut report = Report::new("catch-up", COLUMNS, arguments.testbed.json);
+        let settings = testbed.settings(json!({
+            "updates": arguments.updates,
+        }));
         let figures = super::fields(json!({ "equal_s": equal.as_secs_f64() }));
         report.add(Row { figures, settings, ..Row::default() });
-        report.finish();
         Ok(())
     })
 }

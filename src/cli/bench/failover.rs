@@ -15,10 +15,11 @@ use quorate_client::{Client, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::during;
-use super::report::{Column, Latency, Report, Row, column, latencies};
-use super::testbed::{self, Testbed, TestbedArguments};
-use super::workload::{self, Payload};
+use super::report::{Column, Latency, Row, column, latencies, microseconds};
+use super::testbed::Testbed;
+use super::testbed::setup::TestbedArguments;
+use super::workload::Payload;
+use super::{during, pause};
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 128;
@@ -57,16 +58,16 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    testbed::run(&arguments.testbed, None, arguments.nodes, async |testbed| {
+    arguments.testbed.setup("failover", COLUMNS, arguments.nodes).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
-        let targets = testbed.run(workload::add_topics(&client, 1, VALUE_BYTES)).await?;
+        let targets = testbed.add_topics(&client, 1, VALUE_BYTES).await?;
         let target = targets.first().context("there is a topic")?;
-        let mut report = Report::new("failover", COLUMNS, arguments.testbed.json);
         let gaps_us = measure(testbed, &client, target, arguments).await?;
-        let mut settings = testbed.settings();
         let leader = if arguments.graceful { "stopped" } else { "killed" };
-        settings.insert("leader".into(), leader.into());
-        settings.insert("stops".into(), arguments.stops.into());
+        let settings = testbed.settings(json!({
+            "leader": leader,
+            "stops": arguments.stops,
+        }));
         report.add(Row {
             window: Some(arguments.window),
             latency: Latency::of(&gaps_us),
@@ -75,7 +76,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             ..Row::default()
         });
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -100,12 +100,10 @@ async fn measure(
         gaps.longest.set(Duration::ZERO);
         let stopping = async {
             testbed.stop_node(leader, arguments.graceful).await?;
-            tokio::time::sleep(AWAY_TIME).await;
-            Ok(())
+            pause(AWAY_TIME).await
         };
         during(publishing.as_mut(), stopping).await?;
-        let gap_us = u64::try_from(gaps.longest().as_micros()).unwrap_or(u64::MAX);
-        gaps_us.saturating_record(gap_us);
+        gaps_us.saturating_record(microseconds(gaps.longest()));
         during(publishing.as_mut(), testbed.start_node(leader)).await?;
         progress.inc(1);
     }

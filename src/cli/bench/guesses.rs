@@ -11,11 +11,12 @@ use quorate_client::{Client, ClientConfig, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Report, Row, column, latencies};
-use super::testbed::{self, Testbed, TestbedArguments};
+use super::WARM_UP;
+use super::report::{Column, Row, column, latencies, microseconds, per_second};
+use super::testbed::Testbed;
+use super::testbed::setup::TestbedArguments;
 use super::workload::closed_loop::ClosedLoop;
 use super::workload::guesser::{self, Guesser};
-use super::{WARM_UP, workload};
 
 /// The updates in flight: few, so that their latency is the server's and not that of a queue.
 const WINDOW: u32 = 4;
@@ -52,10 +53,9 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    testbed::run(&arguments.testbed, None, arguments.nodes, async |testbed| {
+    arguments.testbed.setup("guesses", COLUMNS, arguments.nodes).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
-        let targets = testbed.run(workload::add_topics(&client, TOPICS, VALUE_BYTES)).await?;
-        let mut report = Report::new("guesses", COLUMNS, arguments.testbed.json);
+        let targets = testbed.add_topics(&client, TOPICS, VALUE_BYTES).await?;
         for round in 0..arguments.rounds {
             // What the machine does meanwhile should not favour one of the two.
             let order = if round % 2 == 0 { [false, true] } else { [true, false] };
@@ -64,7 +64,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             }
         }
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -106,13 +105,14 @@ async fn measure(
         "guesses_refused": guesses.map(|guesses| guesses.refused),
         "guesses_unanswered": guesses.map(|guesses| guesses.unanswered),
     });
-    let mut settings = testbed.settings();
-    settings.insert("guesses_per_minute".into(), rate.into());
-    settings.insert("addresses".into(), load.addresses.into());
-    settings.insert("seconds".into(), arguments.seconds.into());
+    let settings = testbed.settings(json!({
+        "guesses_per_minute": rate,
+        "addresses": load.addresses,
+        "seconds": arguments.seconds,
+    }));
     Ok(Row {
         window: Some(WINDOW),
-        rate_per_s: Some(measured.acknowledged as f64 / measured.seconds.max(1e-9)),
+        rate_per_s: Some(per_second(measured.acknowledged, measured.seconds)),
         latency: measured.latency,
         figures: super::fields(figures),
         settings,
@@ -130,8 +130,7 @@ async fn log_in<T>(config: &ClientConfig, latencies_us: &mut Histogram<u64>) -> 
         due.tick().await;
         let began = clock.now();
         let client = Client::connect(config.clone()).await?;
-        let us = u64::try_from(clock.since(began).as_micros()).unwrap_or(u64::MAX);
-        latencies_us.saturating_record(us.max(1));
+        latencies_us.saturating_record(microseconds(clock.since(began)).max(1));
         client.close().await;
         config.addresses.rotate_left(1);
     }

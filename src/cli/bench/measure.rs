@@ -142,9 +142,9 @@ impl Reading {
         Ok(Self { servers, own_cpu_s: own_cpu_s()? })
     }
 
-    /// The servers' part, if their processes are known.
-    pub(super) fn servers(&self) -> Option<&Usage> {
-        self.servers.as_ref()
+    /// The resident memory of each server, if their processes are known.
+    pub(super) fn server_rss_bytes(&self) -> Option<Vec<u64>> {
+        self.servers.as_ref().map(|usage| usage.rss_bytes.clone())
     }
 
     /// Seconds of the servers' processor time since `before`.
@@ -175,7 +175,7 @@ impl Reading {
         Cost {
             server_cpu_s_per_million: self.server_cpu_s_since(before).and_then(per_million),
             client_cpu_s_per_million: per_million(self.own_cpu_s_since(before)),
-            server_rss_bytes: self.servers.as_ref().map(|usage| usage.rss_bytes.clone()),
+            server_rss_bytes: self.server_rss_bytes(),
             disk_bytes_per_op: written.and_then(|bytes| per_op(bytes as f64)),
         }
     }

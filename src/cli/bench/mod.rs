@@ -105,6 +105,12 @@ async fn during<T>(
     }
 }
 
+/// Waits, as a step of a scenario.
+async fn pause(time: Duration) -> anyhow::Result<()> {
+    tokio::time::sleep(time).await;
+    Ok(())
+}
+
 /// The fields of a JSON object.
 fn fields(object: Value) -> Map<String, Value> {
     match object {

@@ -16,10 +16,11 @@ use quorate_client::{Client, Event, EventStream, Patience, Pending, Target, Topi
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Latency, Report, Row, column, latencies};
-use super::testbed::{self, ClientPool, Testbed, TestbedArguments};
+use super::report::{Column, Latency, Row, column, latencies, microseconds};
+use super::testbed::setup::TestbedArguments;
+use super::testbed::{self, ClientPool, Testbed};
 use super::workload::{self, Payload};
-use super::{CONNECTING_MAX, during};
+use super::{CONNECTING_MAX, during, pause};
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 64;
@@ -68,10 +69,9 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    testbed::run(&arguments.testbed, None, arguments.nodes, async |testbed| {
+    arguments.testbed.setup("moves", COLUMNS, arguments.nodes).run(async |testbed, report| {
         let writer = testbed.connect_to_leader().await?;
-        let adding = workload::add_topics(&writer, arguments.topics.into(), VALUE_BYTES);
-        let targets = testbed.run(adding).await?;
+        let targets = testbed.add_topics(&writer, arguments.topics.into(), VALUE_BYTES).await?;
         let tally = Tally::new(arguments.sessions);
         let load = Load { writer: &writer, targets: &targets, rate: arguments.rate, tally: &tally };
         // Their first values are not numbers.
@@ -113,13 +113,13 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         {
             check(client, number).await?;
         }
-        let mut settings = testbed.settings();
         let nodes_are = if arguments.graceful { "restarted" } else { "killed" };
-        settings.insert("nodes_are".into(), nodes_are.into());
-        settings.insert("sessions".into(), arguments.sessions.into());
-        settings.insert("topics".into(), arguments.topics.into());
-        settings.insert("rate".into(), arguments.rate.into());
-        let mut report = Report::new("moves", COLUMNS, arguments.testbed.json);
+        let settings = testbed.settings(json!({
+            "nodes_are": nodes_are,
+            "sessions": arguments.sessions,
+            "topics": arguments.topics,
+            "rate": arguments.rate,
+        }));
         report.add(Row {
             latency: Latency::of(&tally.times_us.borrow()),
             figures: super::fields(tally.figures(ended)),
@@ -128,7 +128,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         });
         super::close_all(&clients).await;
         writer.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -166,11 +165,6 @@ async fn check(client: &Client, number: u32) -> anyhow::Result<()> {
         info.properties
     );
     ensure!(!info.principal.is_empty() && !info.roles.is_empty(), "{} has no rights", info.session);
-    Ok(())
-}
-
-async fn pause(time: Duration) -> anyhow::Result<()> {
-    tokio::time::sleep(time).await;
     Ok(())
 }
 
@@ -259,8 +253,7 @@ async fn listen(mut events: EventStream, passed: &Cell<u64>, tally: &Tally) {
                 add(&tally.delivered, 1);
                 let time = tally.clock.since(std::mem::replace(&mut last, tally.clock.now()));
                 if std::mem::take(&mut has_moved) {
-                    let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-                    tally.times_us.borrow_mut().saturating_record(time_us);
+                    tally.times_us.borrow_mut().saturating_record(microseconds(time));
                 }
             }
             _ => {}

@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::output;
-use crate::runtime::Threads;
 use quorate_client::{Client, Target};
 use quorate_runtime::supervisor::ExitCode;
 
-use super::report::{Column, Report, Row, column};
-use super::testbed::{self, ProfileChoice, Testbed, TestbedArguments};
+use super::WARM_UP;
+use super::report::{Column, Row, column, per_second};
+use super::testbed::Testbed;
+use super::testbed::setup::{ProfileChoice, TestbedArguments};
 use super::workload::closed_loop::ClosedLoop;
-use super::{WARM_UP, workload};
 
 /// The windows that are measured in turn when none is named.
 const WINDOWS: [u32; 3] = [1, 64, 1_024];
@@ -50,13 +50,12 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let profile = arguments.choice.profile.as_deref();
-    testbed::run_on(Threads::One, &arguments.testbed, profile, arguments.nodes, async |testbed| {
+    let setup =
+        arguments.testbed.setup("publish", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
+    setup.on_one_thread().run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
         let bytes = arguments.value_bytes as usize;
-        let targets =
-            testbed.run(workload::add_topics(&client, arguments.topics.into(), bytes)).await?;
-        let mut report = Report::new("publish", COLUMNS, arguments.testbed.json);
+        let targets = testbed.add_topics(&client, arguments.topics.into(), bytes).await?;
         let windows = arguments.window.map_or_else(|| WINDOWS.to_vec(), |window| vec![window]);
         for window in windows {
             output::note(format!("window {window}: {} s", arguments.seconds));
@@ -64,7 +63,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         testbed.tidy(&client).await?;
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -77,10 +75,11 @@ async fn measure(
     arguments: &Arguments,
 ) -> anyhow::Result<Row> {
     let servers = testbed.servers();
-    let mut settings = testbed.settings();
-    settings.insert("value_bytes".into(), arguments.value_bytes.into());
-    settings.insert("topics".into(), arguments.topics.into());
-    settings.insert("seconds".into(), arguments.seconds.into());
+    let settings = testbed.settings(json!({
+        "value_bytes": arguments.value_bytes,
+        "topics": arguments.topics,
+        "seconds": arguments.seconds,
+    }));
     let mut updates = ClosedLoop::new(client, targets, window, arguments.value_bytes as usize);
     let time = Duration::from_secs(arguments.seconds);
     let before = client.statistics();
@@ -94,7 +93,7 @@ async fn measure(
     });
     Ok(Row {
         window: Some(window),
-        rate_per_s: Some(measured.acknowledged as f64 / measured.seconds.max(1e-9)),
+        rate_per_s: Some(per_second(measured.acknowledged, measured.seconds)),
         latency: measured.latency,
         cost: measured.cost,
         figures: super::fields(figures),

@@ -1,5 +1,7 @@
 //! The results of a scenario: a line of JSON for tools, or a table.
 
+use std::time::Duration;
+
 use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 
@@ -14,6 +16,16 @@ const LATENCY_US_MAX: u64 = 600_000_000;
 pub(super) fn latencies() -> Histogram<u64> {
     let histogram = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3);
     histogram.expect("the bounds are constants that the library allows")
+}
+
+/// The whole microseconds of a duration, at most `u64::MAX`.
+pub(super) fn microseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Operations a second; it is finite also if no time has passed.
+pub(super) fn per_second(operations: u64, seconds: f64) -> f64 {
+    operations as f64 / seconds.max(1e-9)
 }
 
 /// Quantiles of a latency in milliseconds.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
+use serde_json::json;
 
-use crate::runtime::Threads;
 use crate::{output, profile};
 use quorate_client::{Client, HandlerOptions, RequestHandler};
 use quorate_runtime::clock::Clock;
@@ -13,8 +13,9 @@ use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 use super::WARM_UP;
 use super::measure::Reading;
-use super::report::{Column, Latency, Report, Row, column, latencies};
-use super::testbed::{self, ProfileChoice, Testbed, TestbedArguments};
+use super::report::{Column, Latency, Row, column, latencies, microseconds};
+use super::testbed::Testbed;
+use super::testbed::setup::{ProfileChoice, TestbedArguments};
 use super::workload::ROOT;
 
 const COLUMNS: &[Column] = &[
@@ -49,8 +50,9 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let profile = arguments.choice.profile.as_deref();
-    testbed::run_on(Threads::One, &arguments.testbed, profile, arguments.nodes, async |testbed| {
+    let setup =
+        arguments.testbed.setup("requests", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
+    setup.on_one_thread().run(async |testbed, report| {
         let sender = testbed.connect_to_leader().await?;
         let (here, nodes) = (sender.node().to_string(), sender.nodes());
         let there = nodes.iter().map(|node| node.name.clone()).find(|name| *name != here);
@@ -60,7 +62,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         let handlers = handlers.into_iter().filter(|(name, _)| is_chosen(name));
         let handlers: Vec<_> = handlers.filter_map(|(name, node)| Some((name, node?))).collect();
         ensure!(!handlers.is_empty(), "the cluster has a single node, and so no remote handler");
-        let mut report = Report::new("requests", COLUMNS, arguments.testbed.json);
         let supervisor = Supervisor::new("handlers");
         for (name, node) in handlers {
             let path = format!("{ROOT}/{name}");
@@ -68,13 +69,10 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             let requests = handler.handle_requests(&*path, HandlerOptions::default()).await?;
             supervisor.spawn("handler", echo(requests));
             output::note(format!("{name} handler: {} s", arguments.seconds));
-            let mut row = measure(testbed, &sender, &path, arguments).await?;
-            row.settings.insert("handler".to_owned(), name.into());
-            report.add(row);
+            report.add(measure(testbed, &sender, name, &path, arguments).await?);
             handler.close().await;
         }
         sender.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -92,10 +90,12 @@ async fn echo(mut requests: RequestHandler) {
 async fn measure(
     testbed: &mut Testbed,
     sender: &Client,
+    handler: &str,
     path: &str,
     arguments: &Arguments,
 ) -> anyhow::Result<Row> {
-    let (servers, settings) = (testbed.servers(), testbed.settings());
+    let servers = testbed.servers();
+    let settings = testbed.settings(json!({ "handler": handler }));
     let text = "v".repeat(arguments.value_bytes as usize);
     let time = Duration::from_secs(arguments.seconds);
     let load = async |time| {
@@ -134,8 +134,7 @@ async fn send_for(
     while clock.since(began) < time {
         let sent = clock.now();
         sender.request(path, text).await.context("a request was not answered")?;
-        let latency_us = u64::try_from(clock.since(sent).as_micros()).unwrap_or(u64::MAX);
-        measured.saturating_record(latency_us.max(1));
+        measured.saturating_record(microseconds(clock.since(sent)).max(1));
     }
     Ok(measured)
 }

@@ -13,11 +13,12 @@ use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::Reading;
-use super::report::{Column, Report, Row, column};
-use super::testbed::{self, Testbed, TestbedArguments};
+use super::report::{Column, Row, column, per_second};
+use super::testbed::Testbed;
+use super::testbed::setup::TestbedArguments;
 use super::topics::read_all;
+use super::workload::Payload;
 use super::workload::closed_loop::ClosedLoop;
-use super::workload::{self, Payload};
 
 /// Bytes of each value.
 const VALUE_BYTES: usize = 128;
@@ -55,10 +56,8 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    testbed::run(&arguments.testbed, None, arguments.nodes, async |testbed| {
-        let mut report = Report::new("restart", COLUMNS, arguments.testbed.json);
+    arguments.testbed.setup("restart", COLUMNS, arguments.nodes).run(async |testbed, report| {
         report.add(measure(testbed, arguments).await?);
-        report.finish();
         Ok(())
     })
 }
@@ -67,7 +66,7 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
     let clock = Clock::system();
     let client = testbed.connect_to_leader().await?;
     let topics = u64::from(arguments.topics);
-    let targets = testbed.run(workload::add_topics(&client, topics, VALUE_BYTES)).await?;
+    let targets = testbed.add_topics(&client, topics, VALUE_BYTES).await?;
     let servers = testbed.servers();
     output::note(format!("{} updates", arguments.updates));
     let progress = output::progress(Some(arguments.updates), "updates");
@@ -92,7 +91,7 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
     let full_state = clock.since(started);
     let servers = testbed.servers();
     let after = Reading::take(servers.as_ref())?;
-    cost.server_rss_bytes = after.servers().map(|usage| usage.rss_bytes.clone());
+    cost.server_rss_bytes = after.server_rss_bytes();
 
     let figures = json!({
         "fill_s": fill_s,
@@ -100,13 +99,14 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
         "full_state_s": full_state.as_secs_f64(),
         "data_mb_per_node": data_bytes.map(|bytes| bytes as f64 / 1e6 / f64::from(arguments.nodes)),
     });
-    let mut settings = testbed.settings();
-    settings.insert("updates".into(), arguments.updates.into());
-    settings.insert("topics".into(), topics.into());
-    settings.insert("value_bytes".into(), VALUE_BYTES.into());
+    let settings = testbed.settings(json!({
+        "updates": arguments.updates,
+        "topics": topics,
+        "value_bytes": VALUE_BYTES,
+    }));
     Ok(Row {
         window: Some(WINDOW),
-        rate_per_s: Some(arguments.updates as f64 / fill_s.max(1e-9)),
+        rate_per_s: Some(per_second(arguments.updates, fill_s)),
         cost,
         figures: super::fields(figures),
         settings,

@@ -12,12 +12,13 @@ use quorate_client::{Client, EventStream, SessionControl, SessionId};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
-use super::CONNECTING_MAX;
 use super::measure::Reading;
-use super::report::{Column, Latency, Report, Row, column, latencies};
-use super::testbed::{self, ClientPool, ProfileChoice, Testbed, TestbedArguments};
+use super::report::{Column, Latency, Row, column, latencies, microseconds, per_second};
+use super::testbed::setup::{ProfileChoice, TestbedArguments};
+use super::testbed::{self, ClientPool, Testbed};
 use super::workload;
 use super::workload::web_client::WebPool;
+use super::{CONNECTING_MAX, pause};
 
 /// How long the sessions idle before memory is read.
 const HOLD: Duration = Duration::from_secs(4);
@@ -62,14 +63,12 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let profile = arguments.choice.profile.as_deref();
-    let testbed = arguments.testbed.with_connections(arguments.count + SPARE_CONNECTIONS);
-    testbed::run(&testbed, profile, arguments.nodes, async |testbed| {
+    let setup =
+        arguments.testbed.setup("sessions", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
+    setup.with_connections(arguments.count + SPARE_CONNECTIONS).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
-        let mut report = Report::new("sessions", COLUMNS, arguments.testbed.json);
         report.add(measure(testbed, &client, arguments).await?);
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -135,8 +134,7 @@ async fn open_all(
     });
     let mut connected = futures::stream::iter(connecting).buffer_unordered(CONNECTING_MAX);
     while let Some((opened, took)) = connected.try_next().await? {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        all.latencies_us.saturating_record(us.max(1));
+        all.latencies_us.saturating_record(microseconds(took).max(1));
         all.kept.extend(opened);
         progress.inc(1);
     }
@@ -170,11 +168,7 @@ async fn measure(
     let seconds = clock.since(started).as_secs_f64();
     progress.finish_and_clear();
     let connected = Reading::take(servers.as_ref())?;
-    let hold = async {
-        tokio::time::sleep(HOLD).await;
-        anyhow::Ok(())
-    };
-    testbed.run(hold).await?;
+    testbed.run(pause(HOLD)).await?;
     let idled = Reading::take(servers.as_ref())?;
     let (found, filter_time) = testbed.run(find(client, &clock)).await?;
     let alive = kept.iter().filter(|(_, events)| events.ended().is_none()).count();
@@ -188,7 +182,7 @@ async fn measure(
 
     let per_session = |bytes: f64| bytes / 1_024.0 / f64::from(count);
     let mut cost = connected.cost_since(&before, count.into());
-    cost.server_rss_bytes = idled.servers().map(|usage| usage.rss_bytes.clone());
+    cost.server_rss_bytes = idled.server_rss_bytes();
     let figures = json!({
         "seconds": seconds,
         "sessions_lost": lost,
@@ -199,15 +193,16 @@ async fn measure(
         "closed_by_filter_s": closing_time.as_secs_f64(),
         "idle_cores": idled.server_cpu_s_since(&connected).map(|s| s / HOLD.as_secs_f64()),
     });
-    let mut settings = testbed.settings();
-    settings.insert("sessions".into(), count.into());
-    settings.insert("heartbeat_s".into(), arguments.heartbeat.into());
-    settings.insert("transport".into(), web.as_ref().map_or("QUIC", |_| "WebSocket").into());
-    settings.insert("tls".into(), web.is_none().into());
-    settings.insert("endpoints".into(), web.is_none().then_some(endpoints).into());
-    settings.insert("connecting_at_a_time".into(), CONNECTING_MAX.into());
+    let settings = testbed.settings(json!({
+        "sessions": count,
+        "heartbeat_s": arguments.heartbeat,
+        "transport": web.as_ref().map_or("QUIC", |_| "WebSocket"),
+        "tls": web.is_none(),
+        "endpoints": web.is_none().then_some(endpoints),
+        "connecting_at_a_time": CONNECTING_MAX,
+    }));
     Ok(Row {
-        rate_per_s: Some(f64::from(count) / seconds.max(1e-9)),
+        rate_per_s: Some(per_second(count.into(), seconds)),
         latency: Latency::of(&latencies_us),
         cost,
         figures: super::fields(figures),

@@ -11,8 +11,9 @@ use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::{Reading, Servers};
-use super::report::{Column, Report, Row, column};
-use super::testbed::{self, ProfileChoice, Testbed, TestbedArguments};
+use super::report::{Column, Row, column, per_second};
+use super::testbed::Testbed;
+use super::testbed::setup::{ProfileChoice, TestbedArguments};
 use super::workload;
 
 /// Bytes of each value.
@@ -50,14 +51,13 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let profile = arguments.choice.profile.as_deref();
-    testbed::run(&arguments.testbed, profile, arguments.nodes, async |testbed| {
+    let setup =
+        arguments.testbed.setup("topics", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
+    setup.run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
-        let mut report = Report::new("topics", COLUMNS, arguments.testbed.json);
         report.add(measure(testbed, &client, arguments).await?);
         testbed.tidy(&client).await?;
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -74,7 +74,7 @@ async fn measure(
     let before = Reading::take(servers.as_ref())?;
     let started = clock.now();
     // The references for updates are not needed here, and must not count as this program's memory.
-    drop(testbed.run(workload::add_topics(client, count, VALUE_BYTES)).await?);
+    drop(testbed.add_topics(client, count, VALUE_BYTES).await?);
     let seconds = clock.since(started).as_secs_f64();
     let loaded = Reading::take(servers.as_ref())?;
     tokio::time::sleep(SETTLE).await;
@@ -90,20 +90,21 @@ async fn measure(
     let figures = json!({
         "seconds": seconds,
         "rss_bytes_per_topic": rss_growth.map(|bytes| (bytes / count as f64).round()),
-        "rss_bytes_before": before.servers().map(|usage| usage.rss_bytes.clone()),
+        "rss_bytes_before": before.server_rss_bytes(),
         "initial_values_s": first.seconds,
         "first_value_ms": first.first_value_s.map(|seconds| seconds * 1_000.0),
         "initial_values_server_cpu_s": first.server_cpu_s,
         "initial_values_client_cpu_s": first.client_cpu_s,
         "initial_values_again_s": reads.last().map(|read| read.seconds),
     });
-    let mut settings = testbed.settings();
-    settings.insert("topics".into(), arguments.count.into());
-    settings.insert("value_bytes".into(), VALUE_BYTES.into());
+    let settings = testbed.settings(json!({
+        "topics": arguments.count,
+        "value_bytes": VALUE_BYTES,
+    }));
     let mut cost = loaded.cost_since(&before, count);
-    cost.server_rss_bytes = settled.servers().map(|usage| usage.rss_bytes.clone());
+    cost.server_rss_bytes = settled.server_rss_bytes();
     Ok(Row {
-        rate_per_s: Some(count as f64 / seconds.max(1e-9)),
+        rate_per_s: Some(per_second(count, seconds)),
         cost,
         figures: super::fields(figures),
         settings,

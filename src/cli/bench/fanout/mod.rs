@@ -1,5 +1,7 @@
 //! `quorate bench fanout`: one topic to many subscribers, from the publishing call to delivery.
 
+mod source;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,21 +13,20 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::feed::pace::Pace;
 use crate::output;
-use quorate_client::{
-    Acknowledgement, Acknowledgements, Client, Event, EventStream, Publisher, Target,
-};
+use quorate_client::{Client, Event, EventStream, Target};
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, OwnedTask, Supervisor};
 
+use self::source::Source;
 use super::measure::Reading;
-use super::report::{Column, Latency, Report, Row, column, latencies};
-use super::testbed::{self, ClientPool, ProfileChoice, Testbed, TestbedArguments};
+use super::report::{Column, Latency, Row, column, latencies, per_second};
+use super::testbed::setup::{ProfileChoice, TestbedArguments};
+use super::testbed::{ClientPool, Testbed};
 use super::workload::closed_loop::nanoseconds;
 use super::workload::web_client::{WebPool, WebSession};
-use super::workload::{self, Payload, mark_of};
+use super::workload::{self, mark_of};
 use super::{CONNECTING_MAX, WARM_UP};
 
 /// The numbers of subscribers that are measured in turn when none is named.
@@ -34,12 +35,6 @@ const SUBSCRIBERS: [u32; 3] = [1, 100, 1_000];
 const VALUE_BYTES: usize = 100;
 /// Without a rate: values that may be published and not delivered to the average subscriber.
 const OUTSTANDING_MAX: u64 = 256;
-/// Values that are published in one go, without a rate.
-const BURST: u64 = 16;
-/// Updates that may be unacknowledged.
-const WINDOW: u32 = 1_024;
-/// The run fails after this time without a delivery.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Histograms that the subscribers share, so that few wait for each other.
 const SHARDS: usize = 8;
 const COLUMNS: &[Column] = &[
@@ -102,12 +97,13 @@ fn mode(row: &Row) -> String {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let profile = arguments.choice.profile.as_deref();
-    testbed::run(&arguments.testbed, profile, arguments.nodes, async |testbed| {
+    let setup =
+        arguments.testbed.setup("fanout", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
+    setup.run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
         let target = match arguments.asleep {
             None => {
-                let added = testbed.run(workload::add_topics(&client, 1, VALUE_BYTES)).await?;
+                let added = testbed.add_topics(&client, 1, VALUE_BYTES).await?;
                 added.into_iter().next().context("the topic was added")?
             }
             // Who reads again wants the newest value.
@@ -117,7 +113,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
                 Target::Topic(client.add_topic(path, &plain).await?.topic)
             }
         };
-        let mut report = Report::new("fanout", COLUMNS, arguments.testbed.json);
         let numbers = arguments.subscribers.map_or_else(|| SUBSCRIBERS.to_vec(), |n| vec![n]);
         let web = arguments.web.then(|| WebPool::new(testbed)).transpose()?;
         for subscribers in numbers {
@@ -131,7 +126,6 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         testbed.tidy(&client).await?;
         client.close().await;
-        report.finish();
         Ok(())
     })
 }
@@ -171,24 +165,25 @@ async fn measure(
     ensure!(!sessions.has_lost_one(), "the session of a subscriber has ended");
     let woken = testbed.run(sleepers.wake(&source)).await?;
     sessions.close().await;
-    let mut settings = testbed.settings();
-    settings.insert("value_bytes".into(), VALUE_BYTES.into());
-    settings.insert("rate".into(), arguments.rate.into());
-    settings.insert("transport".into(), web.map_or("QUIC", |_| "WebSocket").into());
-    settings.insert("tls".into(), web.is_none().into());
-    settings.insert("endpoints".into(), web.is_none().then_some(endpoints).into());
-    settings.insert("asleep".into(), asleep.into());
-    settings.insert("seconds".into(), arguments.seconds.into());
+    let settings = testbed.settings(json!({
+        "value_bytes": VALUE_BYTES,
+        "rate": arguments.rate,
+        "transport": web.map_or("QUIC", |_| "WebSocket"),
+        "tls": web.is_none(),
+        "endpoints": web.is_none().then_some(endpoints),
+        "asleep": asleep,
+        "seconds": arguments.seconds,
+    }));
     let figures = json!({
         "delivered": delivered,
-        "published_per_s": (published as f64 / seconds.max(1e-9)).round(),
+        "published_per_s": per_second(published, seconds).round(),
         "seconds": seconds,
         "missing": missing,
         "newest_after_sleep_ms": woken.map(|time| time.as_secs_f64() * 1e3),
     });
     Ok(Row {
         subscribers: Some(subscribers),
-        rate_per_s: Some(delivered as f64 / seconds.max(1e-9)),
+        rate_per_s: Some(per_second(delivered, seconds)),
         latency: deliveries.latency(),
         cost,
         figures: super::fields(figures),
@@ -392,131 +387,6 @@ async fn listen_to_web(number: u32, mut session: WebSession, deliveries: Arc<Del
         }
     }
     deliveries.ended.fetch_add(1, Ordering::Relaxed);
-}
-
-/// The publisher.
-struct Source<'a> {
-    clock: Clock,
-    target: &'a Target,
-    rate: Option<u32>,
-    deliveries: Arc<Deliveries>,
-    publisher: Publisher,
-    answers: Acknowledgements,
-    taken: Vec<Acknowledgement>,
-    payload: Payload,
-    published: u64,
-    /// The mark of the newest value.
-    newest: u64,
-}
-
-impl<'a> Source<'a> {
-    fn new(
-        client: &Client,
-        target: &'a Target,
-        rate: Option<u32>,
-        deliveries: Arc<Deliveries>,
-    ) -> Self {
-        let (publisher, answers) = client.publisher(WINDOW as usize);
-        Self {
-            clock: deliveries.clock,
-            target,
-            rate,
-            deliveries,
-            publisher,
-            answers,
-            taken: Vec::new(),
-            payload: Payload::new(VALUE_BYTES),
-            published: 0,
-            newest: 0,
-        }
-    }
-
-    async fn publish_for(&mut self, time: Duration) -> anyhow::Result<()> {
-        let end = self.clock.now() + time;
-        match self.rate {
-            Some(rate) => self.publish_at(rate, end).await,
-            None => self.publish_until(end).await,
-        }
-    }
-
-    /// Publishes at a fixed rate, independent of deliveries.
-    async fn publish_at(&mut self, rate: u32, end: Instant) -> anyhow::Result<()> {
-        let mut pace = Pace::new(rate, self.clock.now());
-        loop {
-            let due = pace.take(self.clock.now());
-            tokio::time::sleep_until(due.min(end)).await;
-            if self.clock.now() >= end {
-                return Ok(());
-            }
-            self.publish().await?;
-        }
-    }
-
-    /// Publishes as fast as the subscribers receive.
-    async fn publish_until(&mut self, end: Instant) -> anyhow::Result<()> {
-        while self.clock.now() < end {
-            if self.published < self.deliveries.average() + OUTSTANDING_MAX {
-                for _ in 0..BURST {
-                    self.publish().await?;
-                }
-            } else {
-                self.wait_for_progress(end).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn wait_for_progress(&self, end: Instant) -> anyhow::Result<()> {
-        let progress = self.deliveries.progress.notified();
-        let left = end.saturating_duration_since(self.clock.now());
-        let late = tokio::time::timeout(left.min(STALL_TIMEOUT), progress).await.is_err();
-        ensure!(!late || left < STALL_TIMEOUT, "nothing was delivered for {STALL_TIMEOUT:?}");
-        Ok(())
-    }
-
-    async fn publish(&mut self) -> anyhow::Result<()> {
-        // The latency starts with the call, and includes waiting for space in the queue.
-        let mark = self.deliveries.now();
-        while self.publisher.is_full() {
-            self.answers.next_into(&mut self.taken).await;
-            self.check_answers()?;
-        }
-        self.answers.take_into(&mut self.taken);
-        self.check_answers()?;
-        self.publisher.send(self.target, self.payload.marked(mark), 0).await?;
-        self.published += 1;
-        self.newest = mark;
-        Ok(())
-    }
-
-    fn check_answers(&mut self) -> anyhow::Result<()> {
-        for answer in self.taken.drain(..) {
-            answer.outcome.context("an update was not acknowledged")?;
-        }
-        Ok(())
-    }
-
-    /// Waits until everything is acknowledged and delivered, or deliveries stop; returns how many
-    /// are missing.
-    async fn finish(&mut self) -> anyhow::Result<u64> {
-        while self.answers.outstanding() > 0 {
-            self.answers.next_into(&mut self.taken).await;
-            self.check_answers()?;
-        }
-        let all = self.published * self.deliveries.subscribers;
-        let mut quiet_since = self.clock.now();
-        let mut seen = 0;
-        loop {
-            let total = self.deliveries.total.load(Ordering::Relaxed);
-            if total != seen {
-                (seen, quiet_since) = (total, self.clock.now());
-            }
-            if total >= all || self.clock.since(quiet_since) > Duration::from_secs(1) {
-                return Ok(all.saturating_sub(total));
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
 }
 
 #[cfg(test)]

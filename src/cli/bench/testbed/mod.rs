@@ -1,5 +1,7 @@
 //! The cluster under test: a scratch cluster, or the cluster of a profile.
 
+pub(super) mod setup;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,15 +12,12 @@ use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
 use crate::nodes::local_cluster::{LocalCluster, NodePlace, Plan, free_base_port};
-use crate::nodes::scratch;
-use crate::output;
 use crate::profile::{self, ProfileArguments};
-use crate::runtime::Threads;
-use quorate_client::{Client, ClientConfig, ClientEndpoint, Patience};
+use quorate_client::{Client, ClientConfig, ClientEndpoint, Patience, Target};
 use quorate_runtime::supervisor::ExitCode;
 
 use super::measure::{DiskMeter, Machine, Servers, file_system};
-use super::workload::EVERYTHING;
+use super::workload::{self, EVERYTHING};
 
 /// How long a fresh cluster may take to be ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,37 +31,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const NUMBER: &str = "Number";
 /// The interval of polling.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The arguments of all scenarios.
-#[derive(Debug, Clone, clap::Args)]
-pub(super) struct TestbedArguments {
-    /// Where the scratch cluster's directory is made; its disk is what is measured. Without it the
-    /// system's directory for temporary files.
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// The last line of each scenario is a JSON object.
-    #[arg(long)]
-    pub(super) json: bool,
-    /// `limits.connections` of a scratch cluster's nodes, in place of the default.
-    #[arg(skip)]
-    connections: Option<u32>,
-}
-
-impl TestbedArguments {
-    /// The same for nodes that serve so many connections.
-    pub(super) fn with_connections(&self, count: u32) -> Self {
-        Self { connections: Some(count), ..self.clone() }
-    }
-}
-
-/// The cluster for a scenario that does not restart nodes.
-#[derive(Debug, Clone, clap::Args)]
-pub(super) struct ProfileChoice {
-    /// A running cluster's client profile, in place of a scratch cluster; the servers' own figures
-    /// are then null. The topics of the benchmark are removed at the end.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "dir"])]
-    pub(super) profile: Option<PathBuf>,
-}
 
 /// The cluster under test. A scratch cluster's processes end when this value is dropped.
 pub(super) struct Testbed {
@@ -240,6 +208,19 @@ impl Testbed {
         connect_to_leader(self.configuration()?).await
     }
 
+    /// Adds the scenario's topics, each with a value of so many bytes.
+    ///
+    /// # Errors
+    /// When a topic is refused, or the session or a node ends.
+    pub(super) async fn add_topics(
+        &mut self,
+        client: &Client,
+        count: u64,
+        value_bytes: usize,
+    ) -> anyhow::Result<Vec<Target>> {
+        self.run(workload::add_topics(client, count, value_bytes)).await
+    }
+
     /// Removes the scenario's topics from a cluster that is not a scratch one.
     ///
     /// # Errors
@@ -251,11 +232,12 @@ impl Testbed {
         Ok(())
     }
 
-    /// The settings of a run: the cluster, the machine, this program.
-    pub(super) fn settings(&self) -> Map<String, Value> {
+    /// The settings of a run: the cluster, the machine, this program, and the fields of the JSON object `own`, which
+    /// take precedence.
+    pub(super) fn settings(&self, own: Value) -> Map<String, Value> {
         let machine = Machine::here();
         let build = if cfg!(debug_assertions) { "debug" } else { "release" };
-        let fields = json!({
+        let shared = json!({
             "nodes": self.cluster.as_ref().map(|cluster| cluster.nodes().len()),
             "tls": true,
             "file_system": self.dir.as_deref().map(file_system),
@@ -266,8 +248,7 @@ impl Testbed {
             "version": env!("CARGO_PKG_VERSION"),
             "build": build,
         });
-        let Value::Object(fields) = fields else { return Map::new() };
-        fields
+        [shared, own].into_iter().flat_map(super::fields).collect()
     }
 }
 
@@ -339,37 +320,6 @@ impl ClientPool {
         let client = Client::connect_from(endpoint, config).await;
         client.with_context(|| format!("client {number} cannot connect"))
     }
-}
-
-/// Runs a scenario on the cluster of a profile, or on a scratch cluster of so many nodes, as [`scratch::run`] does.
-///
-/// # Errors
-/// When the cluster cannot be started, and the scenario's own; exit code 1 after Ctrl-C.
-pub(super) fn run(
-    arguments: &TestbedArguments,
-    profile: Option<&Path>,
-    nodes: u16,
-    scenario: impl AsyncFnOnce(&mut Testbed) -> anyhow::Result<()>,
-) -> anyhow::Result<ExitCode> {
-    run_on(Threads::Two, arguments, profile, nodes, scenario)
-}
-
-/// As [`run`], with the clients on these threads. One is faster for a few sessions.
-pub(super) fn run_on(
-    threads: Threads,
-    arguments: &TestbedArguments,
-    profile: Option<&Path>,
-    nodes: u16,
-    scenario: impl AsyncFnOnce(&mut Testbed) -> anyhow::Result<()>,
-) -> anyhow::Result<ExitCode> {
-    if cfg!(debug_assertions) {
-        output::note("this is a debug build: its figures say little");
-    }
-    scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
-        let mut testbed = Testbed::start(profile, &dir, nodes, arguments.connections).await?;
-        scenario(&mut testbed).await?;
-        anyhow::Ok(ExitCode::DONE)
-    })
 }
 
 #[cfg(test)]

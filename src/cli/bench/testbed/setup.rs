@@ -1,0 +1,102 @@
+//! The frame of every scenario: the arguments that they share, the start of the cluster, and the report at the end.
+
+use std::path::{Path, PathBuf};
+
+use crate::nodes::scratch;
+use crate::output;
+use crate::runtime::Threads;
+use quorate_runtime::supervisor::ExitCode;
+
+use super::Testbed;
+use crate::bench::report::{Column, Report};
+
+/// The arguments of all scenarios.
+#[derive(Debug, Clone, clap::Args)]
+pub(in crate::bench) struct TestbedArguments {
+    /// Where the scratch cluster's directory is made; its disk is what is measured. Without it the
+    /// system's directory for temporary files.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// The last line of each scenario is a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+/// The cluster for a scenario that does not restart nodes.
+#[derive(Debug, Clone, clap::Args)]
+pub(in crate::bench) struct ProfileChoice {
+    /// A running cluster's client profile, in place of a scratch cluster; the servers' own figures
+    /// are then null. The topics of the benchmark are removed at the end.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "dir"])]
+    profile: Option<PathBuf>,
+}
+
+/// The cluster and the report of one scenario.
+pub(in crate::bench) struct Setup<'a> {
+    name: &'static str,
+    columns: &'static [Column],
+    arguments: &'a TestbedArguments,
+    nodes: u16,
+    profile: Option<&'a Path>,
+    /// `limits.connections` of a scratch cluster's nodes, in place of the default.
+    connections: Option<u32>,
+    threads: Threads,
+}
+
+impl TestbedArguments {
+    /// A scenario on a scratch cluster of so many nodes, with the clients on two threads.
+    pub(in crate::bench) fn setup(
+        &self,
+        name: &'static str,
+        columns: &'static [Column],
+        nodes: u16,
+    ) -> Setup<'_> {
+        Setup {
+            name,
+            columns,
+            arguments: self,
+            nodes,
+            profile: None,
+            connections: None,
+            threads: Threads::Two,
+        }
+    }
+}
+
+impl<'a> Setup<'a> {
+    /// The same on the cluster of a profile, if one was chosen.
+    pub(in crate::bench) fn or_profile(self, choice: &'a ProfileChoice) -> Self {
+        Self { profile: choice.profile.as_deref(), ..self }
+    }
+
+    /// The same with nodes that serve so many connections.
+    pub(in crate::bench) fn with_connections(self, count: u32) -> Self {
+        Self { connections: Some(count), ..self }
+    }
+
+    /// The same with the clients on one thread, which is faster for a few sessions.
+    pub(in crate::bench) fn on_one_thread(self) -> Self {
+        Self { threads: Threads::One, ..self }
+    }
+
+    /// Runs the scenario as [`scratch::run`] does, and prints its report.
+    ///
+    /// # Errors
+    /// When the cluster cannot be started, and the scenario's own; exit code 1 after Ctrl-C.
+    pub(in crate::bench) fn run(
+        self,
+        scenario: impl AsyncFnOnce(&mut Testbed, &mut Report) -> anyhow::Result<()>,
+    ) -> anyhow::Result<ExitCode> {
+        let Self { name, columns, arguments, nodes, profile, connections, threads } = self;
+        if cfg!(debug_assertions) {
+            output::note("this is a debug build: its figures say little");
+        }
+        scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
+            let mut testbed = Testbed::start(profile, &dir, nodes, connections).await?;
+            let mut report = Report::new(name, columns, arguments.json);
+            scenario(&mut testbed, &mut report).await?;
+            report.finish();
+            anyhow::Ok(ExitCode::DONE)
+        })
+    }
+}
