@@ -81,7 +81,7 @@ async fn begin(context: &GatewayContext) -> bool {
     };
     let others_serve = status.nodes.iter().any(|node| node.id != own && serves(node));
     if others_serve {
-        context.drain.send_replace(Some(plan));
+        context.shutdown.drain.send_replace(Some(plan));
     }
     others_serve
 }

@@ -37,7 +37,6 @@
 pub mod context;
 pub mod delivery;
 mod drain;
-pub mod flapping;
 mod log;
 mod metrics;
 pub mod native;
@@ -51,7 +50,6 @@ pub mod tcp;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -215,24 +213,24 @@ impl Gateway {
     /// The metrics of this node, with what its collectors count.
     #[must_use]
     pub fn figures(&self) -> NodeFigures {
-        self.context.figures.clone()
+        self.context.monitoring.figures.clone()
     }
 
     /// Lets operators read the settings of this node, a JSON object. Only the first call has an effect.
     pub fn show_settings(&self, json: String) {
-        let _first_counts = self.context.settings.set(json);
+        let _first_counts = self.context.monitoring.settings.set(json);
     }
 
     /// Completes when an operator wants this node drained, whichever node takes the request.
     pub async fn drain_requested(&self) {
-        let mut drain = self.context.drain.subscribe();
+        let mut drain = self.context.shutdown.drain.subscribe();
         // Its sender is here.
         let _plan = drain.wait_for(Option::is_some).await;
     }
 
     /// Tells the other members that this node is about to be drained.
     pub fn announce_drain(&self) {
-        self.context.drain.send_replace(Some(self.context.replication.plan_drain()));
+        self.context.shutdown.drain.send_replace(Some(self.context.replication.plan_drain()));
     }
 
     /// Asks every client to use another node, and serves them until they do, for at most `patience`, and longer if there are
@@ -256,7 +254,9 @@ impl Gateway {
     /// running then.
     pub async fn stop(&self, patience: Duration) -> Vec<String> {
         self.stop_listening();
-        self.context.stop_by(self.context.clock.now() + patience.saturating_sub(TASK_TIME));
+        self.context
+            .shutdown
+            .stop_by(self.context.clock.now() + patience.saturating_sub(TASK_TIME));
         let left = self.supervisor.stop(patience).await;
         tracing::info!(event = event::CLIENTS_CLOSED, "the listener for clients is closed");
         left
@@ -264,7 +264,7 @@ impl Gateway {
 
     /// Accepts no more connections; open ones are not affected.
     fn stop_listening(&self) {
-        self.context.is_leaving.store(true, Ordering::SeqCst);
+        self.context.shutdown.leave();
         self.endpoint.stop_listening();
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Task::abort);
     }

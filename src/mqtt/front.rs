@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::connection::flapping::Flapping;
 use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::RETAINED_PER_TURN;
 use super::server_reference;
@@ -20,6 +21,7 @@ use quorate_transport::ConnectionPermit;
 pub struct MqttFront {
     /// Weak, because the gateway owns the front.
     gateway: Weak<GatewayContext>,
+    pub(super) flapping: Flapping,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
     pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
     /// Turns of retained messages by principal.
@@ -39,6 +41,7 @@ impl MqttFront {
         let limiters = |per_s| Mutex::new(RateLimiters::new(Quota { count: per_s, per_s }));
         let front = Arc::new(Self {
             gateway: Arc::downgrade(context),
+            flapping: Flapping::default(),
             publish_rates: settings.publish_rate_max.map(limiters),
             retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),
             server_references: OnceLock::new(),

@@ -72,7 +72,8 @@ pub(super) async fn open(
 ) -> Result<Accepted, OpenRefused> {
     let deadline = context.clock.now() + context.limits.handshake_timeout;
     let late = || OpenRefused::new(ErrorCode::HelloTimeout, "no CONNECT came in time");
-    let log = |text: &str| RefusalLog::of(client).write(context, RefusedClient::Unknown, text);
+    let log =
+        |text: &str| RefusalLog::of(client).write(context, front, RefusedClient::Unknown, text);
     // Other first packets are not logged: most are of other protocols.
     let broken = |first: Option<u8>, Violation { reason, text }| {
         match (first.is_some_and(is_connect), reason) {
@@ -129,10 +130,10 @@ pub(super) async fn open(
         return Err(refusal);
     }
     let address = client.network.filter(|_| connect.will.is_some());
-    if let Some(pause) = address.and_then(|it| context.flapping.pause(it, context.clock.now())) {
+    if let Some(pause) = address.and_then(|it| front.flapping.pause(it, context.clock.now())) {
         tokio::time::sleep(pause).await;
     }
-    let accepted = accept(context, client, format, connect, deadline).await;
+    let accepted = accept(context, front, client, format, connect, deadline).await;
     accepted.map_err(|(reason, refusal)| {
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
     })
@@ -140,6 +141,7 @@ pub(super) async fn open(
 
 async fn accept(
     context: &Arc<GatewayContext>,
+    front: &MqttFront,
     client: &ClientAddress,
     format: Format,
     connect: Box<Connect>,
@@ -161,8 +163,9 @@ async fn accept(
     let timeout_ms =
         asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
     let refusal_log = RefusalLog::of(client);
-    let log =
-        |text: &str| refusal_log.write(context, RefusedClient::ClientId(&connect.client_id), text);
+    let log = |text: &str| {
+        refusal_log.write(context, front, RefusedClient::ClientId(&connect.client_id), text)
+    };
     let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;

@@ -158,19 +158,24 @@ async fn connect(
     };
     tracing::debug!(%remote, code = %refusal.code, text = refusal.text, "no session was opened");
     metrics::session_refused(refusal.code.number());
-    context.count_refusal(&refusal, permit.network(), || permit.guessed(), || permit.penalize());
+    context.credentials.count_refusal(
+        &refusal,
+        permit.network(),
+        || permit.guessed(),
+        || permit.penalize(),
+    );
     let violator = permit.network().filter(|_| refusal.code == ErrorCode::Malformed);
-    let wait = violator.and_then(|it| context.flapping.violated(it, context.clock.now()));
+    let wait = violator.and_then(|it| front.flapping.violated(it, context.clock.now()));
     if let Some((pause, _)) = wait {
         // As an unauthenticated connection it would count against its address a second time.
         permit.authenticated();
         let answer = socket.output.split();
-        socket.linger(context.pause(pause)).await;
+        socket.linger(context.shutdown.pause(pause)).await;
         socket.output = answer;
     }
     tokio::select! {
         () = socket.finish() => {}
-        () = context.close_timeout() => {}
+        () = context.shutdown.close_timeout() => {}
     }
     None
 }

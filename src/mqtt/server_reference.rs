@@ -40,7 +40,7 @@ pub(super) fn serve_members(context: &Arc<GatewayContext>) {
     let gateway = Arc::downgrade(context);
     context.replication.calls().handle(CallPurpose::MqttAddresses, move |_| {
         let context = gateway.upgrade().filter(|context| {
-            !context.is_leaving.load(Ordering::SeqCst)
+            !context.shutdown.is_leaving()
                 && *context.replication.state().borrow() == NodeState::Ready
         });
         std::future::ready(context.map(|it| serde_json::json!(advertised(&it)).to_string().into()))

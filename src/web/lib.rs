@@ -207,7 +207,7 @@ async fn end_failure(State(context): State<Arc<WebContext>>, response: Response)
         metrics::web_request_failed(status.as_u16());
     }
     if response.extensions().get::<Delayed>().is_some() {
-        context.gateway.pause(REFUSAL_DELAY).await;
+        context.gateway.shutdown.pause(REFUSAL_DELAY).await;
     }
     response
 }

@@ -215,7 +215,7 @@ impl Server {
             async move {
                 // Over HTTP/2 a client could begin again at once on the same connection.
                 if let Some(left) = connection.request_pause() {
-                    gateway.pause(left).await;
+                    gateway.shutdown.pause(left).await;
                 }
                 let Some(answering) = answering else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
@@ -302,14 +302,14 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
             }
             if let Some(left) = client.pause_left() {
                 // The stream is closed when the connection is dropped, which has no more than what it has read ahead.
-                gateway.pause(left).await;
+                gateway.shutdown.pause(left).await;
             }
             return;
         }
         () = client.stalled() => return,
         () = stop.stopped() => shut_down(connection.as_mut()),
     }
-    let _ended = tokio::time::timeout_at(gateway.stops_by(), connection).await;
+    let _ended = tokio::time::timeout_at(gateway.shutdown.stops_by(), connection).await;
 }
 
 #[cfg(test)]

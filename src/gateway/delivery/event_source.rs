@@ -136,7 +136,7 @@ impl EventSource {
     /// that is dropped may take events with it, so that only a session that ends may drop one.
     pub async fn next(&mut self) -> Delivery {
         if let Some((batches, since_us)) = self.written.take() {
-            let is_slow = self.context.now_us().saturating_sub(since_us) > SLOW_WRITE_US;
+            let is_slow = self.context.uptime.now_us().saturating_sub(since_us) > SLOW_WRITE_US;
             self.pause(batches, is_slow).await;
         }
         if let Some(until) = self.paced_until.take() {
@@ -190,7 +190,7 @@ impl EventSource {
                     // The session is about to be ended, and this with it.
                     std::future::pending::<()>().await;
                 }
-                self.written = batches.map(|batches| (batches, self.context.now_us()));
+                self.written = batches.map(|batches| (batches, self.context.uptime.now_us()));
                 self.delivered.increment(self.write_buffer.events());
                 self.pace();
                 return Delivery::Events(self.write_buffer.take());
@@ -293,7 +293,7 @@ impl EventSource {
 
     /// A position up to which nothing has to be read for a client that receives only values.
     fn quiet_until(&mut self, order: &ReadOrder) -> Option<Position> {
-        let index = self.context.branch_index.get()?;
+        let index = self.context.deliveries.branch_index.get()?;
         if !self.encoding().is_stateless() || self.subscriber.delivery().log() != Log::Cluster {
             return None;
         }
@@ -329,7 +329,9 @@ impl EventSource {
         let rights = {
             let view = self.context.replication.view();
             let record = view.session(self.outbox.session());
-            record.map(|record| self.context.rights.of(&view, record)).unwrap_or_default()
+            record
+                .map(|record| self.context.credentials.rights.of(&view, record))
+                .unwrap_or_default()
         };
         let journal = self.subscriber.delivery().journal_reader();
         self.cursor.past.prepare(order.after, blocks, rights, journal).await;
@@ -386,8 +388,8 @@ impl EventSource {
 
     fn observe_delay(&self) {
         if let Some(notified_us) = self.outbox.take_notified_at() {
-            let waited = self.context.now_us().saturating_sub(notified_us);
-            self.context.scheduling_delay.observe(Duration::from_micros(waited));
+            let waited = self.context.uptime.now_us().saturating_sub(notified_us);
+            self.context.deliveries.scheduling_delay.observe(Duration::from_micros(waited));
         }
     }
 
@@ -398,7 +400,7 @@ impl EventSource {
             self.linger = Duration::ZERO;
             return;
         }
-        self.linger = self.context.scheduling_delay.linger(self.linger);
+        self.linger = self.context.deliveries.scheduling_delay.linger(self.linger);
         if !self.linger.is_zero() {
             tokio::time::sleep(self.linger).await;
             // This wait was chosen here and says nothing about the node.

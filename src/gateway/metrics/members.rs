@@ -157,7 +157,8 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
         None if call.history == Some(true) => history::table(context.clock.now(), bytes_max),
         None => return own_metrics(context, call, bytes_max).await,
         Some(NodeDetail::Settings) => {
-            let settings = context.settings.get().filter(|settings| settings.len() <= bytes_max);
+            let settings =
+                context.monitoring.settings.get().filter(|settings| settings.len() <= bytes_max);
             (settings.cloned().unwrap_or_default(), settings.is_none())
         }
         Some(NodeDetail::LogLines(last_ms)) => {
@@ -175,8 +176,8 @@ async fn own_metrics(
     bytes_max: usize,
 ) -> NodeMetrics {
     let patience = Duration::from_millis(call.wait_ms.into()).min(MEMBER_PATIENCE);
-    context.figures.refresh(patience).await;
-    let (figures, filter) = (context.figures.clone(), call.filter.clone());
+    context.monitoring.figures.refresh(patience).await;
+    let (figures, filter) = (context.monitoring.figures.clone(), call.filter.clone());
     let select = move || {
         // The caller has checked the filter; one that this version cannot read selects nothing.
         let filter = filter.as_deref().map(whole_value);

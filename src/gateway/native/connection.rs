@@ -271,7 +271,7 @@ impl NativeConnection {
         // A client that does not read is disconnected below all the same.
         tokio::select! {
             _ = last => {}
-            () = context.close_timeout() => {}
+            () = context.shutdown.close_timeout() => {}
         }
         self.connection.close(CloseCode(u32::from(number)), &text);
     }

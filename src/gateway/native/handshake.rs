@@ -113,7 +113,7 @@ pub(crate) async fn open(
     // A client that reads nothing is not waited for.
     tokio::select! {
         () = refuse(context, &mut stream.sender, &refusal, nodes) => {}
-        () = context.close_timeout() => {}
+        () = context.shutdown.close_timeout() => {}
     }
     Err(refusal)
 }

@@ -105,7 +105,12 @@ pub async fn serve_connection(
                 refusal.code == ErrorCode::HelloTimeout && connection.close_reason().is_some();
             if !gave_up {
                 let (guessed, penalize) = (|| connection.guessed(), || connection.penalize());
-                context.count_refusal(&refusal, connection.network(), guessed, penalize);
+                context.credentials.count_refusal(
+                    &refusal,
+                    connection.network(),
+                    guessed,
+                    penalize,
+                );
             }
             // The client has the refusal, and closes; one that does not is closed.
             client_closes(&context, &connection).await;
@@ -118,6 +123,6 @@ pub async fn serve_connection(
 async fn client_closes(context: &GatewayContext, connection: &Connection) {
     tokio::select! {
         _ = connection.closed() => {}
-        () = context.close_timeout() => {}
+        () = context.shutdown.close_timeout() => {}
     }
 }

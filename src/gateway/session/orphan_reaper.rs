@@ -27,7 +27,7 @@ pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
             () = stop.stopped() => return,
             changed = quorum.changed() => {
                 let quorate = quorum.borrow_and_update().is_quorate();
-                context.note_quorum(quorate);
+                context.uptime.note_quorum(quorate);
                 if changed.is_err() {
                     return;
                 }

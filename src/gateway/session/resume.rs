@@ -113,7 +113,8 @@ async fn continuous(
         let interest = session.map(of).unwrap_or_default();
         return Ok(Ok(StartMode::Continuous(position, Arc::new(interest))));
     }
-    let rights = session.map(|session| context.rights.of(&view, session)).unwrap_or_default();
+    let rights =
+        session.map(|session| context.credentials.rights.of(&view, session)).unwrap_or_default();
     drop(view);
     let changes = selections_changed(context, position, resume.session);
     let Ok(changed) = tokio::time::timeout_at(deadline, changes).await else {

@@ -103,7 +103,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
                 let gateway = Arc::clone(&context);
                 context.supervisor.spawn("refused TCP client", async move {
-                    gateway.pause(REFUSED_PAUSE).await;
+                    gateway.shutdown.pause(REFUSED_PAUSE).await;
                     drop((stream, place));
                 });
             }

@@ -60,11 +60,11 @@ impl Connection {
         let reason = reason.or_else(|| closing.map(|it| (reasons::of_end(it.code), it.text)));
         let context = &self.context;
         let violator = address.filter(|_| cause == Cause::Violation);
-        let wait = violator.and_then(|it| context.flapping.violated(it, context.clock.now()));
+        let wait = violator.and_then(|it| self.front.flapping.violated(it, context.clock.now()));
         if let Some((pause, _)) = wait {
             // That time runs already, and the client needs most of it.
             let most = self.conversation.time_to_resume(&context.replication.view()) / 10;
-            self.socket.linger(context.pause(pause.min(most))).await;
+            self.socket.linger(context.shutdown.pause(pause.min(most))).await;
         }
         if let Some((reason, text)) = reason {
             let packet = match self.conversation.is_accepted {
@@ -79,7 +79,7 @@ impl Connection {
         // A client that does not read is disconnected all the same.
         tokio::select! {
             () = self.socket.finish() => {}
-            () = self.context.close_timeout() => {}
+            () = self.context.shutdown.close_timeout() => {}
         }
     }
 }

@@ -24,7 +24,7 @@ const VIOLATORS_MAX: usize = 256;
 const LOGGED_REFUSALS: Quota = Quota { count: 32, per_s: 1 };
 
 #[derive(Debug)]
-pub struct Flapping {
+pub(crate) struct Flapping {
     flaps: Mutex<AddressRateLimiters>,
     violations: Mutex<AddressRateLimiters>,
     violators: Semaphore,
@@ -44,7 +44,7 @@ impl Default for Flapping {
 
 impl Flapping {
     /// A connection with a will, which was accepted at `since`, has ended without a goodbye.
-    pub fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
+    pub(crate) fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
         if now < since + FLAP_PAUSE {
             let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
             flaps.record_at_most(address, FLAP_PAUSE, now);
@@ -52,18 +52,18 @@ impl Flapping {
     }
 
     /// How long a new connection with a will waits.
-    pub fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
+    pub(crate) fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
     }
 
     /// Whether a refusal may be logged; if so, it is counted.
-    pub fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
+    pub(crate) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
     }
 
     /// Records a violation. Returns how long its answer waits, and a permit that is kept until the connection has ended. The
     /// waits of an address end in turn, so that its clients do not all reconnect at once.
-    pub fn violated(
+    pub(crate) fn violated(
         &self,
         address: IpAddr,
         now: Instant,

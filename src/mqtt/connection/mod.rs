@@ -2,6 +2,7 @@
 //! the socket, the session, its events or a timer.
 
 mod ending;
+pub(crate) mod flapping;
 mod phase;
 mod responses;
 mod timers;
@@ -121,7 +122,7 @@ impl Connection {
         match (exit.cause, permit.network()) {
             (Cause::Violation, _) => permit.penalize(),
             (Cause::Lost, Some(address)) if self.conversation.has_will() => {
-                self.context.flapping.lost(address, since, self.context.clock.now());
+                self.front.flapping.lost(address, since, self.context.clock.now());
             }
             _ => {}
         }

@@ -123,7 +123,7 @@ impl Conversation {
             format: accepted.format,
             commands: Commands::after(welcome.last_request),
             outgoing: Outgoing::new(context, front, accepted, lasting, &view),
-            incoming: Incoming::new(context, welcome.session, lasting, accepted.refusal_log),
+            incoming: Incoming::new(context, front, welcome.session, lasting, accepted.refusal_log),
             lifetime: Lifetime::of(accepted, timeout_ms_max),
             is_changing: true,
             is_accepted: false,

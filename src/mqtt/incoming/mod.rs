@@ -13,6 +13,7 @@ use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
+use crate::MqttFront;
 use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{
     AddMessageTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill, TopicAction,
@@ -46,6 +47,7 @@ pub(super) struct Plan {
 #[derive(Debug)]
 pub(super) struct Incoming {
     context: Arc<GatewayContext>,
+    front: Arc<MqttFront>,
     session: SessionId,
     aliases: BTreeMap<u32, String>,
     /// Topics whose addition is unanswered, and their types.
@@ -69,12 +71,14 @@ impl Incoming {
     /// `lasting`: what the session has recorded, if it may outlast a connection.
     pub(super) fn new(
         context: &Arc<GatewayContext>,
+        front: &Arc<MqttFront>,
         session: SessionId,
         lasting: Option<&Messaging>,
         refusal_log: RefusalLog,
     ) -> Self {
         Self {
             context: Arc::clone(context),
+            front: Arc::clone(front),
             session,
             aliases: BTreeMap::new(),
             adding: BTreeMap::new(),
@@ -115,7 +119,12 @@ impl Incoming {
     }
 
     pub(super) fn log_refusal(&self, text: &str) {
-        self.refusal_log.write(&self.context, RefusedClient::Session(self.session), text);
+        self.refusal_log.write(
+            &self.context,
+            &self.front,
+            RefusedClient::Session(self.session),
+            text,
+        );
     }
 
     /// Gives a message the name of its alias, and counts it. False: it has been received before \[MQTT-4.3.3-10\].
@@ -296,14 +305,18 @@ impl Incoming {
             view.session(self.session).ok_or_else(|| denied(&ErrorCode::NoSuchSession))?;
         let value = TypedValue { value_type: TopicType::String, bytes: None };
         let update = Command::SetByPath(SetByPath { path: path.clone(), value });
-        let rights = self.context.rights.of(view, session);
+        let rights = self.context.credentials.rights.of(view, session);
         authorize(&update, &rights, session.principal(), view.topics()).map_err(|it| denied(&it))
     }
 
     /// What a message does to its topic. An empty one clears the retained message \[MQTT-3.3.1-6\].
     fn topic_action(&self, message: &Publish, path: &TopicPath, view: &Machine) -> TopicAction {
         let may_modify = |session| {
-            self.context.rights.of(view, session).may(PathPermission::ModifyTopic, path.as_str())
+            self.context
+                .credentials
+                .rights
+                .of(view, session)
+                .may(PathPermission::ModifyTopic, path.as_str())
         };
         match message.retain && view.session(self.session).is_some_and(may_modify) {
             false => TopicAction::Keep,

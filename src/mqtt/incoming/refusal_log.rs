@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crate::MqttFront;
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::CLIENT_ID_BYTES_MAX;
 use quorate_gateway::context::GatewayContext;
@@ -28,7 +29,13 @@ impl RefusalLog {
         Self { remote: client.remote, network: client.network }
     }
 
-    pub(crate) fn write(self, context: &GatewayContext, client: RefusedClient<'_>, text: &str) {
+    pub(crate) fn write(
+        self,
+        context: &GatewayContext,
+        front: &MqttFront,
+        client: RefusedClient<'_>,
+        text: &str,
+    ) {
         let Self { remote, network } = self;
         let view = context.replication.view();
         let (session, principal, client_id) = match client {
@@ -40,7 +47,7 @@ impl RefusalLog {
             }
         };
         let client_id = client_id.map(|it| format!("{it:.CLIENT_ID_BYTES_MAX$}"));
-        if network.is_some_and(|it| !context.flapping.may_log_refusal(it, context.clock.now())) {
+        if network.is_some_and(|it| !front.flapping.may_log_refusal(it, context.clock.now())) {
             tracing::debug!(%remote, client_id, text, "a packet of an MQTT client was refused");
             return;
         }

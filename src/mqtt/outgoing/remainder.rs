@@ -242,7 +242,7 @@ impl Search {
         let session = view.session(self.session)?;
         let interest = self.context.interest_of(&view, session);
         let past = self.past.get_or_insert_with(|| PastEdits::before(session.opened_at()));
-        let rights = self.context.rights.of(&view, session);
+        let rights = self.context.credentials.rights.of(&view, session);
         past.prepare(self.after, &blocks, rights, replication.journal_reader()).await;
         let (mut records, after) = (BytesMut::new(), self.after);
         for event in blocks.iter().flat_map(|block| block.after(after)) {

@@ -73,12 +73,12 @@ impl System {
 /// Names and payloads, as Mosquitto and EMQX have them; none for a session that may not see the node's status.
 fn figures(context: &GatewayContext, session: SessionId) -> Vec<(String, String)> {
     let view = context.replication.view();
-    let rights = view.session(session).map(|session| context.rights.of(&view, session));
+    let rights = view.session(session).map(|session| context.credentials.rights.of(&view, session));
     if !rights.is_some_and(|rights| rights.may_globally(GlobalPermission::ViewServer)) {
         return Vec::new();
     }
     let (node, version) = (&context.replication.member().name, env!("CARGO_PKG_VERSION"));
-    let (uptime_s, sessions) = (context.now_us() / 1_000_000, context.registry.len());
+    let (uptime_s, sessions) = (context.uptime.now_us() / 1_000_000, context.registry.len());
     let nodes: Vec<_> = context.node_addresses().into_iter().map(|node| node.name).collect();
     let figures = [
         ("broker/version".to_owned(), format!("quorate version {version}")),

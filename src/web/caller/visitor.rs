@@ -131,7 +131,8 @@ impl Visitor {
         let gateway = &self.context.gateway;
         let view = gateway.replication.view();
         let session = view.session(self.caller.admitted.get()?.session)?;
-        let (rights, asked) = (gateway.rights.of(&view, session), OpenTopic { path: path.clone() });
+        let (rights, asked) =
+            (gateway.credentials.rights.of(&view, session), OpenTopic { path: path.clone() });
         let asked = Command::OpenTopic(asked);
         authorize(&asked, &rights, session.principal(), view.topics()).ok()?;
         view.topic_at(path).map(Topic::topic_type)
@@ -144,7 +145,11 @@ impl Visitor {
         let session =
             self.caller.admitted.get().and_then(|admitted| view.session(admitted.session));
         session.is_some_and(|session| {
-            gateway.rights.of(&view, session).may(PathPermission::SelectTopic, path.as_str())
+            gateway
+                .credentials
+                .rights
+                .of(&view, session)
+                .may(PathPermission::SelectTopic, path.as_str())
         })
     }
 

@@ -312,7 +312,7 @@ impl EventStream {
             // One that does not read needs no reason.
             tokio::select! {
                 _ = self.parts.send(parked) => {}
-                () = self.context.gateway.close_timeout() => {}
+                () = self.context.gateway.shutdown.close_timeout() => {}
             }
         }
         Ok(())

@@ -189,7 +189,7 @@ async fn submit_all(
             // The rest of the body is not read, so the connection ends with the answer, whose head does not say so. The pause
             // comes before both: after it, a client could have sent another request that nobody reads.
             drop(lines);
-            visitor.context().gateway.pause(REFUSED_PAUSE).await;
+            visitor.context().gateway.shutdown.pause(REFUSED_PAUSE).await;
             return;
         }
         next = lines.next().await;

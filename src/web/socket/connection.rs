@@ -274,7 +274,7 @@ impl SocketConnection {
         // A client that does not read is disconnected all the same.
         tokio::select! {
             () = self.socket.finish(self.answers.take(), code) => {}
-            () = self.context.close_timeout() => {}
+            () = self.context.shutdown.close_timeout() => {}
         }
     }
 }

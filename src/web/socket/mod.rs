@@ -187,12 +187,12 @@ async fn open(
             let connection = socket.connection();
             if refusal.code != ErrorCode::HelloTimeout || !connection.has_ended() {
                 let (guessed, penalize) = (|| connection.guessed(), || connection.penalize());
-                context.count_refusal(&refusal, client.network, guessed, penalize);
+                context.credentials.count_refusal(&refusal, client.network, guessed, penalize);
             }
             // A client that reads nothing is not waited for.
             tokio::select! {
                 () = refuse(&web, socket, refusal) => {}
-                () = context.close_timeout() => {}
+                () = context.shutdown.close_timeout() => {}
             }
         }
     }

@@ -52,7 +52,7 @@ pub(super) async fn serve(
     match select(serving, driving).await {
         Either::Left(((), driving)) => tokio::select! {
             () = driving => {}
-            () = context.close_timeout() => {}
+            () = context.shutdown.close_timeout() => {}
         },
         Either::Right(((), serving)) => serving.await,
     }

@@ -38,7 +38,7 @@ pub(crate) async fn run(
         match journal.after(Position::end_of_entry(fanned), BLOCKS_PER_TURN) {
             Read::Blocks(blocks) => {
                 for block in blocks {
-                    let changes = fanout.lock().fan_out(&block, context.now_us());
+                    let changes = fanout.lock().fan_out(&block, context.uptime.now_us());
                     // The local log only counts the requests of sessions.
                     if log == Log::Cluster && is_first {
                         pass_on(&context, changes);

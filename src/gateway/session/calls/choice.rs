@@ -79,7 +79,8 @@ pub(super) fn choose(
         }
         candidates.retain(|candidate| !passed_over.unreached.contains(&candidate.session));
         let is_first = passed_over.unreached.is_empty();
-        let chosen = context.router.choose(asked.sender, path, asked.spread, is_first, candidates);
+        let chosen =
+            context.calls.router.choose(asked.sender, path, asked.spread, is_first, candidates);
         let Some(session) = chosen else { return Choice::AllTried };
         return match properties(context, view, asked, path, session) {
             Some(properties) => Choice::Handler { session, path: Arc::clone(path), properties },
@@ -92,7 +93,11 @@ pub(super) fn choose(
 /// A session as a candidate, if it is connected and may still be a handler.
 fn candidate(context: &GatewayContext, view: &Machine, session: SessionId) -> Option<Candidate> {
     let session = view.session(session)?;
-    let may = context.rights.of(view, session).may_globally(GlobalPermission::RegisterHandler);
+    let may = context
+        .credentials
+        .rights
+        .of(view, session)
+        .may_globally(GlobalPermission::RegisterHandler);
     (may && session.state() == SessionState::Active)
         .then(|| Candidate { session: session.id(), host: session.host() })
 }
@@ -111,7 +116,7 @@ fn properties(
         return Some(BTreeMap::new());
     };
     if keys.is_empty()
-        || !context.rights.of(view, session).may_globally(GlobalPermission::ViewSession)
+        || !context.credentials.rights.of(view, session).may_globally(GlobalPermission::ViewSession)
     {
         return Some(BTreeMap::new());
     }

@@ -57,9 +57,13 @@ pub(super) async fn to_handler(
             let view = context.replication.view();
             if asked.kind == HandlerKind::Requests {
                 let needed = PathPermission::SendToMessageHandler;
-                if let Err(denied) =
-                    check_sender(&context.rights, &view, asked.sender, needed, asked.path)
-                {
+                if let Err(denied) = check_sender(
+                    &context.credentials.rights,
+                    &view,
+                    asked.sender,
+                    needed,
+                    asked.path,
+                ) {
                     return Handled::Denied(denied);
                 }
             }

@@ -52,7 +52,7 @@ impl RequestJob {
         // The state is released before the wait for the answer: it would keep all that changes meanwhile in memory.
         let entry = {
             let view = begin_by(deadline, self.freshness.view(context)).await?;
-            requests::check(&context.rights, &view, self.sender, &self.asked)?;
+            requests::check(&context.credentials.rights, &view, self.sender, &self.asked)?;
             view.applied()
         };
         let answer =

@@ -152,7 +152,7 @@ async fn ask_session(
     let code = loop {
         let state = {
             let view = context.replication.view();
-            check_sender(&context.rights, &view, sender, needed, &asked.path)
+            check_sender(&context.credentials.rights, &view, sender, needed, &asked.path)
                 .map_err(|it| denied(&it))?;
             view.session(session).map(|found| found.state())
         };

@@ -197,7 +197,7 @@ impl Attempt<'_> {
 
     /// The credentials as a client that is a handler receives them.
     fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
-        let passwords = &self.context.passwords;
+        let passwords = &self.context.credentials.passwords;
         if self.password.is_some()
             && let Some(wait) = self.client.network.and_then(|from| passwords.throttle.waits(from))
         {
@@ -241,7 +241,7 @@ impl Attempt<'_> {
         let has_handlers = self.store.handlers().iter().any(|handler| *handler != SYSTEM_HANDLER);
         if verdict != Verdict::Wrong && has_handlers {
             // They have tried it, however many came at once.
-            self.context.passwords.throttle.count_wrong(self.client.network);
+            self.context.credentials.passwords.throttle.count_wrong(self.client.network);
         }
         Err(self.refusal_of(verdict, handler, reason).await)
     }
@@ -249,7 +249,11 @@ impl Attempt<'_> {
     /// Checks the password against a stored one; none: it is wrong.
     async fn check(&self, stored: Option<&str>, password: &str) -> Verdict {
         let Self { context, client, .. } = self;
-        context.passwords.check(&context.supervisor, client.network, stored, password).await
+        context
+            .credentials
+            .passwords
+            .check(&context.supervisor, client.network, stored, password)
+            .await
     }
 
     /// The answer to a password that was not found right.
@@ -286,7 +290,7 @@ fn log_refusal(
     handler: &str,
     reason: Option<&str>,
 ) {
-    context.refusals.count(kind, principal, &client.remote.ip().to_string());
+    context.credentials.refusals.count(kind, principal, &client.remote.ip().to_string());
     metrics::authentication_failed(kind);
     let reason: Option<String> = reason.map(|reason| reason.chars().take(256).collect());
     tracing::warn!(

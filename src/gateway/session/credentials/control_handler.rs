@@ -72,7 +72,8 @@ fn holder(context: &GatewayContext, handler: &str) -> Option<Holder> {
     let view = context.replication.view();
     let lock = view.sessions().locks().get(&[AUTHENTICATOR, handler].concat())?;
     let session = view.session(lock.holder.session)?;
-    let may = context.rights.of(&view, session).may_globally(GlobalPermission::Authenticate);
+    let may =
+        context.credentials.rights.of(&view, session).may_globally(GlobalPermission::Authenticate);
     (may && session.state() == SessionState::Active).then(|| Holder {
         session: session.id(),
         host: session.host(),
@@ -119,7 +120,7 @@ async fn decide(
     handler: &str,
     shown: ShownCredentials,
 ) -> Option<CredentialsVerdict> {
-    let asked = context.pending_credentials.ask(session, handler, shown.id, shown)?;
+    let asked = context.calls.pending_credentials.ask(session, handler, shown.id, shown)?;
     asked.answer().await.ok()
 }
 

@@ -70,7 +70,7 @@ pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
             _ = turn.tick() => {}
         }
         let level = context.replication.view().configuration().feature_level();
-        let notes = context.refusals.take();
+        let notes = context.credentials.refusals.take();
         if notes.is_empty() || level < FeatureLevel::SECURITY {
             continue;
         }

@@ -94,7 +94,7 @@ impl Inbox {
                 // What the client was sent may continue events that are lost.
                 NodeChange::LineageOver => SessionEvent::Ended(wrong_state()),
                 NodeChange::Stops => {
-                    self.drains_until = Some(self.context.stops_by() - CLOSING_TIME);
+                    self.drains_until = Some(self.context.shutdown.stops_by() - CLOSING_TIME);
                     // The front learns of it before it reads another request.
                     SessionEvent::NodeChanged
                 }

@@ -79,7 +79,7 @@ pub async fn open(
     let mut admitted = admit(context, client, hello).await?;
     if hello.reconnect_timeout_ms > Some(0) {
         let start = || BranchIndex::start(&context.replication, &context.supervisor);
-        context.branch_index.get_or_init(start);
+        context.deliveries.branch_index.get_or_init(start);
     }
     let prefix = if admitted.principal.is_empty() { ANONYMOUS } else { "" };
     let client_id = identity.client_id.map(|id| format!("{prefix}{id}"));

@@ -6,7 +6,7 @@ mod registration;
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -46,6 +46,8 @@ pub struct Registry {
     calls: PendingCalls<SessionCall, CallAnswer>,
     /// The number of the next call.
     next_call: AtomicU64,
+    /// Starts the task that spreads sessions over the members.
+    pub(crate) rebalancing: Once,
 }
 
 #[derive(Debug)]
@@ -113,6 +115,7 @@ impl Registry {
             calls: PendingCalls::default(),
             // A client may answer a call of another node or an earlier start. JavaScript reads 53 bits.
             next_call: AtomicU64::new(quorate_runtime::entropy::number().unwrap_or(1) >> 12),
+            rebalancing: Once::new(),
         }
     }
 

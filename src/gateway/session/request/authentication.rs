@@ -34,10 +34,10 @@ pub(super) async fn next(
     let mut stop = context.supervisor.stop_signal();
     loop {
         // Before the look at what has come already.
-        let arrived = context.pending_credentials.arrived();
+        let arrived = context.calls.pending_credentials.arrived();
         let serves = serves(context, session, &wait.handler);
         let shown = match serves {
-            true => context.pending_credentials.next(session, &wait.handler),
+            true => context.calls.pending_credentials.next(session, &wait.handler),
             false => None,
         };
         let shown = shown.map(|(_, shown)| shown);
@@ -105,6 +105,6 @@ pub(super) fn decide(
         given.check().map_err(|error| refused(code, &error.to_string(), None))?;
     }
     let CredentialsDecision { handler, id, verdict } = decision;
-    let waited = context.pending_credentials.answer(session, handler, *id, verdict.clone());
+    let waited = context.calls.pending_credentials.answer(session, handler, *id, verdict.clone());
     Ok(Answer::CredentialsDecided(waited))
 }

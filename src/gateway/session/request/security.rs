@@ -179,7 +179,8 @@ async fn prepare(
             Statement::VerifyPassword { name, password } => {
                 let stored = store.principal(name).map(|principal| principal.password.as_str());
                 let supervisor = &context.supervisor;
-                match context.passwords.check(supervisor, None, stored, password).await {
+                match context.credentials.passwords.check(supervisor, None, stored, password).await
+                {
                     Verdict::Right => {}
                     Verdict::Wrong => return Err(problem(Problem::WrongPassword(name.clone()))),
                     Verdict::Busy | Verdict::TooOften(_) => return Err(busy(&NotHashed::Busy)),
@@ -195,7 +196,7 @@ async fn prepare(
 
 /// The hash of a new password.
 pub(super) async fn hash(context: &GatewayContext, password: &str) -> Result<String, Answer> {
-    let hashed = context.passwords.hash(&context.supervisor, password).await;
+    let hashed = context.credentials.passwords.hash(&context.supervisor, password).await;
     hashed.map_err(|error| busy(&error))
 }
 

@@ -39,7 +39,7 @@ impl Session {
     pub(super) fn take_call(&self, out: &mut Vec<Response>) {
         let Some((call, asked)) = self.context.registry.next_call(self.session) else { return };
         let view = self.context.replication.view();
-        match is_permitted(&self.context.rights, &view, self.session, &asked) {
+        match is_permitted(&self.context.credentials.rights, &view, self.session, &asked) {
             true => out.push(Response::Call { call, asked: Box::new(asked) }),
             false => self.context.registry.withhold(self.session, call),
         }

@@ -97,7 +97,7 @@ impl Session {
             context: Arc::clone(context),
             session: record.id(),
             epoch: record.epoch(),
-            rights: context.rights.of(view, record),
+            rights: context.credentials.rights.of(view, record),
             permitted: HashSet::default(),
             principal: record.principal().into(),
             address: record.properties().get(CLIENT_ADDRESS).map_or("", String::as_str).into(),
@@ -229,7 +229,7 @@ impl Session {
     fn read_record(&mut self, out: &mut Vec<Response>) {
         let view = self.context.replication.view();
         let Some(record) = view.session(self.session) else { return };
-        self.rights = self.context.rights.of(&view, record);
+        self.rights = self.context.credentials.rights.of(&view, record);
         self.permitted.clear();
         if *self.principal != *record.principal() {
             self.principal = record.principal().into();

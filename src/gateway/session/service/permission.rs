@@ -85,7 +85,9 @@ impl Session {
         }
         // The session may not know its newest rights yet.
         let view = self.context.replication.view();
-        let newest = view.session(self.session).map(|record| self.context.rights.of(&view, record));
+        let newest = view
+            .session(self.session)
+            .map(|record| self.context.credentials.rights.of(&view, record));
         let rights = newest.as_ref().unwrap_or(&self.rights);
         let asker = Asker { rights, principal: &self.principal };
         match (log, local) {

@@ -51,7 +51,7 @@ pub async fn open_movable(
         if context.registry.len() >= DIFFERENCE_MIN {
             let start =
                 || context.supervisor.spawn_until_stop("rebalance", run(Arc::clone(context)));
-            context.rebalancing.call_once(start);
+            context.registry.rebalancing.call_once(start);
         }
     }
     Ok(opened)

@@ -34,7 +34,7 @@ pub(crate) fn check_again(
         let text = "the principal was changed meanwhile";
         return Err(refused(ErrorCode::NotReady, text, Some(0)));
     }
-    if authorize::rights_of(&context.rights, &view, reader)?.may_globally(permission) {
+    if authorize::rights_of(&context.credentials.rights, &view, reader)?.may_globally(permission) {
         return Ok(());
     }
     Err(refused(ErrorCode::PermissionDenied, &Denied::Global(permission).to_string(), None))

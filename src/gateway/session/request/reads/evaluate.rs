@@ -30,11 +30,16 @@ pub(super) async fn evaluate(
     view: Machine,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let rights = authorize::rights_for(&context.rights, &view, reader, query)?;
+    let rights = authorize::rights_for(&context.credentials.rights, &view, reader, query)?;
     let reader = &Reader { rights, ..reader.clone() };
     let answer = dispatch(context, reader, query, view, patience).await?;
     if QueryRules::of(query).checks_rights_again {
-        authorize::rights_for(&context.rights, &context.replication.view(), reader, query)?;
+        authorize::rights_for(
+            &context.credentials.rights,
+            &context.replication.view(),
+            reader,
+            query,
+        )?;
     }
     Ok(answer)
 }

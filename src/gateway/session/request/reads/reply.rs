@@ -61,7 +61,7 @@ pub(crate) fn send_reply(
 /// The reply with an answer from the state whose newest entry is `entry`.
 pub(crate) fn reply_at(context: &GatewayContext, entry: u64, answer: Answer) -> ReadReply {
     let stale = !context.replication.quorum().borrow().is_quorate();
-    ReadReply { index: Index::new(entry, u16::MAX), age_ms: context.age_ms(), stale, answer }
+    ReadReply { index: Index::new(entry, u16::MAX), age_ms: context.uptime.age_ms(), stale, answer }
 }
 
 /// The reply with a refusal, which names the newest entry of the node.
