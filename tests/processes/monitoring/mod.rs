@@ -1,5 +1,5 @@
-//! The alerts and the dashboard of `docs/deploy/`: every metric that they name is on the page of a node. With
-//! `promtool` (Debian package `prometheus`) more is checked.
+//! The alerts and the dashboard of `docs/deploy/`: every metric that they name is on the page of a node.
+//! `promtool`, from the Debian package `prometheus`, checks their syntax and the rules.
 
 mod bundle;
 mod figures;
@@ -122,4 +122,32 @@ fn set_telemetry(cluster: &mut Cluster, sections: [&str; 3]) {
         cluster.run_node(node);
         cluster.converge();
     }
+}
+
+#[test]
+fn a_log_filter_selects_modules_by_their_paths_below_quorate() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
+    let log = cluster.dir.join("n1/node.log");
+    cluster.stop("n1");
+    let unfiltered_bytes = fs::read(&log).unwrap().len();
+    let file = cluster.dir.join("n1/node.toml");
+    let mut settings: toml::Table = fs::read_to_string(&file).unwrap().parse().unwrap();
+    let section = "log_filter = 'quorate::peer=debug'\nlog_format = 'json'";
+    settings.insert("telemetry".to_owned(), section.parse::<toml::Table>().unwrap().into());
+    fs::write(file, settings.to_string()).unwrap();
+    cluster.run_node("n1");
+    cluster.converge();
+
+    let targets = wait(Duration::from_secs(30), || {
+        let text = fs::read_to_string(&log).unwrap();
+        let lines =
+            text[unfiltered_bytes..].lines().filter_map(|line| serde_json::from_str(line).ok());
+        let targets: BTreeSet<String> =
+            lines.filter_map(|line: Value| Some(line["target"].as_str()?.to_owned())).collect();
+        targets.iter().any(|target| target.contains("::peer::")).then_some(targets)
+    });
+    let targets = targets.unwrap_or_else(|| panic!("no line of a peer:\n{}", cluster.logs()));
+    let mut ours = targets.iter().filter(|target| target.starts_with("quorate"));
+    assert!(ours.all(|target| target.contains("::peer::")), "{targets:?}");
 }
