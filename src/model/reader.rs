@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next character.
-    pub fn next(&mut self) -> Option<char> {
+    pub fn next_letter(&mut self) -> Option<char> {
         let next = self.ahead().chars().next()?;
         self.at += next.len_utf8();
         Some(next)

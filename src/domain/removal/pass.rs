@@ -174,15 +174,15 @@ impl Inspected<'_> {
                 visits.count += VISITS_PER_POLICY;
             }
             let Some(policy) = policies.get(text) else { continue };
-            let hold = hold(&policy, topic, record, self.facts, &mut visits);
-            if needs_note(&policy, record, &hold, log_time_ms) {
+            let hold = hold(policy, topic, record, self.facts, &mut visits);
+            if needs_note(policy, record, &hold, log_time_ms) {
                 pass.notes.push(RemovalNote {
                     topic: id,
                     hold: hold.clone(),
                     version: topic.version(),
                 });
             }
-            if is_due(&policy, record, &hold, log_time_ms)
+            if is_due(policy, record, &hold, log_time_ms)
                 && let Some(first) =
                     self.first_removable(topic, record, policy, &mut rights, &mut visits)
             {

@@ -17,6 +17,7 @@ pub const PAGE_VISITS: usize = 512;
 pub struct HeldState(());
 
 impl HeldState {
+    #[expect(clippy::new_without_default, reason = "it changes a metric")]
     pub fn new() -> Self {
         metrics::state_held(true);
         Self(())

@@ -203,7 +203,7 @@ impl Parser<'_> {
         let start = self.reader.at;
         let legal = "expected a period such as 30s, 10m, 12h or 7d";
         let number: u64 = self.number(legal).map_err(|_| self.reader.error(start, legal))?;
-        let seconds = match self.reader.next() {
+        let seconds = match self.reader.next_letter() {
             Some('s') => 1,
             Some('m') => 60,
             Some('h') => 3_600,

@@ -82,8 +82,8 @@ fn selector(reader: &mut Reader<'_>) -> Parsed<Selector> {
     let (start, mut text) = (reader.at, String::new());
     loop {
         let at = reader.at;
-        match reader.next() {
-            Some('\\') => match reader.next() {
+        match reader.next_letter() {
+            Some('\\') => match reader.next_letter() {
                 Some(space) if space.is_whitespace() => text.push(space),
                 // Regular expressions have their own escapes.
                 other => {

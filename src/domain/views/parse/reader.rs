@@ -70,15 +70,15 @@ impl<'a> ViewReader<'a> for Reader<'a> {
         if !self.is_quoted() {
             return Err(self.error(self.at, format!("expected {what} in quotes")));
         }
-        let (start, quote) = (self.at, self.next());
+        let (start, quote) = (self.at, self.next_letter());
         let (inside, mut text) = (self.at, String::new());
-        while let Some(letter) = self.next() {
+        while let Some(letter) = self.next_letter() {
             if Some(letter) == quote {
                 return Ok(Quoted { at: self.offset + inside, text });
             }
             text.push(letter);
             if letter == '\\'
-                && let Some(escaped) = self.next()
+                && let Some(escaped) = self.next_letter()
             {
                 if Some(escaped) == quote {
                     text.pop();
@@ -103,12 +103,12 @@ impl<'a> ViewReader<'a> for Reader<'a> {
         let (start, mut text) = (self.at, String::new());
         loop {
             let place = self.at;
-            match self.next() {
+            match self.next_letter() {
                 Some(',' | ')') => {
                     self.at = place;
                     return Ok(Quoted { at: self.offset + start, text });
                 }
-                Some('\\') => text.extend(self.next()),
+                Some('\\') => text.extend(self.next_letter()),
                 Some(letter) => text.push(letter),
                 None => return Err(self.error(start, "expected a closing parenthesis")),
             }

@@ -6,14 +6,14 @@ use crate::views::specification::Fragment;
 
 /// A path with directives, in quotes or up to white space. Only that of reference topics can expand values.
 pub(super) fn template(reader: &mut Reader<'_>, can_expand: bool) -> Parsed<Vec<Fragment>> {
-    let quote = reader.is_quoted().then(|| reader.next()).flatten();
+    let quote = reader.is_quoted().then(|| reader.next_letter()).flatten();
     let start = reader.at;
     let (mut fragments, mut text) = (Vec::new(), String::new());
     // The path with something in place of each directive.
     let mut shape = String::new();
     loop {
         let at = reader.at;
-        match reader.next() {
+        match reader.next_letter() {
             None if quote.is_some() => {
                 return Err(reader.error(start, "the path has no closing quote"));
             }
@@ -23,7 +23,7 @@ pub(super) fn template(reader: &mut Reader<'_>, can_expand: bool) -> Parsed<Vec<
                 reader.at = at;
                 break;
             }
-            Some('\\') => match reader.next() {
+            Some('\\') => match reader.next_letter() {
                 Some('/') => return Err(reader.error(at, "a slash cannot be part of a segment")),
                 Some(letter) => text.push(letter),
                 None => return Err(reader.error(at, "nothing follows the backslash")),
