@@ -61,7 +61,7 @@ impl StoredCommand for AddMessageTopic {
 
 impl CommandRules for AddMessageTopic {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         self.topic.target()

@@ -130,7 +130,7 @@ impl StoredCommand for PublishMessage {
 
 impl CommandRules for PublishMessage {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
     const IS_UPDATE: bool = true;
 
     fn target(&self) -> Target<'_> {

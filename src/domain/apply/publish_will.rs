@@ -91,7 +91,7 @@ impl CommandRules for PublishWill {
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.will.has_options().then_some(FeatureLevel::CORRECTIONS)
+        self.will.has_options().then_some(FeatureLevel::MESSAGING)
     }
 
     fn target(&self) -> Target<'_> {

@@ -60,7 +60,7 @@ impl StoredCommand for RecordReceipts {
 
 impl CommandRules for RecordReceipts {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -48,7 +48,7 @@ impl StoredCommand for ReleaseMessage {
 
 impl CommandRules for ReleaseMessage {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -49,7 +49,7 @@ impl StoredCommand for SetReconnectTimeout {
 
 impl CommandRules for SetReconnectTimeout {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -135,7 +135,7 @@ impl CommandRules for SetWill {
     const LEVEL: FeatureLevel = FeatureLevel::OLDEST;
 
     fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.will.as_ref().is_some_and(Will::has_options).then_some(FeatureLevel::CORRECTIONS)
+        self.will.as_ref().is_some_and(Will::has_options).then_some(FeatureLevel::MESSAGING)
     }
 
     fn target(&self) -> Target<'_> {

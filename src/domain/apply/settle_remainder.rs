@@ -62,7 +62,7 @@ impl StoredCommand for SettleRemainder {
 
 impl CommandRules for SettleRemainder {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

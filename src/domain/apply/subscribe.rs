@@ -107,7 +107,7 @@ impl StoredCommand for Subscribe {
 
 impl CommandRules for Subscribe {
     const SENDER: Sender = Sender::Session;
-    const LEVEL: FeatureLevel = FeatureLevel::CORRECTIONS;
+    const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

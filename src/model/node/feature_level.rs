@@ -24,6 +24,8 @@ impl FeatureLevel {
     /// Commands of earlier levels whose result was corrected: below this level they have the result that members of
     /// earlier versions compute.
     pub const CORRECTIONS: Self = Self(6);
+    /// MQTT: its messages, subscriptions and receipts, and wills with options. The same level as the corrections.
+    pub const MESSAGING: Self = Self(6);
     /// The newest that this version can read.
     pub const NEWEST: Self = Self::CORRECTIONS;
 }

@@ -72,7 +72,7 @@ pub async fn open(
     deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
     check_node(context)?;
-    if context.replication.view().configuration().feature_level() < FeatureLevel::CORRECTIONS {
+    if context.replication.view().configuration().feature_level() < FeatureLevel::MESSAGING {
         let text = format!("{} needs an upgrade of every node of the cluster", identity.protocol);
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
