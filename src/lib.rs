@@ -34,7 +34,7 @@ pub use quorate_model as domain;
 pub use quorate_node as node;
 pub use quorate_protocol as protocol;
 #[cfg(feature = "server")]
-pub use quorate_replication::{self as replication, local, peer, replica};
+pub use quorate_replication::{self as replication, local, log_state as replica, peer};
 #[cfg(feature = "profile")]
 pub use quorate_runtime::config;
 #[doc(hidden)]

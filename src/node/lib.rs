@@ -59,7 +59,7 @@ use quorate_gateway::Gateway;
 use quorate_replication::Replication;
 pub(crate) use quorate_replication::hash_password;
 use quorate_replication::local::LocalLog;
-pub use quorate_replication::replica::Retention;
+pub use quorate_replication::log_state::Retention;
 use quorate_runtime::config::settings::NodeSettings;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::event;

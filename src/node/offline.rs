@@ -11,8 +11,8 @@ use super::NodeError;
 use super::directory::LockedDirectory;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::name::NodeName;
-pub use quorate_replication::replica::{Explained, LogDifference, OfflineError, Subject};
-use quorate_replication::{self as replication, replica};
+pub use quorate_replication::log_state::{Explained, LogDifference, OfflineError, Subject};
+use quorate_replication::{self as replication, log_state};
 pub use quorate_replication::{AcceptedLoss, Backup, BackupError};
 use quorate_runtime::clock::Clock;
 
@@ -51,7 +51,7 @@ pub fn members(dir: &Path) -> Option<usize> {
     replication::members(&disk(), dir)
 }
 
-/// What the log of a node did to one topic or session; see [`replica::explain`]. Changes nothing.
+/// What the log of a node did to one topic or session; see [`log_state::explain`]. Changes nothing.
 ///
 /// # Errors
 /// [`OfflineError`].
@@ -60,7 +60,7 @@ pub fn explain(
     subject: &Subject,
     each: impl FnMut(Explained) -> bool,
 ) -> Result<u64, OfflineError> {
-    replica::explain(&disk(), dir, subject, each)
+    log_state::explain(&disk(), dir, subject, each)
 }
 
 /// The replicated state after an entry of a node's log, by default after the newest. Changes nothing.
@@ -68,7 +68,7 @@ pub fn explain(
 /// # Errors
 /// [`OfflineError`].
 pub fn state_after(dir: &Path, entry: Option<u64>) -> Result<Machine, OfflineError> {
-    replica::state_after(&disk(), dir, entry)
+    log_state::state_after(&disk(), dir, entry)
 }
 
 /// The first entry in which the logs of two nodes differ. Changes nothing.
@@ -76,7 +76,7 @@ pub fn state_after(dir: &Path, entry: Option<u64>) -> Result<Machine, OfflineErr
 /// # Errors
 /// [`OfflineError`].
 pub fn compare_logs(one: &Path, other: &Path) -> Result<LogDifference, OfflineError> {
-    replica::compare_logs(&disk(), one, other)
+    log_state::compare_logs(&disk(), one, other)
 }
 
 /// Why there is no backup, or why it was not restored.

@@ -18,21 +18,21 @@ use quorate_storage::snapshot::{
 };
 use quorate_storage::{Disk, layout};
 
-use crate::bootstrap::data_dir::{Directory, random_number};
 use crate::bootstrap::phase::BootstrapPhase;
-use crate::bootstrap::switches_note;
 use crate::cluster::{Roster, RosterEntry};
 use crate::consensus::raft_codec::vote_bytes;
 use crate::consensus::raft_types::{Leader, Membership, StoredMembership, Vote, log_id};
 use crate::consensus::state_store::membership_bytes;
+use crate::directory::data_dir::{Directory, random_number};
+use crate::directory::marker::QUARANTINED;
+use crate::directory::switches;
 use crate::error::StartError;
+use crate::log_state::Retention;
+use crate::log_state::replay::offline::{OfflineError, OfflineReplica};
+use crate::log_state::replay::replayer;
+use crate::log_state::storage::{ReplicaStorage, StorageOptions, durably, restart_after};
 use crate::members::committed::CommittedFile;
-use crate::members::note::QUARANTINED;
 use crate::repair::accept_loss::members;
-use crate::replica::Retention;
-use crate::replica::replay::offline::{OfflineError, OfflineReplica};
-use crate::replica::replay::replayer;
-use crate::replica::storage::{ReplicaStorage, StorageOptions, durably, restart_after};
 use quorate_domain::configuration::ClusterIdentity;
 use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::machine::Machine;
@@ -113,7 +113,7 @@ pub enum BackupError {
 
 /// What a backup is made from.
 struct Source {
-    replica: OfflineReplica,
+    log_state: OfflineReplica,
     /// The entry up to which the node is backed up.
     entry: u64,
     /// The state after it.
@@ -125,21 +125,22 @@ fn read(disk: &Arc<dyn Disk>, dir: &Path, whole_log: bool) -> Result<Source, Bac
     // What is known to be committed, before the log is opened: the log must reach that far.
     let overlay: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
     let committed = CommittedFile::open(&overlay, dir);
-    let replica = OfflineReplica::open(disk, dir)?;
+    let log_state = OfflineReplica::open(disk, dir)?;
     // Everything that an only member has flushed is committed.
-    let entry = if whole_log || members(disk, dir) == Some(1) || replica.snapshot_ahead().is_some()
-    {
-        replica.newest()
-    } else {
-        let known = committed.newest_in(&replica.log, &replica.catalogue).map(|known| known.index);
-        if known < committed.stored_index() {
-            return Err(BackupError::Changing { dir: dir.to_owned() });
-        }
-        known
-    };
+    let entry =
+        if whole_log || members(disk, dir) == Some(1) || log_state.snapshot_ahead().is_some() {
+            log_state.newest()
+        } else {
+            let known =
+                committed.newest_in(&log_state.log, &log_state.catalogue).map(|known| known.index);
+            if known < committed.stored_index() {
+                return Err(BackupError::Changing { dir: dir.to_owned() });
+            }
+            known
+        };
     let entry = entry.ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
-    let machine = replica.state_after(entry)?;
-    Ok(Source { replica, entry, machine })
+    let machine = log_state.state_after(entry)?;
+    Ok(Source { log_state, entry, machine })
 }
 
 /// Writes the newest state that a node's directory is known to have committed into a new file in
@@ -159,7 +160,7 @@ pub fn backup(
     }
     // Segments of a running node are purged and begun meanwhile.
     let mut attempts = 1;
-    let Source { replica, entry, machine } = loop {
+    let Source { log_state, entry, machine } = loop {
         match read(disk, dir, whole_log) {
             Ok(source) => break source,
             Err(BackupError::Changing { .. } | BackupError::Directory(_))
@@ -170,7 +171,7 @@ pub fn backup(
             Err(error) => return Err(error),
         }
     };
-    let (log, catalogue) = (&replica.log, &replica.catalogue);
+    let (log, catalogue) = (&log_state.log, &log_state.catalogue);
     let of_snapshot = || {
         let kept = catalogue.list().into_iter().find(|kept| kept.id.index == entry);
         kept.map(|kept| (kept.id.term, kept.head.chain))
@@ -180,8 +181,8 @@ pub fn backup(
         .or_else(of_snapshot)
         .ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
     let head = SnapshotHead {
-        lineage: replica.owner.lineage,
-        cluster_id: replica.owner.cluster_id,
+        lineage: log_state.owner.lineage,
+        cluster_id: log_state.owner.cluster_id,
         index: entry,
         term,
         chain,
@@ -193,7 +194,7 @@ pub fn backup(
     let mut writer = SnapshotWriter::create(Arc::clone(disk), folder, head)?;
     writer.extend(machine.to_records())?;
     let written = writer.finish()?;
-    let backup = describe(&machine, replica.owner.cluster_id, written.file_bytes);
+    let backup = describe(&machine, log_state.owner.cluster_id, written.file_bytes);
     Ok((backup, folder.join(written.id.file_name())))
 }
 
@@ -263,7 +264,7 @@ async fn write_directory(
     saved.map_err(log_fault)?;
     restart_after(&storage.log, &kept.head).await.map_err(log_fault)?;
     storage.log.close();
-    switches_note::accept_any(&directory)?;
+    switches::accept_any(&directory)?;
     directory.store_phase(phase, name)?;
     Ok(())
 }

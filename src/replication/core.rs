@@ -21,8 +21,8 @@ use super::settings::Switches;
 use super::start::Groups;
 use super::status::{ClusterStatus, ConsensusStatus, NodeReport, NodeState, NodeStatus, Role};
 use crate::cluster::{Calls, Peers, RosterEntry};
-use crate::replica::replay::journal_reader::History;
-use crate::replica::{LogHealth, Replica};
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::{AppliedLog, LogHealth};
 use quorate_domain::id::{Lineage, NodeId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::address::{NodeAddress, WebAddress};
@@ -35,7 +35,7 @@ use quorate_runtime::clock::Clock;
 pub(super) struct Core {
     pub(super) member: Member,
     pub(super) raft: Raft,
-    pub(super) replica: Replica,
+    pub(super) log_state: AppliedLog,
     pub(super) history: History,
     pub(super) peers: Peers,
     pub(super) calls: Calls,
@@ -63,7 +63,7 @@ pub(super) struct Core {
 impl Core {
     /// See [`Replication::lineage`](super::Replication::lineage).
     pub(super) fn lineage(&self) -> Lineage {
-        let identity = self.replica.state.lock().machine.configuration().identity();
+        let identity = self.log_state.state.lock().machine.configuration().identity();
         identity.map_or(self.member.lineage, |identity| identity.lineage)
     }
 
@@ -136,8 +136,8 @@ impl Core {
             term: metrics.current_term,
             leads: metrics.state.is_leader(),
             committed: metrics.local_committed.as_ref().map_or(0, |id| id.index()),
-            applied: self.replica.state.view().applied(),
-            unanswered: self.replica.pending.unanswered(),
+            applied: self.log_state.state.view().applied(),
+            unanswered: self.log_state.pending.unanswered(),
         }
     }
 
@@ -190,7 +190,7 @@ impl Core {
         let hash_of = async |id: NodeId| {
             let entry = hash_index?;
             if id == self.member.id {
-                return self.replica.state.hash_at(entry);
+                return self.log_state.state.hash_at(entry);
             }
             peer_rpc::hash_at(&self.peers, id.0, entry, half).await.ok()
         };
@@ -204,7 +204,7 @@ impl Core {
             let metrics = metrics.borrow_watched();
             (metrics.current_term, metrics.membership_config.voter_ids().collect::<BTreeSet<u64>>())
         };
-        let view = self.replica.state.view();
+        let view = self.log_state.state.view();
         let nodes: Vec<NodeStatus> = members
             .into_iter()
             .zip(reports)

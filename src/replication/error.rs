@@ -9,9 +9,9 @@ use quorate_storage::{DiskFault, Hole, Lack, OpenError};
 
 use super::bootstrap::rules::BootstrapFault;
 use super::members::directory_check::Dismissal;
+use crate::log_state::Outdated;
+use crate::log_state::error::StorageError;
 use crate::peer::MeshError;
-use crate::replica::Outdated;
-use crate::replica::error::StorageError;
 use quorate_domain::id::ClusterId;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::node::name::NodeName;

@@ -14,7 +14,7 @@ use super::error::{ReadError, TransferError};
 use super::settings::Switches;
 use super::status::{self, ClusterStatus, ConsensusStatus, DrainPlan, NodeState, Quorum};
 use crate::cluster::Calls;
-use crate::replica::{
+use crate::log_state::{
     DiskTrouble, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth,
     ProposeError, SessionProposer,
 };
@@ -53,13 +53,13 @@ impl Replication {
     /// An O(1) clone of the newest applied state.
     #[must_use]
     pub fn view(&self) -> Machine {
-        self.core.replica.state.view()
+        self.core.log_state.state.view()
     }
 
     /// The events that the applied entries caused.
     #[must_use]
     pub fn journal(&self) -> &Journal {
-        &self.core.replica.journal
+        &self.core.log_state.journal
     }
 
     /// A reader of the journal that continues from disk where the ring has dropped events.
@@ -101,7 +101,7 @@ impl Replication {
         epoch: u32,
         role_version: u32,
     ) -> (SessionProposer, mpsc::Receiver<Vec<Answered>>) {
-        self.core.replica.pending.attach(session, epoch, role_version)
+        self.core.log_state.pending.attach(session, epoch, role_version)
     }
 
     /// Proposes a command of the cluster itself, such as `open session`, and waits for its outcome.
@@ -116,7 +116,7 @@ impl Replication {
         command: &Command,
         patience: Duration,
     ) -> Result<(Outcome, Index), ProposeError> {
-        self.core.replica.propose(command, patience).await
+        self.core.log_state.propose(command, patience).await
     }
 
     /// Waits until this node has applied everything that was acknowledged anywhere in the cluster
@@ -131,7 +131,7 @@ impl Replication {
 
     /// Waits until this node has applied `entry`; false when `patience` runs out first.
     pub async fn applied(&self, entry: u64, patience: Duration) -> bool {
-        self.core.replica.applied(entry, patience).await
+        self.core.log_state.applied(entry, patience).await
     }
 
     /// Whether this node sees a quorum, and every change of it.
@@ -200,7 +200,7 @@ impl Replication {
     /// failed.
     #[must_use]
     pub fn has_stopped(&self) -> bool {
-        self.core.replica.pending.is_stopped()
+        self.core.log_state.pending.is_stopped()
     }
 
     /// Whether this node's state is known to be wrong.
@@ -347,7 +347,7 @@ impl Replication {
     #[doc(hidden)]
     #[must_use]
     pub fn log(&self) -> &quorate_storage::Log {
-        &self.core.replica.log
+        &self.core.log_state.log
     }
 
     /// Cost of the journal readers that read from disk: entries applied again.

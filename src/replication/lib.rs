@@ -18,21 +18,22 @@ mod bootstrap;
 mod cluster;
 mod consensus;
 mod core;
+mod directory;
 mod error;
 mod handle;
 pub mod local;
+pub mod log_state;
 mod members;
 pub mod peer;
 mod proposing;
 mod repair;
-pub mod replica;
 mod settings;
 mod start;
 mod status;
 mod stop;
 
 pub use crate::cluster::{CallPurpose, Calls, PeerFault};
-pub use crate::replica::DiskTrouble;
+pub use crate::log_state::DiskTrouble;
 
 pub use background::remote_links::RemoteLinks;
 pub use background::waiting::Waiting;

@@ -10,8 +10,8 @@ use quorate_storage::Disk;
 use quorate_storage::index::IndexLocation;
 
 use crate::background::waiting::Waiting;
+use crate::log_state::Retention;
 use crate::peer::{Authority, Identity};
-use crate::replica::Retention;
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::name::NodeName;

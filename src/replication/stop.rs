@@ -7,7 +7,7 @@ use quorate_storage::LogState;
 
 use super::core::Core;
 use super::status::NodeState;
-use crate::replica::pending::AdmissionState;
+use crate::log_state::pending::AdmissionState;
 use quorate_runtime::telemetry::event;
 
 /// Interval at which the progress of a stop is checked.
@@ -40,10 +40,10 @@ impl Core {
             return;
         }
         tracing::info!(event = event::NODE_STOPPING, "replication drains");
-        self.replica.pending.set_admission_state(AdmissionState::Closing);
+        self.log_state.pending.set_admission_state(AdmissionState::Closing);
         let answered = async {
             // Without a quorum nothing will be answered.
-            while self.replica.pending.unanswered() > 0 && self.reaches_quorum() {
+            while self.log_state.pending.unanswered() > 0 && self.reaches_quorum() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -52,10 +52,10 @@ impl Core {
         let way = self.peers.longest_round_trip() * 4;
         self.transfer_leadership(TRANSFER_PATIENCE + way).await;
         self.groups.consensus.signal_stop();
-        self.replica.pending.set_admission_state(AdmissionState::Stopped);
+        self.log_state.pending.set_admission_state(AdmissionState::Stopped);
         self.stop_consensus().await;
         self.index.close();
-        self.replica.log.close();
+        self.log_state.log.close();
         let disconnected = async {
             self.peers.mesh().stop().await;
             self.groups.mesh.stop(TASK_PATIENCE).await
@@ -72,14 +72,14 @@ impl Core {
             let _gone = tokio::time::timeout(TASK_PATIENCE, self.raft.shutdown()).await;
         };
         let tasks = self.groups.consensus.stop(TASK_PATIENCE);
-        if !matches!(self.replica.log.state(), LogState::DiskFull(_)) {
+        if !matches!(self.log_state.log.state(), LogState::DiskFull(_)) {
             tasks.await;
             return engine.await;
         }
         // Closing the log ends the engine's wait for space, and with it the engine. The first call that waits for that end
         // must not be cancelled, or the library panics in all later ones: so it is this one, and none of the tasks'.
         let closing = async {
-            self.replica.log.close();
+            self.log_state.log.close();
             tasks.await
         };
         join(engine, closing).await;

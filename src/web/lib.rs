@@ -24,13 +24,13 @@
 //! | event stream, event writer | per event stream | its connection |
 
 mod assets;
-mod caller;
 mod client_stream;
 mod credentials;
 mod encode;
 mod events;
 mod listener;
 mod origin;
+mod pool;
 pub mod probes;
 mod problem;
 mod rest;
@@ -51,10 +51,10 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::caller::Callers;
 use crate::credentials::log_in_cookie::LogInCookie;
 use crate::credentials::tickets::Tickets;
 use crate::origin::{Encryption, Origins};
+use crate::pool::SessionPool;
 use crate::problem::{Delayed, Problem};
 use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::address::WebAddress;
@@ -89,7 +89,7 @@ pub(crate) struct WebContext {
     /// Credentials that are valid once.
     tickets: Tickets,
     /// Sessions that carry out requests.
-    callers: Callers,
+    pool: SessionPool,
     /// Pages that may use the node.
     origins: Origins,
     /// Browsers reach the port by TLS, that of the node or of a proxy.
@@ -133,7 +133,7 @@ impl WebListener {
             endpoint: gateway.endpoint().clone(),
             nodes: nodes.clone(),
             tickets: Tickets::new(gateway.context().clock),
-            callers: Callers::new(),
+            pool: SessionPool::new(),
             origins: Origins::new(origins, nodes, encryption),
             is_encrypted,
         });

@@ -13,12 +13,12 @@ fn planted(path: &str, text: &str) -> Vec<Offence> {
         ("gateway", ""),
         ("model", ""),
         ("node", ""),
-        ("replication", "mod cluster; mod peer; mod replica;"),
+        ("replication", "mod cluster; mod peer; mod log_state;"),
         ("runtime", "mod clock; mod supervisor;"),
     ] {
         files.insert(format!("src/{name}/lib.rs"), modules.to_owned());
     }
-    for module in ["cluster", "peer", "replica"] {
+    for module in ["cluster", "peer", "log_state"] {
         files.insert(format!("src/replication/{module}/mod.rs"), String::new());
     }
     files.insert("src/runtime/clock.rs".to_owned(), String::new());
@@ -70,24 +70,24 @@ fn planted_offences_are_found() {
             "src/gateway/delivery/ may not name gateway::native",
         ),
         (
-            "src/replication/replica/mod.rs",
+            "src/replication/log_state/mod.rs",
             "use crate::peer::Mesh;",
             "may not name replication::peer::Mesh",
         ),
         (
-            "src/replication/replica/mod.rs",
+            "src/replication/log_state/mod.rs",
             "use super::cluster;",
             "may not name replication::cluster",
         ),
         (
-            "src/replication/replica/mod.rs",
+            "src/replication/log_state/mod.rs",
             "fn f(id: openraft::LogId) {}",
             "may not name openraft::LogId",
         ),
         (
             "src/replication/cluster/mod.rs",
-            "use crate::replica::Replica;",
-            "may not name replication::replica",
+            "use crate::log_state::AppliedLog;",
+            "may not name replication::log_state",
         ),
         // Purity.
         ("src/domain/lib.rs", "use std::{fmt, time::Duration};", "may not use std::time::Duration"),
@@ -177,7 +177,7 @@ fn what_the_design_allows_is_no_offence() {
         ("src/domain/lib.rs", "// use crate::gateway and HashMap, never async\n/* std::fs */"),
         ("src/domain/lib.rs", r##"const A: &str = "tokio::spawn"; const B: &str = r#"HashMap"#;"##),
         ("src/domain/lib.rs", "use crate::id; fn f<'a>(metrics: &'a u8, c: char) { '{' }"),
-        ("src/replication/lib.rs", "use openraft::Raft; use crate::{cluster, peer::M, replica};"),
+        ("src/replication/lib.rs", "use openraft::Raft; use crate::{cluster, log_state, peer::M};"),
         ("src/runtime/clock.rs", "fn f() { std::time::Instant::now() }"),
         ("src/runtime/supervisor/mod.rs", "fn f() { tokio::spawn(g()) }"),
         ("src/node/lib.rs", "mod tests { fn f() { println!() } }"),
@@ -213,7 +213,7 @@ fn lists_of_commands_are_found() {
     let list = |import: &str, count: usize| {
         let arms: String = (0..count).map(|at| format!("Command::Kind{at}(_) | ")).collect();
         planted(
-            "src/replication/replica/mod.rs",
+            "src/replication/log_state/mod.rs",
             &format!("{import} fn f() {{ Command::decode(); {arms} {arms} }}"),
         )
     };

@@ -30,7 +30,7 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("events queued for a slow client", &["limits.session_queue_events"]),
     ("commands in flight", &["limits.session_in_flight"]),
     ("sessions", &["limits.connections"]),
-    ("HTTP event streams per principal", &["STREAMS_MAX caller"]),
+    ("HTTP event streams per principal", &["STREAMS_MAX pool"]),
     ("topics per HTTP event stream", &["TOPICS_MAX events"]),
     ("members", &["MEMBERS_MAX"]),
     ("memory for all sessions", &["SESSIONS_BYTES_MAX"]),

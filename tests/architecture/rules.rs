@@ -71,13 +71,13 @@ pub(crate) const WALLS: &[(&str, &[&str])] = &[
     // Sessions and delivery know no protocol: a front encodes for them, so another protocol needs only another front.
     ("src/gateway/session/", FRONT_ONLY),
     ("src/gateway/delivery/", FRONT_ONLY),
-    // A replica does not know who orders its log, and the local log has no consensus.
-    ("src/replication/replica/", NO_CONSENSUS),
+    // A log state does not know who orders its log, and the local log has no consensus.
+    ("src/replication/log_state/", NO_CONSENSUS),
     ("src/replication/local/", NO_CONSENSUS),
-    ("src/replication/cluster/", &["openraft", "replication::consensus", "replication::replica"]),
+    ("src/replication/cluster/", &["openraft", "replication::consensus", "replication::log_state"]),
     (
         "src/replication/peer/",
-        &["openraft", "replication::consensus", "replication::cluster", "replication::replica"],
+        &["openraft", "replication::consensus", "replication::cluster", "replication::log_state"],
     ),
 ];
 pub(crate) const NO_CONSENSUS: &[&str] = &[

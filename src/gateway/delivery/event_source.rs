@@ -28,7 +28,7 @@ use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::handshake::ResetReason;
-use quorate_replication::replica::{Block, JournalReader, Read};
+use quorate_replication::log_state::{Block, JournalReader, Read};
 use quorate_runtime::telemetry::{event, metrics};
 
 /// Blocks that are read from the journal at once.

@@ -11,7 +11,7 @@ use quorate_domain::id::Lineage;
 use quorate_domain::machine::Machine;
 use quorate_replication::Replication;
 use quorate_replication::local::LocalLog;
-use quorate_replication::replica::{Journal, JournalReader};
+use quorate_replication::log_state::{Journal, JournalReader};
 
 /// One log, and the live sessions that follow it.
 #[derive(Debug)]

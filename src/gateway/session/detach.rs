@@ -7,7 +7,7 @@ use crate::context::GatewayContext;
 use quorate_domain::command::{CloseSession, Command, DetachSession};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::SessionId;
-use quorate_replication::replica::{ProposeError, Refusal};
+use quorate_replication::log_state::{ProposeError, Refusal};
 
 /// What one proposal may take.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ use quorate_domain::security::disclosure::Asker;
 use quorate_protocol::handshake::{LocalBranches, LocalPosition, ResetReason, Resume};
 use quorate_replication::Replication;
 use quorate_replication::local::{LocalLog, SessionRights};
-use quorate_replication::replica::{NumberedCommand, SessionProposer};
+use quorate_replication::log_state::{NumberedCommand, SessionProposer};
 use quorate_runtime::supervisor::StopSignal;
 
 /// Between two searches for sessions that are no longer served here; one that is found twice is forgotten.

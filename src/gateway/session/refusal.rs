@@ -6,7 +6,7 @@ use quorate_domain::effect::CloseReason;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::{Acknowledged, Reply};
-use quorate_replication::replica::{ProposeError, Refusal};
+use quorate_replication::log_state::{ProposeError, Refusal};
 use quorate_replication::{NodeState, ReadError};
 
 /// When a client may send again what there was no permit for, in milliseconds.

@@ -19,7 +19,7 @@ use quorate_domain::session::trees::{PastTree, TreeChange};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::{ResetReason, Resume, StartFrom, Verdict};
 use quorate_replication::Replication;
-use quorate_replication::replica::Read;
+use quorate_replication::log_state::Read;
 
 /// Changes of its selections that a session may have missed and be continued; with one more it is reset.
 const CHANGES_MAX: usize = 4_096;

@@ -27,7 +27,7 @@ use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::path_range::PathRange;
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_protocol::delivery::{self, EventMessage, NotifiedChange};
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 
 const SESSION: SessionId = SessionId(1);
 const SELECTORS: [&str; 4] = ["?.*//", "?a//", ">a/0", "*.*1"];

@@ -24,7 +24,7 @@ use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::item::Item;
 use quorate_gateway::delivery::journal_cursor::past_edits::PastEdits;
 use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
-use quorate_replication::replica::{JournalReader, Read};
+use quorate_replication::log_state::{JournalReader, Read};
 
 /// Blocks of the journal that are searched before other tasks take their turn.
 const BLOCKS_PER_READ: usize = 64;

@@ -13,7 +13,7 @@ use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_protocol::read::remotes::{Link, LinkState};
 use quorate_protocol::record::Target;
 use quorate_replication::RemoteLinks;
-use quorate_replication::replica::{HistoryFrom, HistoryRequest};
+use quorate_replication::log_state::{HistoryFrom, HistoryRequest};
 use quorate_runtime::config::{NodeSettings, RunFlags};
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 

@@ -4,7 +4,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::cluster::RosterEntry;
 use crate::core::Core;
-use crate::replica::LogHealth;
+use crate::log_state::LogHealth;
 use crate::status::{NodeState, Role};
 use quorate_runtime::telemetry::metrics::{self, Figures};
 
@@ -13,20 +13,20 @@ impl Core {
     pub(crate) fn publish_figures(&self) {
         let report = self.rpc_server.report();
         let term = self.raft.metrics().borrow_watched().current_term;
-        let (unanswered, unanswered_bytes) = self.replica.pending.in_flight();
+        let (unanswered, unanswered_bytes) = self.log_state.pending.in_flight();
         let figures = Figures {
             state: report.state.as_str(),
             role: report.role.as_str(),
             term,
             last: report.last_index,
-            durable: self.replica.log.durable().unwrap_or(0),
+            durable: self.log_state.log.durable().unwrap_or(0),
             committed: report.committed_index,
             applied: report.applied_index,
-            log_bytes: self.replica.log.segments().iter().map(|segment| segment.bytes).sum(),
-            queue_bytes: self.replica.log.queued_bytes() as u64,
+            log_bytes: self.log_state.log.segments().iter().map(|segment| segment.bytes).sum(),
+            queue_bytes: self.log_state.log.queued_bytes() as u64,
             unanswered: (unanswered as u64, unanswered_bytes as u64),
-            permits: self.replica.pending.permits_max() as u64,
-            journal_bytes: self.replica.journal.bytes() as u64,
+            permits: self.log_state.pending.permits_max() as u64,
+            journal_bytes: self.log_state.journal.bytes() as u64,
             topics: report.topics,
             sessions: report.sessions,
         };
@@ -46,7 +46,7 @@ impl Core {
     fn publish_peers(&self) {
         let raft = self.raft.metrics();
         let confirmed = raft.borrow_watched().replication.clone();
-        let next = self.replica.log.next_index();
+        let next = self.log_state.log.next_index();
         let roster = self.peers.roster();
         for RosterEntry { id, name, .. } in &roster.members {
             if *id == self.member.id {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 
+use crate::log_state::snapshots::log_quarantined;
 use crate::repair::online_repair::LogRepairer;
-use crate::replica::snapshots::log_quarantined;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{StopSignal, Supervisor};
 use quorate_runtime::telemetry::{event, metrics};

@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use crate::cluster::Peers;
 use crate::consensus::raft_types::{LogId, Types};
 use crate::consensus::state_store::Raft;
-use crate::replica::Replica;
-use crate::replica::replay::journal_reader::History;
-use crate::replica::retention::log_bytes_after;
-use crate::replica::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
+use crate::log_state::AppliedLog;
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::retention::log_bytes_after;
+use crate::log_state::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
 use crate::status::NodeState;
 use quorate_domain::id::NodeId;
 use quorate_runtime::supervisor::{StopSignal, Supervisor};
@@ -61,7 +61,7 @@ struct Unreported {
 #[derive(Debug)]
 pub(crate) struct Snapshotter {
     pub(crate) raft: Raft,
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) upkeep: Upkeep,
@@ -101,7 +101,7 @@ impl Snapshotter {
                 () = self.upkeep.health.space_is_wanted() => {}
             }
             self.history.free_idle();
-            let applied = self.replica.state.last().map(|last| last.index);
+            let applied = self.log_state.state.last().map(|last| last.index);
             let plan = self.upkeep.plan(applied, self.kept_for_members(&mut kept_for));
             pause = plan.after;
             purged.update(&self.upkeep.log, plan.newest);
@@ -148,16 +148,16 @@ impl Snapshotter {
         unreported: &mut Unreported,
         logged: &mut Repeated,
     ) {
-        if plan.snapshot_is_due && !self.replica.is_writing_snapshot() {
+        if plan.snapshot_is_due && !self.log_state.is_writing_snapshot() {
             unreported.snapshot = applied;
-            let replica = self.replica.clone();
+            let log_state = self.log_state.clone();
             let mut stop = self.supervisor.stop_signal();
             // A separate task: it may wait for the space that the purge frees.
             self.supervisor.spawn("snapshot for space", async move {
                 tokio::select! {
                     () = stop.stopped() => {}
                     // The next plan wants it again, and the library's own attempt reports the error.
-                    _written = replica.write_snapshot() => {}
+                    _written = log_state.write_snapshot() => {}
                 }
             });
         }

@@ -3,7 +3,7 @@
 use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 
-use crate::bootstrap::data_dir::random;
+use crate::directory::data_dir::random;
 
 /// The argon2id hash of a password as a PHC string; `None` without random bytes.
 #[must_use]

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::background::waiting::Waiting;
-use crate::bootstrap::data_dir::{Directory, random};
-use crate::bootstrap::former_member::FormerMember;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::bootstrap::rules::{Next, Own, Seen, decide, founders, missing_links};
 use crate::cluster::list;
 use crate::consensus::raft_codec::{CodecError, need, take_flag};
+use crate::directory::data_dir::{Directory, random};
+use crate::directory::former_member::FormerMember;
 use crate::error::StartError;
 use crate::members::join::{Applicant, ask_to_join};
 use crate::peer::{Mesh, MeshEvent, Peers, Refusal};

@@ -22,10 +22,10 @@ use crate::consensus::raft_codec::{take_vote, vote_bytes};
 use crate::consensus::raft_types::{
     Entry, Kind, Leader, LogId, Payload, Types, Vote, log_id, parts,
 };
+use crate::log_state::state::AppliedState;
+use crate::log_state::storage::{QUEUE_FULL_PAUSE, durably};
 use crate::members::committed;
 use crate::repair::online_repair::LogRepairer;
-use crate::replica::state::ReplicaState;
-use crate::replica::storage::{QUEUE_FULL_PAUSE, durably};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::repeated::Repeated;
@@ -49,7 +49,7 @@ pub(crate) struct LogStore {
     log_repairer: Option<LogRepairer>,
     /// What is known to be committed and is never cut: entries applied in this run, and the newest
     /// known from an earlier one.
-    committed: Option<(ReplicaState, Option<u64>)>,
+    committed: Option<(AppliedState, Option<u64>)>,
     /// Purges that failed for lack of space.
     unpurged: Arc<Mutex<Repeated>>,
     /// Learns how long flushes take.
@@ -77,7 +77,7 @@ impl LogStore {
     }
 
     /// Never cuts what has been applied, nor what is at `known` or before it.
-    pub(crate) fn with_committed(self, applied: ReplicaState, known: Option<u64>) -> Self {
+    pub(crate) fn with_committed(self, applied: AppliedState, known: Option<u64>) -> Self {
         Self { committed: Some((applied, known)), ..self }
     }
 
@@ -447,7 +447,7 @@ mod tests {
         let (catalogue, _) = Catalogue::open(disk, Path::new("snapshots"), None).unwrap();
         let supervisor = Supervisor::new("test");
         let store = LogStore::new(log.clone(), Arc::new(catalogue), supervisor.clone());
-        let mut store = store.with_committed(ReplicaState::default(), Some(3));
+        let mut store = store.with_committed(AppliedState::default(), Some(3));
         let entries: Vec<Entry> = (0..6).map(|index| Entry::new_blank(log_id(1, index))).collect();
         store.append(entries, IOFlushed::noop()).await.unwrap();
         let mut cut = Box::pin(store.truncate_after(Some(log_id(1, 3))));

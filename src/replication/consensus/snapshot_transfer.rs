@@ -30,9 +30,9 @@ use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::raft_codec::{CodecError, need, put_vote, take_vote};
 use crate::consensus::raft_types::{Snapshot, Types, Vote};
 use crate::consensus::state_store::{Raft, snapshot_of};
+use crate::log_state::AppliedLog;
+use crate::log_state::snapshots::{SnapshotFile, log_quarantined};
 use crate::peer::{FrameReceiver, FrameSender};
-use crate::replica::Replica;
-use crate::replica::snapshots::{SnapshotFile, log_quarantined};
 use quorate_runtime::supervisor::Supervisor;
 
 const FRAME_OFFER: u8 = 1;
@@ -82,13 +82,13 @@ pub(crate) async fn send_snapshot(
 /// again and continues at the offset reached.
 pub(crate) async fn receive_snapshot(
     raft: &Raft,
-    replica: &Replica,
+    log_state: &AppliedLog,
     mut sender: FrameSender,
     mut receiver: FrameReceiver,
 ) -> Result<(), SnapshotRefused> {
     let offer = expect_frame(&mut receiver, FRAME_OFFER).await.ok_or(SnapshotRefused::Broken)?;
     let (vote, file) = take_offer(offer)?;
-    let (catalogue, supervisor) = (&replica.catalogue, &replica.supervisor);
+    let (catalogue, supervisor) = (&log_state.catalogue, &log_state.supervisor);
     let received = receive_file(catalogue, &file, &mut sender, &mut receiver).await?;
     let kept = received.accept(catalogue, supervisor).await?;
     let snapshot = snapshot_of(&kept).map_err(|_| SnapshotRefused::Broken)?;
@@ -221,7 +221,7 @@ pub(crate) async fn fetch_snapshot(
 /// Serves a member that requests a snapshot: the newest, or one that is taken now.
 pub(crate) async fn serve_snapshot(
     raft: &Raft,
-    replica: &Replica,
+    log_state: &AppliedLog,
     mut sender: FrameSender,
     mut receiver: FrameReceiver,
 ) -> Result<(), PeerFault> {
@@ -230,12 +230,12 @@ pub(crate) async fn serve_snapshot(
         Some(mut body) if body.len() == 8 => body.get_u64_le(),
         _ => return Err(PeerFault::Closed),
     };
-    let newest = || replica.catalogue.newest().filter(|kept| kept.id.index >= entry);
+    let newest = || log_state.catalogue.newest().filter(|kept| kept.id.index >= entry);
     let kept = loop {
         let kept = match newest() {
             Some(kept) => kept,
             None => {
-                if replica.state.last().is_none_or(|last| last.index < entry) {
+                if log_state.state.last().is_none_or(|last| last.index < entry) {
                     return Err(PeerFault::Closed);
                 }
                 let written = async {
@@ -254,7 +254,7 @@ pub(crate) async fn serve_snapshot(
                 written.map_err(|_| PeerFault::Deadline)??
             }
         };
-        if is_whole(&replica.catalogue, kept.id, &replica.supervisor).await {
+        if is_whole(&log_state.catalogue, kept.id, &log_state.supervisor).await {
             break kept;
         }
     };
@@ -266,7 +266,7 @@ pub(crate) async fn serve_snapshot(
         Some(mut body) if body.len() == 8 => body.get_u64_le(),
         _ => return Err(PeerFault::Closed),
     };
-    send_ranges(&replica.catalogue, &file, &mut offset, &mut sender).await?;
+    send_ranges(&log_state.catalogue, &file, &mut offset, &mut sender).await?;
     sender.finish().await.map_err(closed)
 }
 

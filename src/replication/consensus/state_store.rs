@@ -1,4 +1,4 @@
-//! The Raft library's state machine, over a [`Replica`].
+//! The Raft library's state machine, over a [`AppliedLog`].
 
 use std::io;
 
@@ -14,9 +14,9 @@ use crate::consensus::raft_codec::{
 use crate::consensus::raft_types::{
     Entry, Kind, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, log_id, parts,
 };
-use crate::replica::snapshots::SnapshotFile;
-use crate::replica::state::EntryId;
-use crate::replica::{Content, Ordered, Replica};
+use crate::log_state::snapshots::SnapshotFile;
+use crate::log_state::state::EntryId;
+use crate::log_state::{AppliedLog, Content, Ordered};
 
 /// The consensus engine of this node.
 pub(crate) type Raft = openraft::Raft<Types, StateStore>;
@@ -28,19 +28,19 @@ const APPLIED_PER_TURN: usize = 1_024;
 /// The adapter; clones share the replica.
 #[derive(Debug, Clone)]
 pub(crate) struct StateStore {
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
 }
 
 impl StateStore {
     /// A replica that keeps the membership with its state.
-    pub(crate) fn new(replica: Replica) -> Self {
+    pub(crate) fn new(log_state: AppliedLog) -> Self {
         {
-            let mut state = replica.state.lock();
+            let mut state = log_state.state.lock();
             if state.meta.is_empty() {
                 state.meta = membership_bytes(&StoredMembership::default());
             }
         }
-        Self { replica }
+        Self { log_state }
     }
 }
 
@@ -63,7 +63,7 @@ impl RaftStateMachine<Types> for StateStore {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let (last, meta) = {
-            let state = self.replica.state.lock();
+            let state = self.log_state.state.lock();
             (state.last, state.meta.clone())
         };
         let membership = membership_of(&meta).map_err(io::Error::other)?;
@@ -76,7 +76,7 @@ impl RaftStateMachine<Types> for StateStore {
     {
         let mut held = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
-            held += self.replica.apply(ordered(&entry))?;
+            held += self.log_state.apply(ordered(&entry))?;
             if held >= APPLIED_PER_TURN {
                 held = 0;
                 tokio::task::yield_now().await;
@@ -97,19 +97,19 @@ impl RaftStateMachine<Types> for StateStore {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
     ) -> Result<(), io::Error> {
-        let applied = self.replica.state.last().map(|last| log_id(last.term, last.index));
+        let applied = self.log_state.state.last().map(|last| log_id(last.term, last.index));
         if applied.is_some() && applied == meta.last_log_id {
             return Ok(());
         }
         // The library drops the log that the snapshot covers only afterwards, and until then delays
         // all its other operations on it: the replica does so first.
-        self.replica.install(&snapshot).await
+        self.log_state.install(&snapshot).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotFile>>, io::Error> {
         // Those that reached down to the log were damaged and have been quarantined. The library
         // treats a missing snapshot below a purged log as fatal.
-        let Replica { catalogue, log, state, .. } = &self.replica;
+        let AppliedLog { catalogue, log, state, .. } = &self.log_state;
         let next = catalogue.newest().map_or(0, |kept| kept.id.index + 1);
         if log.first_index() > next && state.last().is_some() {
             return self.build_snapshot().await.map(Some);
@@ -122,7 +122,7 @@ impl RaftSnapshotBuilder<Types> for StateStore {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotFile>, io::Error> {
-        snapshot_of(&self.replica.write_snapshot().await?)
+        snapshot_of(&self.log_state.write_snapshot().await?)
     }
 }
 

@@ -29,12 +29,12 @@ use crate::consensus::raft_types::{
     Commands, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, Vote, log_id, parts,
 };
 use crate::consensus::state_store::StateStore;
-use crate::replica::pending::Pending;
-use crate::replica::replay::replayer::{ReplayError, Replayer};
-use crate::replica::snapshots::SnapshotFile;
-use crate::replica::state::ReplicaState;
-use crate::replica::storage::open::WriterDriver;
-use crate::replica::{Journal, Replica};
+use crate::log_state::pending::Pending;
+use crate::log_state::replay::replayer::{ReplayError, Replayer};
+use crate::log_state::snapshots::SnapshotFile;
+use crate::log_state::state::AppliedState;
+use crate::log_state::storage::open::WriterDriver;
+use crate::log_state::{AppliedLog, Journal};
 use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::command::{AddTopic, Command, OpenSession, RemoveTopics};
 use quorate_domain::id::{NodeId, Origin, SessionId};
@@ -76,8 +76,8 @@ impl StoreBuilder<Types, SuiteLog, SuiteState, Guard> for Builder {
         let mut driver = WriterDriver::new(writer, Default::default(), supervisor.clone());
         let work = move |stop: &StopSignal, waiting| driver.step(stop, waiting);
         supervisor.spawn_steps("log writer", work).unwrap();
-        let store = StateStore::new(Replica {
-            state: ReplicaState::default(),
+        let store = StateStore::new(AppliedLog {
+            state: AppliedState::default(),
             journal: Journal::new(0, 1 << 20),
             pending: Pending::new(0, 16),
             catalogue: Arc::clone(&catalogue),
@@ -259,13 +259,13 @@ impl SuiteState {
         let holds = |one: &&Arc<Catalogue>| one.list().iter().any(|kept| kept.id == snapshot.id);
         let source = catalogues.iter().find(holds).unwrap();
         let mut receiver =
-            self.store.replica.catalogue.receive(snapshot.id, snapshot.file_bytes).unwrap();
+            self.store.log_state.catalogue.receive(snapshot.id, snapshot.file_bytes).unwrap();
         while !receiver.is_complete() {
             let offset = receiver.status().received;
             let range = source.read_range(snapshot.id, offset, RANGE_BYTES_MAX).unwrap();
             receiver.write(offset, &range).unwrap();
         }
-        self.store.replica.catalogue.accept(receiver).unwrap();
+        self.store.log_state.catalogue.accept(receiver).unwrap();
     }
 }
 
@@ -273,7 +273,7 @@ impl RaftSnapshotBuilder<Types> for SuiteState {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<SnapshotFile>, io::Error> {
-        let Some(last) = self.store.replica.state.last() else {
+        let Some(last) = self.store.log_state.state.last() else {
             // The suite purges before anything is applied; the library then wants a snapshot.
             let id = SnapshotId { index: 0, term: 0, content_hash: 0 };
             let meta = SnapshotMeta::default();
@@ -325,10 +325,10 @@ async fn a_snapshot_past_uncommitted_entries_replaces_them() {
 
     let snapshot = source.build_snapshot().await.unwrap();
     state.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
-    assert_eq!(state.store.replica.journal.applied_now(), 40);
+    assert_eq!(state.store.log_state.journal.applied_now(), 40);
     assert_eq!(log.log.first_index()..log.log.next_index(), 41..41);
     assert_eq!(log.log.chain_at(40).unwrap(), source_log.log.chain_at(40).unwrap());
-    let replayer = Replayer::at(&log.log, &state.store.replica.catalogue, 28);
+    let replayer = Replayer::at(&log.log, &state.store.log_state.catalogue, 28);
     assert!(matches!(replayer, Err(ReplayError::StartsAt { entry: 41 })), "{replayer:?}");
     // What the library requests afterwards changes nothing.
     log.inner.purge(log_id(2, 40)).await.unwrap();
@@ -364,7 +364,7 @@ async fn other_tasks_run_between_entries_with_many_events() {
     };
     let topics = (1..=2_000).map(|request| (request, add(request))).collect();
     state.apply(applied(vec![entry(1, vec![(0, open)]), entry(2, topics)])).await.unwrap();
-    assert_eq!(state.store.replica.state.view().topics().len(), 2_000);
+    assert_eq!(state.store.log_state.state.view().topics().len(), 2_000);
     {
         let removals = vec![entry(3, vec![(2_001, remove())]), entry(4, vec![(2_002, remove())])];
         let mut removal = std::pin::pin!(state.apply(applied(removals)));
@@ -372,5 +372,5 @@ async fn other_tasks_run_between_entries_with_many_events() {
         assert!(polled.await.is_pending(), "the thread yields");
         removal.await.unwrap();
     }
-    assert!(state.store.replica.state.view().topics().is_empty());
+    assert!(state.store.log_state.state.view().topics().is_empty());
 }

@@ -4,10 +4,10 @@
 //! DIR/identity.*      cluster, node id, directory nonce, incarnation, phase: in two copies
 //! DIR/peers.*         what is known of the other members, see `members::known`
 //! DIR/committed.*     what is known to be committed, see `members::committed`
-//! DIR/former          the member that this node was, see `bootstrap::former_member`
-//! DIR/switches        what is replicated, see `bootstrap::switches_note`
-//! DIR/quarantined     only while the state is known to be wrong, see `members::note`
-//! DIR/lineage-over    only while the cluster is to begin a new lineage, see `members::note`
+//! DIR/former          the member that this node was, see `directory::former_member`
+//! DIR/switches        what is replicated, see `directory::switches`
+//! DIR/quarantined     only while the state is known to be wrong, see `directory::marker`
+//! DIR/lineage-over    only while the cluster is to begin a new lineage, see `directory::marker`
 //! DIR/log/            segments
 //! DIR/snapshots/      snapshots
 //!
@@ -31,8 +31,8 @@ use quorate_storage::{Disk, Identity};
 
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::error::StartError;
-use crate::replica::Retention;
-use crate::replica::storage::{StorageOptions, Vote};
+use crate::log_state::Retention;
+use crate::log_state::storage::{StorageOptions, Vote};
 use quorate_domain::id::NodeId;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::node::name::NodeName;

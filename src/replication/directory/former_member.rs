@@ -21,8 +21,8 @@ use quorate_storage::disk::{Folder, OpenMode};
 use tokio::sync::mpsc;
 
 use crate::background::waiting::Waiting;
-use crate::bootstrap::data_dir::Directory;
 use crate::bootstrap::phase::BootstrapPhase;
+use crate::directory::data_dir::Directory;
 use crate::error::StartError;
 use crate::members::peer_rpc;
 use crate::peer::IncomingStream;

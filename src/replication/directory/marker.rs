@@ -17,13 +17,13 @@ pub(crate) const LINEAGE_OVER: &str = "lineage-over";
 
 /// The marker, present or not.
 #[derive(Debug, Clone)]
-pub(crate) struct Note {
+pub(crate) struct Marker {
     name: &'static str,
     folder: Folder,
     supervisor: Supervisor,
 }
 
-impl Note {
+impl Marker {
     pub(crate) fn new(
         name: &'static str,
         disk: &Arc<dyn Disk>,

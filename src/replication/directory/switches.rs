@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use quorate_storage::disk::{Folder, OpenMode};
 
-use crate::bootstrap::data_dir::Directory;
 use crate::bootstrap::phase::BootstrapPhase;
+use crate::directory::data_dir::Directory;
 use crate::error::StartError;
 use crate::settings::Switches;
 use quorate_domain::machine::Machine;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use quorate_storage::Log;
 use tokio::sync::watch;
 
-use crate::bootstrap::data_dir::Directory;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::bootstrap::run::change_extension;
 use crate::cluster::{Roster, RosterView};
+use crate::directory::data_dir::Directory;
 use crate::error::StartError;
 use crate::peer::Mesh;
 use crate::status::Quorum;
@@ -28,7 +28,7 @@ const ROSTER_INTERVAL: Duration = Duration::from_millis(500);
 /// of a quorum. From then on, and not before, it is the run that the peers know of this directory.
 /// The members are stored whenever they change: the next start finds the cluster by them.
 #[derive(Debug)]
-pub(crate) struct DirectoryNotes {
+pub(crate) struct DirectoryUpdater {
     pub(crate) directory: Directory,
     pub(crate) own: NodeName,
     pub(crate) log: Log,
@@ -44,7 +44,7 @@ struct Due {
     counts: bool,
 }
 
-impl DirectoryNotes {
+impl DirectoryUpdater {
     /// Runs until `stop`. `changed` is called after each change of what is stored.
     pub(crate) async fn run(mut self, changed: impl Fn(&Directory), mut stop: StopSignal) {
         loop {
@@ -146,7 +146,7 @@ mod tests {
             }
             let supervisor = Supervisor::new("test");
             let quorum = watch::Sender::new(Quorum::NotYet).subscribe();
-            let notes = DirectoryNotes {
+            let notes = DirectoryUpdater {
                 directory,
                 own: own.clone(),
                 log: log.clone(),

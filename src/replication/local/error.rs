@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_storage::{DiskFault, OpenError};
 
-use crate::replica::error::StorageError;
+use crate::log_state::error::StorageError;
 use quorate_runtime::entropy::NoRandomness;
 use quorate_runtime::supervisor::{ExitCode, SpawnError};
 

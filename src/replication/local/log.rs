@@ -18,17 +18,17 @@ use super::reserve::Reserve;
 use super::retention::Keeper;
 use super::start::{LocalStart, random};
 use super::writer::{SessionRights, Writer};
-use crate::replica::error::StorageError;
-use crate::replica::pending::{AdmissionState, Basis, Pending};
-use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
-use crate::replica::replay::indexing::{self, IndexSources};
-use crate::replica::replay::journal_reader::History;
-use crate::replica::snapshot_and_purge_plan::Upkeep;
-use crate::replica::state::{EntryId, ReplicaState};
-use crate::replica::storage::{ReplicaStorage, continue_from};
-use crate::replica::{
-    Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader, LogHealth, Ordered,
-    ProposeError, Refusal, Replica, Retention, SessionProposer,
+use crate::log_state::error::StorageError;
+use crate::log_state::pending::{AdmissionState, Basis, Pending};
+use crate::log_state::replay::damage_reports::{DamageHandler, DamageReports};
+use crate::log_state::replay::indexing::{self, IndexSources};
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::snapshot_and_purge_plan::Upkeep;
+use crate::log_state::state::{AppliedState, EntryId};
+use crate::log_state::storage::{ReplicaStorage, continue_from};
+use crate::log_state::{
+    AppliedLog, Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader,
+    LogHealth, Ordered, ProposeError, Refusal, Retention, SessionProposer,
 };
 use quorate_domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
 use quorate_domain::effect::CloseReason;
@@ -85,7 +85,7 @@ pub struct LocalLogSettings {
 /// The open local log; clones share it.
 #[derive(Debug, Clone)]
 pub struct LocalLog {
-    replica: Replica,
+    log_state: AppliedLog,
     health: LogHealth,
     history: History,
     index: LogIndex,
@@ -120,8 +120,8 @@ impl LocalLog {
             storage.map_err(|error| LocalLogError::storage(&dir, error))?;
         let fault = |source| LocalLogError::Storage { dir: dir.clone(), source };
         let health = LogHealth::new(log.clone(), flushes, clock);
-        let mut replica = Replica {
-            state: ReplicaState::default(),
+        let mut log_state = AppliedLog {
+            state: AppliedState::default(),
             journal: Journal::new(0, retention.journal_bytes),
             pending: Pending::new(random()?, settings.permits),
             catalogue: Arc::clone(&catalogue),
@@ -131,21 +131,21 @@ impl LocalLog {
             index: None,
             feature_level,
         };
-        restore(&replica, has_begun).await.map_err(fault)?;
+        restore(&log_state, has_begun).await.map_err(fault)?;
         let (damage_reports, _reported) = DamageReports::new();
         let index = indexing::start(
             IndexSources {
                 place: settings.index,
                 log: log.clone(),
                 catalogue: Arc::clone(&catalogue),
-                journal: replica.journal.clone(),
+                journal: log_state.journal.clone(),
                 owner,
                 damage_reports: damage_reports.clone(),
             },
             &group,
         )?;
-        replica.index = Some(index.clone());
-        apply_log(&replica).await.map_err(fault)?;
+        log_state.index = Some(index.clone());
+        apply_log(&log_state).await.map_err(fault)?;
         if cut {
             // No other node has more of it. On a full disk the next start finds the same.
             let _settled = log.clear_doubts();
@@ -159,15 +159,16 @@ impl LocalLog {
             clock,
             supervisor: group.clone(),
         };
-        let history = history_of(&replica, clock, damage_reports);
-        let writer = Writer { replica: replica.clone(), rights, clock };
+        let history = history_of(&log_state, clock, damage_reports);
+        let writer = Writer { log_state: log_state.clone(), rights, clock };
         group.spawn("local writer", writer.run(group.stop_signal()));
-        let keeper = Keeper { replica: replica.clone(), history: history.clone(), upkeep, reserve };
+        let keeper =
+            Keeper { log_state: log_state.clone(), history: history.clone(), upkeep, reserve };
         group.spawn("local snapshots", keeper.run(group.stop_signal()));
         let replicated = Arc::new(replicated);
         let forgetting = Arc::default();
         let local =
-            Self { replica, health, history, index, lineage, replicated, group, forgetting };
+            Self { log_state, health, history, index, lineage, replicated, group, forgetting };
         local.await_begin(start, feature_level).await?.map_err(fault)?;
         Ok(local)
     }
@@ -230,7 +231,7 @@ impl LocalLog {
     }
 
     async fn own_command(&self, command: &Command) -> io::Result<()> {
-        match self.replica.propose(command, PATIENCE).await.map_err(io::Error::other)? {
+        match self.log_state.propose(command, PATIENCE).await.map_err(io::Error::other)? {
             (Outcome::Rejected(reason), _) => Err(io::Error::other(reason)),
             _ => Ok(()),
         }
@@ -258,19 +259,19 @@ impl LocalLog {
     #[doc(hidden)]
     #[must_use]
     pub fn first_entry(&self) -> u64 {
-        self.replica.log.first_index()
+        self.log_state.log.first_index()
     }
 
     /// An O(1) clone of the newest applied state.
     #[must_use]
     pub fn view(&self) -> Machine {
-        self.replica.state.view()
+        self.log_state.state.view()
     }
 
     /// The events that the applied entries caused.
     #[must_use]
     pub fn journal(&self) -> &Journal {
-        &self.replica.journal
+        &self.log_state.journal
     }
 
     /// A reader of the journal that continues from disk where the ring has dropped events.
@@ -327,11 +328,11 @@ impl LocalLog {
             };
             // The writer takes it before the session's commands.
             let command = Command::OpenSession(open).encode();
-            let _queued = self.replica.pending.submit_for_cluster(command, Basis::State);
+            let _queued = self.log_state.pending.submit_for_cluster(command, Basis::State);
         }
         let view = self.view();
         let last = view.session(session).map_or(0, |known| known.answered().last());
-        let (proposer, answers) = self.replica.pending.attach(session, EPOCH, UNCHECKED);
+        let (proposer, answers) = self.log_state.pending.attach(session, EPOCH, UNCHECKED);
         (proposer, answers, last)
     }
 
@@ -344,13 +345,13 @@ impl LocalLog {
             }
             let _none_is_attached = self.forgetting.write().await;
             let closing = page.iter().map(async |session| {
-                if self.replica.pending.is_attached(*session) {
+                if self.log_state.pending.is_attached(*session) {
                     return;
                 }
                 let close = CloseSession { session: *session, reason: CloseReason::ByClient };
                 // It is tried again.
                 let _done =
-                    self.replica.propose(&Command::CloseSession(close), FORGET_PATIENCE).await;
+                    self.log_state.propose(&Command::CloseSession(close), FORGET_PATIENCE).await;
             });
             join_all(closing).await;
         }
@@ -358,20 +359,20 @@ impl LocalLog {
 
     /// Stops gracefully: accepts nothing new, and flushes.
     pub async fn stop(&self, patience: Duration) {
-        self.replica.pending.set_admission_state(AdmissionState::Stopped);
+        self.log_state.pending.set_admission_state(AdmissionState::Stopped);
         self.index.close();
-        self.replica.log.close();
+        self.log_state.log.close();
         self.group.stop(patience).await;
     }
 }
 
 /// The reader of past events. Damage stays: no other node has this log to repair it from.
-fn history_of(replica: &Replica, clock: Clock, damage_reports: DamageReports) -> History {
+fn history_of(log_state: &AppliedLog, clock: Clock, damage_reports: DamageReports) -> History {
     History::new(
-        replica.journal.clone(),
-        replica.log.clone(),
-        Arc::clone(&replica.catalogue),
-        replica.supervisor.clone(),
+        log_state.journal.clone(),
+        log_state.log.clone(),
+        Arc::clone(&log_state.catalogue),
+        log_state.supervisor.clone(),
         clock,
         DamageHandler::new(|_| Box::pin(std::future::ready(false))),
         damage_reports,
@@ -379,35 +380,36 @@ fn history_of(replica: &Replica, clock: Clock, damage_reports: DamageReports) ->
 }
 
 /// Loads the newest snapshot; a new log begins with one that has no topics.
-async fn restore(replica: &Replica, has_begun: bool) -> io::Result<()> {
-    if replica.catalogue.newest().is_none() {
+async fn restore(log_state: &AppliedLog, has_begun: bool) -> io::Result<()> {
+    if log_state.catalogue.newest().is_none() {
         if has_begun {
             return Err(io::Error::other("the log has no snapshot to continue from"));
         }
         let machine = Machine::of_local_log(BEFORE_FIRST);
         let head = SnapshotHead {
-            lineage: replica.owner.lineage,
-            cluster_id: replica.owner.cluster_id,
+            lineage: log_state.owner.lineage,
+            cluster_id: log_state.owner.cluster_id,
             index: BEFORE_FIRST,
             term: TERM,
             chain: 0,
             state_hash: machine.hash(),
             meta: Bytes::new(),
         };
-        let catalogue = Arc::clone(&replica.catalogue);
+        let catalogue = Arc::clone(&log_state.catalogue);
         let write = move || catalogue.write(head, machine.to_records());
-        let written = replica.supervisor.blocking("snapshot", write).await;
+        let written = log_state.supervisor.blocking("snapshot", write).await;
         written.map_err(io::Error::other)?.map_err(io::Error::other)?;
     }
-    let loading = replica.clone();
-    let loaded = replica.supervisor.blocking("snapshot load", move || loading.load_newest()).await;
+    let loading = log_state.clone();
+    let loaded =
+        log_state.supervisor.blocking("snapshot load", move || loading.load_newest()).await;
     let Some(head) = loaded.map_err(io::Error::other)?? else {
         return Err(io::Error::other("no snapshot is intact"));
     };
-    if head.index == BEFORE_FIRST && replica.log.last().is_none() {
-        continue_from(&replica.log, &head).await?;
+    if head.index == BEFORE_FIRST && log_state.log.last().is_none() {
+        continue_from(&log_state.log, &head).await?;
     }
-    let first = replica.log.first_index();
+    let first = log_state.log.first_index();
     if first > head.index + 1 {
         let what = format!(
             "the log begins at entry {first}, and the newest snapshot ends at {}",
@@ -419,9 +421,9 @@ async fn restore(replica: &Replica, has_begun: bool) -> io::Result<()> {
 }
 
 /// Applies everything after the snapshot.
-async fn apply_log(replica: &Replica) -> io::Result<()> {
-    let applying = replica.clone();
-    let applied = replica.supervisor.blocking("local log", move || {
+async fn apply_log(log_state: &AppliedLog) -> io::Result<()> {
+    let applying = log_state.clone();
+    let applied = log_state.supervisor.blocking("local log", move || {
         let mut next = applying.state.last().map_or(0, |last| last.index + 1);
         while next < applying.log.next_index() {
             let records = applying.log.read(next..applying.log.next_index(), PAGE_BYTES);

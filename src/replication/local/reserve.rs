@@ -10,7 +10,7 @@ use std::sync::Arc;
 use quorate_storage::Disk;
 use quorate_storage::disk::{Folder, OpenMode};
 
-use crate::replica::storage::when_there_is_space;
+use crate::log_state::storage::when_there_is_space;
 
 const NAME: &str = "reserve";
 /// Twice the records of one flush.

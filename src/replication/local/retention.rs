@@ -9,10 +9,10 @@ use quorate_storage::LogError;
 use quorate_storage::snapshot::Kept;
 
 use super::reserve::Reserve;
-use crate::replica::Replica;
-use crate::replica::pending::AdmissionState;
-use crate::replica::replay::journal_reader::History;
-use crate::replica::snapshot_and_purge_plan::{PurgeLog, Upkeep};
+use crate::log_state::AppliedLog;
+use crate::log_state::pending::AdmissionState;
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::snapshot_and_purge_plan::{PurgeLog, Upkeep};
 use quorate_runtime::supervisor::StopSignal;
 use quorate_runtime::telemetry::event;
 use quorate_runtime::telemetry::repeated::Repeated;
@@ -22,7 +22,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The task.
 pub(super) struct Keeper {
-    pub(super) replica: Replica,
+    pub(super) log_state: AppliedLog,
     pub(super) history: History,
     pub(super) upkeep: Upkeep,
     pub(super) reserve: Reserve,
@@ -32,7 +32,7 @@ impl Keeper {
     /// Runs until `stop`.
     pub(super) async fn run(mut self, mut stop: StopSignal) {
         let mut logged = Repeated::default();
-        let mut purged = PurgeLog::new("the local log", &self.replica.log);
+        let mut purged = PurgeLog::new("the local log", &self.log_state.log);
         // It waits for space, and the log may be purged meanwhile.
         let mut writing: Fuse<BoxFuture<'static, io::Result<Kept>>> = Fuse::terminated();
         let mut pause = Duration::ZERO;
@@ -48,7 +48,7 @@ impl Keeper {
                 () = tokio::time::sleep(pause.min(HEALTH_INTERVAL)) => {}
                 () = self.upkeep.health.space_is_wanted() => pause = Duration::ZERO,
             }
-            self.replica.pending.set_admission_state(match self.upkeep.health.lacks() {
+            self.log_state.pending.set_admission_state(match self.upkeep.health.lacks() {
                 Some(_) => AdmissionState::DiskFull,
                 None => AdmissionState::Open,
             });
@@ -58,9 +58,9 @@ impl Keeper {
             }
             self.history.free_idle();
             self.reserve.keep();
-            let plan = self.upkeep.plan(self.replica.state.last().map(|last| last.index), None);
+            let plan = self.upkeep.plan(self.log_state.state.last().map(|last| last.index), None);
             pause = plan.after;
-            purged.update(&self.replica.log, plan.newest);
+            purged.update(&self.log_state.log, plan.newest);
             if let Some((newest, upto)) = plan.newest.zip(plan.purge_upto)
                 && self.upkeep.is_whole(newest, &mut logged).await
                 && let Err(error) = self.purge(upto).await
@@ -69,15 +69,15 @@ impl Keeper {
             }
             self.upkeep.prune(plan.snapshots_min, &mut logged).await;
             if plan.snapshot_is_due && writing.is_terminated() {
-                let replica = self.replica.clone();
-                writing = async move { replica.write_snapshot().await }.boxed().fuse();
+                let log_state = self.log_state.clone();
+                writing = async move { log_state.write_snapshot().await }.boxed().fuse();
             }
         }
     }
 
     async fn purge(&self, upto: u64) -> io::Result<()> {
-        let log = self.replica.log.clone();
-        let purged = self.replica.supervisor.blocking("local log purge", move || log.purge(upto));
+        let log = self.log_state.log.clone();
+        let purged = self.log_state.supervisor.blocking("local log purge", move || log.purge(upto));
         match purged.await.map_err(io::Error::other)? {
             // The next purge includes it.
             Ok(()) | Err(LogError::DiskFull(_)) => Ok(()),

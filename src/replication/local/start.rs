@@ -11,7 +11,7 @@ use quorate_storage::{Disk, Identity};
 
 use super::error::LocalLogError;
 use super::log::OWN;
-use crate::replica::storage::StorageOptions;
+use crate::log_state::storage::StorageOptions;
 use quorate_domain::id::{Lineage, NodeId};
 
 pub(super) fn random() -> Result<u64, LocalLogError> {

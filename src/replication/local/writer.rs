@@ -9,9 +9,9 @@ use std::io;
 use quorate_storage::{Record, RecordKind};
 
 use super::log::TERM;
-use crate::replica::state::EntryId;
-use crate::replica::storage::durably;
-use crate::replica::{Content, Ordered, Replica};
+use crate::log_state::state::EntryId;
+use crate::log_state::storage::durably;
+use crate::log_state::{AppliedLog, Content, Ordered};
 use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::command::{Command, Refused};
 use quorate_domain::id::{Origin, SessionId};
@@ -34,7 +34,7 @@ pub struct SessionRights {
 
 /// Puts the commands that wait into entries, one after the other: what comes during a flush is the next entry.
 pub(super) struct Writer {
-    pub(super) replica: Replica,
+    pub(super) log_state: AppliedLog,
     pub(super) rights: SessionRights,
     pub(super) clock: Clock,
 }
@@ -45,8 +45,8 @@ impl Writer {
             () = stop.stopped() => return,
             Err(error) = self.write() => error,
         };
-        if !self.replica.pending.is_stopped() {
-            self.replica.supervisor.request_exit(Exit {
+        if !self.log_state.pending.is_stopped() {
+            self.log_state.supervisor.request_exit(Exit {
                 code: ExitCode::POISONED,
                 reason: format!("the local log cannot be written: {failed}"),
             });
@@ -54,26 +54,26 @@ impl Writer {
     }
 
     async fn write(&self) -> io::Result<()> {
-        let (started, base_ms) = (self.clock.now(), self.replica.state.view().log_time_ms());
+        let (started, base_ms) = (self.clock.now(), self.log_state.state.view().log_time_ms());
         let mut batch = Vec::new();
         loop {
-            self.replica.pending.take(ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX, &mut batch);
+            self.log_state.pending.take(ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX, &mut batch);
             if batch.is_empty() {
-                self.replica.pending.queued().await;
+                self.log_state.pending.queued().await;
                 continue;
             }
             let log_time_ms = base_ms + milliseconds(self.clock.since(started));
             let wall_time_ms = self.clock.wall_ms();
-            let index = self.replica.log.next_index();
+            let index = self.log_state.log.next_index();
             let mut payload =
                 Payload { log_time_ms, wall_time_ms, proposals: std::mem::take(&mut batch) };
             self.decide(index, &mut payload);
             let payload = payload.encode();
             let record =
                 Record { kind: RecordKind::Commands, index, term: TERM, payload: payload.clone() };
-            durably(|done| self.replica.log.append(vec![record.clone()], done)).await?;
+            durably(|done| self.log_state.log.append(vec![record.clone()], done)).await?;
             let id = EntryId { term: TERM, index };
-            self.replica.apply(Ordered { id, content: Content::Commands(payload) })?;
+            self.log_state.apply(Ordered { id, content: Content::Commands(payload) })?;
         }
     }
 
@@ -81,7 +81,7 @@ impl Writer {
     /// checked by the rights that the session still has are permitted; each of the others is checked against the topics that the
     /// commands before it leave.
     fn decide(&self, index: u64, payload: &mut Payload) {
-        let (cluster, mut state) = ((self.rights.newest)(), self.replica.state.view());
+        let (cluster, mut state) = ((self.rights.newest)(), self.log_state.state.view());
         let Payload { log_time_ms, wall_time_ms, .. } = *payload;
         let mut applied = 0;
         for place in 0..payload.proposals.len() {

@@ -5,10 +5,10 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 
-use crate::replica::journal::Block;
-use crate::replica::replay::indexing::ineffective;
-use crate::replica::state::EntryId;
-use crate::replica::{Outdated, Replica};
+use crate::log_state::journal::Block;
+use crate::log_state::replay::indexing::ineffective;
+use crate::log_state::state::EntryId;
+use crate::log_state::{AppliedLog, Outdated};
 use quorate_domain::command::Command;
 use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::effect::{Effect, Event};
@@ -48,7 +48,7 @@ struct Applied {
     removed_unasked: Vec<NodeId>,
 }
 
-impl Replica {
+impl AppliedLog {
     /// Applies one entry, sends its answers to the local callers that wait for them and its events to
     /// the journal. Returns how much it was: the number of its commands or of its events, whichever is
     /// greater. An entry that cannot be applied stops the node: it would be skipped otherwise.

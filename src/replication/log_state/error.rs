@@ -1,4 +1,4 @@
-//! Errors of a replica: commands that were refused, and files that cannot be opened.
+//! Errors of a log state: commands that were refused, and files that cannot be opened.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,7 @@ pub enum ProposeError {
     OutcomeUnknown,
 }
 
-/// The files of a replica cannot be opened.
+/// The files of a log state cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StorageError {
     /// The log; names what is damaged.

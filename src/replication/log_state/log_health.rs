@@ -10,7 +10,7 @@ use quorate_storage::{Lack, Log, LogState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::replica::storage::measured_disk::Flushes;
+use crate::log_state::storage::measured_disk::Flushes;
 use quorate_runtime::clock::Clock;
 
 /// A longer flush counts as stalled: the node reports that it is not ready.

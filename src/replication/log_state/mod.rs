@@ -1,7 +1,7 @@
-//! A replica: the state that follows an ordered log, with its events, answers and snapshots.
+//! A log state: the state that follows an ordered log, with its events, answers and snapshots.
 //!
 //! It does not know who orders the log. `replication` does for the nodes of a cluster, and hands
-//! each entry to `Replica::apply`. Sessions submit commands to the replica, which keeps them until
+//! each entry to `AppliedLog::apply`. Sessions submit commands to the log state, which keeps them until
 //! the source of the log takes them, and answers them when they have been applied.
 //!
 //! ```text
@@ -56,12 +56,12 @@ use quorate_domain::machine::snapshot::RestoreError;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_runtime::supervisor::Supervisor;
-use state::ReplicaState;
+use state::AppliedState;
 
 /// Everything that follows one ordered log; clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Replica {
-    pub(crate) state: ReplicaState,
+pub(crate) struct AppliedLog {
+    pub(crate) state: AppliedState,
     pub(crate) journal: Journal,
     pub(crate) pending: Arc<Pending>,
     pub(crate) catalogue: Arc<Catalogue>,
@@ -97,7 +97,7 @@ impl Outdated {
     }
 }
 
-impl Replica {
+impl AppliedLog {
     /// Whether this node can read what the log may contain after a state.
     fn check_level(&self, machine: &Machine) -> Result<(), Outdated> {
         let (cluster, own) = (machine.configuration().feature_level(), self.feature_level);

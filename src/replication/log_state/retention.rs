@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_storage::SegmentSummary;
 
-use crate::replica::journal::RING_BYTES_DEFAULT;
+use crate::log_state::journal::RING_BYTES_DEFAULT;
 
 /// A snapshot is due after this many times its own size of log: writing snapshots adds at most a
 /// quarter to what is written, and a start reads little more than the state. The idea is that of

@@ -11,12 +11,12 @@ use std::time::Duration;
 use quorate_storage::snapshot::{Catalogue, CatalogueError};
 use quorate_storage::{Log, LogState, RecordKind, SegmentSummary, SnapshotRoom};
 
-use crate::replica::log_health::SpaceCheck;
-use crate::replica::retention::{
+use crate::log_state::log_health::SpaceCheck;
+use crate::log_state::retention::{
     Keep, SnapshotInputs, ended_at, log_bytes_after, purge_upto, snapshot_every,
 };
-use crate::replica::snapshots::log_quarantined;
-use crate::replica::{LogHealth, Retention};
+use crate::log_state::snapshots::log_quarantined;
+use crate::log_state::{LogHealth, Retention};
 use quorate_domain::command::entry::wall_time_of;
 use quorate_runtime::clock::{Clock, milliseconds};
 use quorate_runtime::supervisor::Supervisor;

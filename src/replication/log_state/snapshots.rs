@@ -1,4 +1,4 @@
-//! Snapshots of a replica: written from O(1) clones of its state, and loaded in place of it.
+//! Snapshots of a log state: written from O(1) clones of its state, and loaded in place of it.
 
 use std::io;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use quorate_storage::snapshot::{
     CatalogueError, Kept, QuarantinedSnapshot, SnapshotHead, SnapshotId, SnapshotReader,
 };
 
-use crate::replica::Replica;
-use crate::replica::replay::replayer::restore;
-use crate::replica::state::EntryId;
-use crate::replica::storage::continue_from;
+use crate::log_state::AppliedLog;
+use crate::log_state::replay::replayer::restore;
+use crate::log_state::state::EntryId;
+use crate::log_state::storage::continue_from;
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::{event, metrics};
@@ -33,7 +33,7 @@ pub(crate) struct SnapshotFile {
     pub(crate) file_bytes: u64,
 }
 
-impl Replica {
+impl AppliedLog {
     /// Loads the newest intact snapshot, if there is one, before anything else is applied; returns
     /// its head.
     pub(crate) fn load_newest(&self) -> io::Result<Option<SnapshotHead>> {
@@ -50,8 +50,8 @@ impl Replica {
         let _span = quorate_runtime::telemetry::traces::operation("install snapshot");
         let reader = self.catalogue.reader(snapshot.id).map_err(io::Error::other)?;
         continue_from(&self.log, reader.head()).await?;
-        let replica = self.clone();
-        let loaded = self.supervisor.blocking("snapshot install", move || replica.load(&reader));
+        let log_state = self.clone();
+        let loaded = self.supervisor.blocking("snapshot install", move || log_state.load(&reader));
         loaded.await.map_err(io::Error::other)??;
         self.pending.requeue_after_snapshot();
         metrics::snapshot_installed();
@@ -166,7 +166,7 @@ impl Replica {
     async fn await_space(&self, pause: Duration) {
         let clock = Clock::system();
         let began = clock.now();
-        let free = |replica: &Self| replica.catalogue.free_bytes().unwrap_or(0);
+        let free = |log_state: &Self| log_state.catalogue.free_bytes().unwrap_or(0);
         let enough = free(self).saturating_add(self.catalogue.free_min());
         while clock.since(began) < pause && free(self) <= enough {
             tokio::time::sleep(SPACE_INTERVAL).await;

@@ -1,4 +1,4 @@
-//! The state of a replica: the machine, what it has applied, and its hash after each recent entry.
+//! The state of a log state: the machine, what it has applied, and its hash after each recent entry.
 //!
 //! The lock is held for one entry at a time and for O(1) clones; readers work on their clone.
 
@@ -28,7 +28,7 @@ pub(crate) struct EntryId {
 
 /// A shared handle to the applied state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplicaState {
+pub(crate) struct AppliedState {
     state: Arc<Mutex<State>>,
     /// Held while a snapshot of the state is written.
     pub(super) snapshot_turn: Arc<tokio::sync::Mutex<()>>,
@@ -74,7 +74,7 @@ impl State {
     }
 }
 
-impl ReplicaState {
+impl AppliedState {
     /// The state, locked for one entry or one clone.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         // Apply catches panics of the machine and stops the node; a reader could at most see the

@@ -1,6 +1,6 @@
 //! Offers the commands of an applied entry to the traces.
 
-use crate::replica::Replica;
+use crate::log_state::AppliedLog;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Answered;
@@ -8,7 +8,7 @@ use quorate_domain::outcome::Outcome;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::traces::{AppliedCommand, EntryTrace};
 
-impl Replica {
+impl AppliedLog {
     /// Call it before the answers are sent: until then it is known when their commands were accepted.
     pub(super) fn trace(
         &self,

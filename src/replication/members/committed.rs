@@ -31,13 +31,13 @@ use crate::cluster::PeerFault;
 use crate::consensus::log_store::raise_term;
 use crate::consensus::raft_types::{Types, parts};
 use crate::consensus::state_store::Raft;
+use crate::directory::marker::Marker;
 use crate::error::StartError;
-use crate::members::note::Note;
+use crate::log_state::state::AppliedState;
+use crate::log_state::storage::restart_after;
 use crate::peer::IncomingStream;
 use crate::repair::log_repair::{ROUND_PAUSE, Repair, refuse};
 use crate::repair::records::{FetchedEntries, LogBounds, ask_for, fetch_log_bounds};
-use crate::replica::state::ReplicaState;
-use crate::replica::storage::restart_after;
 use quorate_domain::id::NodeId;
 use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
 use quorate_runtime::telemetry::{event, metrics};
@@ -126,7 +126,7 @@ impl CommittedFile {
     /// Keeps the file up to date until `stop`, and stores it once more then.
     pub(crate) async fn run(
         mut self,
-        applied: ReplicaState,
+        applied: AppliedState,
         log: Log,
         supervisor: Supervisor,
         mut stop: StopSignal,
@@ -145,7 +145,7 @@ impl CommittedFile {
         }
     }
 
-    fn note_newest(&mut self, applied: &ReplicaState, log: &Log) {
+    fn note_newest(&mut self, applied: &AppliedState, log: &Log) {
         if let Some(newest) = self.newer(applied, log)
             && let Some(file) = &mut self.file
         {
@@ -159,7 +159,7 @@ impl CommittedFile {
     }
 
     /// The newest applied entry that is durable here, if it is newer than the stored one.
-    fn newer(&self, applied: &ReplicaState, log: &Log) -> Option<Committed> {
+    fn newer(&self, applied: &AppliedState, log: &Log) -> Option<Committed> {
         let index = applied.last()?.index.min(log.durable()?);
         // After a start, less is applied than was committed before.
         if self.stored.is_some_and(|stored| stored.index >= index && stored.is_in(log)) {
@@ -228,7 +228,7 @@ pub(crate) struct Rejoining {
     /// The newest of them.
     pub(crate) known: Committed,
     /// Created before the cluster's entries replace those that it lost.
-    pub(crate) lineage_over: Note,
+    pub(crate) lineage_over: Marker,
 }
 
 impl Rejoining {

@@ -1,7 +1,7 @@
 //! A node joins a formed cluster: it asks any member, which has it recorded by the log.
 //!
 //! ```text
-//! request = version u8 · replica u8 · feature level u8 [ · the member that it was, see `bootstrap::former_member` ]
+//! request = version u8 · replica u8 · feature level u8 [ · the member that it was, see `directory::former_member` ]
 //! answer  = 0 · phase, see `bootstrap::phase`: the cluster with the node as a member
 //!         | 1 · text: why it cannot join now
 //! ```
@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::bootstrap::former_member::FormerMember;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::{Lane, Lanes, Peers, Roster};
 use crate::consensus::raft_codec::{CodecError, need, take_flag};
+use crate::directory::former_member::FormerMember;
+use crate::log_state::{AppliedLog, Outdated};
 use crate::peer::{self, IncomingStream, Mesh};
-use crate::replica::{Outdated, Replica};
 use quorate_domain::command::{AddMember, Command, SetMemberRole};
 use quorate_domain::id::NodeId;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -82,7 +82,7 @@ pub(crate) async fn ask_to_join(
 /// Serves the nodes that want to join.
 #[derive(Debug, Clone)]
 pub(crate) struct JoinServer {
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) peers: Peers,
 }
 
@@ -120,7 +120,7 @@ impl JoinServer {
         // A node that waits asks again and again: only a new name is worth an entry of the log.
         if self.members()?.named(name.as_str()).is_none() {
             let add = AddMember { name: name.as_str().to_owned(), nonce, replica };
-            let added = self.replica.propose(&Command::AddMember(add), RECORD_PATIENCE).await;
+            let added = self.log_state.propose(&Command::AddMember(add), RECORD_PATIENCE).await;
             if let (Outcome::Rejected(reason), _) = added.map_err(|error| error.to_string())? {
                 return Err(reason.to_string());
             }
@@ -152,7 +152,7 @@ impl JoinServer {
         name: &NodeName,
         nonce: u64,
     ) -> Result<(), String> {
-        let cluster = self.replica.state.view().configuration().feature_level();
+        let cluster = self.log_state.state.view().configuration().feature_level();
         if own >= cluster {
             return Ok(());
         }
@@ -172,7 +172,7 @@ impl JoinServer {
         }
         let role = Some(MemberRole::Leaving);
         let leave = Command::SetMemberRole(SetMemberRole { node, role, asked_by: None });
-        let leaves = self.replica.propose(&leave, RECORD_PATIENCE).await;
+        let leaves = self.log_state.propose(&leave, RECORD_PATIENCE).await;
         match leaves.map_err(|error| error.to_string())? {
             (Outcome::Rejected(reason), _) => Err(reason.to_string()),
             _ => Ok(()),
@@ -181,7 +181,7 @@ impl JoinServer {
 
     /// The members, once the cluster is bootstrapped.
     fn members(&self) -> Result<Members, String> {
-        let state = self.replica.state.view();
+        let state = self.log_state.state.view();
         let configuration = state.configuration();
         let is_formed = configuration.identity().is_some();
         let members = is_formed.then(|| configuration.members().clone());

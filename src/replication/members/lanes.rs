@@ -25,11 +25,11 @@ use crate::consensus::raft_types::{Types, parts};
 use crate::consensus::snapshot_transfer::{receive_snapshot, serve_snapshot};
 use crate::consensus::state_store::Raft;
 use crate::consensus::vote_gate::VoteGate;
+use crate::log_state::{AppliedLog, LogHealth};
 use crate::members::committed::is_contradicted;
 use crate::members::peer_rpc::{self, RpcServer};
 use crate::peer::{FrameReceiver, FrameSender, IncomingStream};
 use crate::proposing::proposer::Forwarded;
-use crate::replica::{LogHealth, Replica};
 use crate::status::quarantined;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
@@ -42,7 +42,7 @@ const ANSWERS_PER_WRITE: usize = 64;
 #[derive(Debug)]
 pub(crate) struct ConsensusLanes {
     pub(crate) raft: Raft,
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) forwarded: Arc<Forwarded>,
     pub(crate) contact: LeaderContact,
     pub(crate) gate: VoteGate,
@@ -76,7 +76,7 @@ impl ConsensusLanes {
                     biased;
                     // A diverged state must not be sent to others.
                     () = quarantined(self.rpc_server.state.clone()) => return,
-                    served = serve_snapshot(&self.raft, &self.replica, sender, receiver) => served,
+                    served = serve_snapshot(&self.raft, &self.log_state, sender, receiver) => served,
                 };
                 if let Err(fault) = served {
                     tracing::debug!(%fault, "a requested snapshot was not sent");
@@ -87,7 +87,8 @@ impl ConsensusLanes {
             Lane::Join | Lane::Call | Lane::Feed => {}
             Lane::Snapshot => {
                 let IncomingStream { sender, receiver, .. } = stream;
-                let received = receive_snapshot(&self.raft, &self.replica, sender, receiver).await;
+                let received =
+                    receive_snapshot(&self.raft, &self.log_state, sender, receiver).await;
                 if let Err(error) = received {
                     // With its sources: a full disk, for example.
                     let error: &(dyn std::error::Error + 'static) = &error;
@@ -194,7 +195,7 @@ impl ConsensusLanes {
     fn goes_before(&self, ballot: &VoteRequest<Types>) -> bool {
         let last = ballot.last_log_id.as_ref().map(parts);
         let rival = Rival { id: ballot.vote.leader_id.voted_for, last };
-        let own = self.replica.log.last().map(|(index, term)| (term, index));
+        let own = self.log_state.log.last().map(|(index, term)| (term, index));
         self.campaign.goes_before(rival, own, self.pace.election_min())
     }
 

@@ -9,7 +9,6 @@ pub(super) mod known;
 pub(super) mod lanes;
 mod leadership_transfer;
 pub(super) mod log_ends;
-pub(super) mod note;
 pub(super) mod peer_rpc;
 pub(super) mod read_barrier;
 pub(super) mod reconciliation;

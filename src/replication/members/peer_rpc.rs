@@ -29,10 +29,10 @@ use crate::consensus::network::unanswered::WaitingReads;
 use crate::consensus::raft_codec::{CodecError, need};
 use crate::consensus::raft_types::LogId;
 use crate::consensus::state_store::Raft;
+use crate::log_state::LogHealth;
+use crate::log_state::state::AppliedState;
 use crate::members::contacts;
 use crate::repair::records::{self, LogBounds};
-use crate::replica::LogHealth;
-use crate::replica::state::ReplicaState;
 use crate::status::{DrainPlans, NodeReport, NodeState, Role, Transfer};
 use quorate_domain::id::NodeId;
 use quorate_runtime::supervisor::Supervisor;
@@ -55,7 +55,7 @@ const ANSWER_PATIENCE: Duration = Duration::from_millis(150);
 pub(crate) struct RpcServer {
     pub(crate) raft: Raft,
     pub(crate) reads: WaitingReads,
-    pub(crate) applied: ReplicaState,
+    pub(crate) applied: AppliedState,
     pub(crate) state: watch::Receiver<NodeState>,
     pub(crate) drain_plans: DrainPlans,
     pub(crate) quorum: QuorumView,

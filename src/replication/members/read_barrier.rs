@@ -21,7 +21,7 @@ impl Core {
         }
         let confirmed = async {
             let entry = self.confirmed().await;
-            let mut applied = self.replica.journal.applied();
+            let mut applied = self.log_state.journal.applied();
             // The guard is dropped before any await: it may not change threads.
             let reached = applied.wait_for(|now| *now >= entry).await.map(|now| *now);
             match reached {

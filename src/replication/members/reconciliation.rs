@@ -120,7 +120,7 @@ impl Core {
     /// Takes the next step, if there is one and this node leads. What fails is tried again at the
     /// next check.
     pub(crate) async fn align_members(&self, growth: &mut LogGrowth) {
-        let members = self.replica.state.view().configuration().members().clone();
+        let members = self.log_state.state.view().configuration().members().clone();
         let Some(step) = self.consensus(growth).and_then(|known| next_step(&members, &known))
         else {
             return;
@@ -137,7 +137,7 @@ impl Core {
 
     /// `None` until this leader has applied an entry of its term, and so all that was committed.
     fn consensus(&self, growth: &mut LogGrowth) -> Option<Consensus> {
-        let applied = self.replica.state.last();
+        let applied = self.log_state.state.last();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if applied.is_none_or(|last| last.term < metrics.current_term) {
@@ -169,7 +169,7 @@ impl Core {
             feature_level: FeatureLevel::OLDEST,
         });
         loop {
-            let done = self.replica.propose(&last, STEP_PATIENCE).await;
+            let done = self.log_state.propose(&last, STEP_PATIENCE).await;
             match done.map_err(|error| error.to_string())? {
                 (Outcome::Sessions { more: true, .. }, _) => {}
                 _ => return Ok(()),
@@ -206,7 +206,7 @@ impl Core {
                     self.end_sessions_on(node).await?;
                 }
                 let command = Command::SetMemberRole(SetMemberRole { node, role, asked_by: None });
-                let recorded = self.replica.propose(&command, STEP_PATIENCE).await;
+                let recorded = self.log_state.propose(&command, STEP_PATIENCE).await;
                 recorded.map(|_| ()).map_err(|error| error.to_string())
             }
         }

@@ -23,11 +23,11 @@ use crate::background::quorum_watch::QuorumView;
 use crate::cluster::{Lane, Peers};
 use crate::consensus::raft_types::Commands;
 use crate::consensus::state_store::Raft;
+use crate::log_state::Journal;
+use crate::log_state::pending::{Pending, take_proposals};
+use crate::log_state::state::AppliedState;
 use crate::peer::{FrameReceiver, FrameSender};
 use crate::proposing::log_time::LogTime;
-use crate::replica::Journal;
-use crate::replica::pending::{Pending, take_proposals};
-use crate::replica::state::ReplicaState;
 use crate::status::Quorum;
 use quorate_domain::command::entry::{ORIGIN_BYTES, Payload, PayloadError, Proposal};
 use quorate_domain::command::entry::{put_proposal, take_proposal};
@@ -90,7 +90,7 @@ pub(crate) struct Proposer {
     pub(crate) pending: Arc<Pending>,
     pub(crate) forwarded: Arc<Forwarded>,
     pub(crate) raft: Raft,
-    pub(crate) applied: ReplicaState,
+    pub(crate) applied: AppliedState,
     pub(crate) journal: Journal,
     pub(crate) peers: Peers,
     pub(crate) quorum: QuorumView,

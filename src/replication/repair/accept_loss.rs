@@ -16,11 +16,11 @@ use quorate_storage::{
     Diagnosis, Disk, LogOptions, Loss, LossError, OpenError, SnapshotEnd, layout, survey,
 };
 
-use crate::bootstrap::data_dir::{Directory, random_number};
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::Roster;
+use crate::directory::data_dir::{Directory, random_number};
+use crate::directory::marker::LINEAGE_OVER;
 use crate::error::StartError;
-use crate::members::note::LINEAGE_OVER;
 use quorate_domain::id::{ClusterId, Lineage};
 
 /// Result of an accepted loss.

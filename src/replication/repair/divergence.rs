@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::cluster::Peers;
+use crate::log_state::Journal;
+use crate::log_state::state::AppliedState;
 use crate::members::peer_rpc;
 use crate::repair::state_resync::StateResync;
-use crate::replica::Journal;
-use crate::replica::state::ReplicaState;
 use crate::status::NodeState;
 use quorate_runtime::supervisor::StopSignal;
 use quorate_runtime::telemetry::event;
@@ -55,7 +55,7 @@ pub(crate) fn judge(own: u64, others: &[u64], voters: usize) -> Verdict {
 /// The comparing task.
 #[derive(Debug)]
 pub(crate) struct Comparison {
-    pub(crate) applied: ReplicaState,
+    pub(crate) applied: AppliedState,
     pub(crate) journal: Journal,
     pub(crate) peers: Peers,
     pub(crate) resync: StateResync,

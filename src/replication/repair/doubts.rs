@@ -8,9 +8,9 @@ use quorate_storage::identity::IdentityFile;
 use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::{Disk, Log, LogError, LogOptions, OpenError, Step, Tail, layout};
 
-use crate::bootstrap::data_dir::Directory;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::consensus::log_store::vote_after_lost_terms;
+use crate::directory::data_dir::Directory;
 use crate::error::StartError;
 use crate::repair::accept_loss::AcceptLossError;
 

@@ -21,14 +21,14 @@ use quorate_storage::{
 };
 use tokio::sync::mpsc;
 
-use crate::bootstrap::data_dir::Directory;
 use crate::cluster::{Lane, Peers};
 use crate::consensus::snapshot_transfer::fetch_snapshot;
+use crate::directory::data_dir::Directory;
 use crate::error::StartError;
+use crate::log_state::Retention;
 use crate::members::directory_check::Dismissal;
 use crate::peer::IncomingStream;
 use crate::repair::records::{FetchedEntries, answer_from_files, ask_for, fetch_log_bounds};
-use crate::replica::Retention;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::event;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use quorate_storage::{Log, OnlineRepairError, ReadError, RepairEntries, RepairPlan};
 use tokio::sync::Mutex;
 
+use crate::log_state::replay::damage_reports::DamageHandler;
 use crate::repair::log_repair::Repair;
-use crate::replica::replay::damage_reports::DamageHandler;
 use quorate_runtime::supervisor::{Exit, ExitCode};
 use quorate_runtime::telemetry::event;
 

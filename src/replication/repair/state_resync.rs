@@ -18,12 +18,12 @@ use tokio::sync::watch;
 
 use crate::cluster::Peers;
 use crate::consensus::snapshot_transfer::{Received, SnapshotRefused, fetch_snapshot};
-use crate::members::note::Note;
+use crate::directory::marker::Marker;
+use crate::log_state::AppliedLog;
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::replay::replayer::{ReplayError, Replayer};
+use crate::log_state::state::LANDMARK_EVERY;
 use crate::repair::witnesses::{Majority, NoMajority, majority_after};
-use crate::replica::Replica;
-use crate::replica::replay::journal_reader::History;
-use crate::replica::replay::replayer::{ReplayError, Replayer};
-use crate::replica::state::LANDMARK_EVERY;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::event;
 
@@ -36,12 +36,12 @@ const REACH_PATIENCE: Duration = Duration::from_secs(30);
 /// What a resync needs.
 #[derive(Debug)]
 pub(crate) struct StateResync {
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) peers: Peers,
     pub(crate) history: History,
     pub(crate) index: Index,
     pub(crate) supervisor: Supervisor,
-    pub(crate) note: Note,
+    pub(crate) note: Marker,
     /// Why the resync does not progress, while that is so.
     pub(crate) obstacle: watch::Sender<Option<String>>,
 }
@@ -105,7 +105,7 @@ impl StateResync {
                 tracing::error!(event = event::STATE_DIVERGED, entry = from, "{obstacle}");
                 // This node may have diverged again during the replay. Increased once: a member has
                 // to write a snapshot for it.
-                from = self.replica.journal.applied_now();
+                from = self.log_state.journal.applied_now();
             }
             self.obstacle.send_replace(Some(obstacle.to_string()));
             tokio::time::sleep(pause).await;
@@ -136,11 +136,11 @@ impl StateResync {
     /// The entry at which the correct state replaced the wrong one, and the snapshot it was made
     /// from.
     async fn attempt(&self, from: u64) -> Result<(u64, SnapshotId), Obstacle> {
-        let applied = self.replica.journal.applied_now();
+        let applied = self.log_state.journal.applied_now();
         let landmark = applied / LANDMARK_EVERY * LANDMARK_EVERY;
         let (_, right) = self.right_after(vec![applied, landmark]).await?;
         // This node's log has to continue from it.
-        let from = from.max(self.replica.log.first_index().saturating_sub(1));
+        let from = from.max(self.log_state.log.first_index().saturating_sub(1));
         let mut obstacle = Obstacle::Unknown(NoMajority::Undecided);
         for member in right.members {
             match self.resync_from(member, from).await {
@@ -165,10 +165,10 @@ impl StateResync {
     }
 
     async fn resync_from(&self, member: u64, from: u64) -> Result<(u64, SnapshotId), Obstacle> {
-        let received = fetch_snapshot(&self.peers, &self.replica.catalogue, member, from).await?;
+        let received = fetch_snapshot(&self.peers, &self.log_state.catalogue, member, from).await?;
         let id = received.id();
         // Entries are still applied to the wrong state; the correct one begins no later than that.
-        let mut applied = self.replica.journal.applied();
+        let mut applied = self.log_state.journal.applied();
         let reached = applied.wait_for(|now| *now >= id.index);
         if !matches!(tokio::time::timeout(REACH_PATIENCE, reached).await, Ok(Ok(_))) {
             return Err(Obstacle::Behind);
@@ -179,7 +179,7 @@ impl StateResync {
         if !rebuilt.hashes.contains(&(entry, right.hash)) {
             return Err(Obstacle::StillWrong);
         }
-        rebuilt.received.accept(&self.replica.catalogue, &self.supervisor).await?;
+        rebuilt.received.accept(&self.log_state.catalogue, &self.supervisor).await?;
         let at = self.install(id, rebuilt.replayer).await?;
         self.history.forget_all();
         self.index.invalidate("it has rows of a state that diverged");
@@ -188,8 +188,8 @@ impl StateResync {
 
     /// Applies this node's log to a snapshot, up to the present.
     async fn rebuild(&self, received: Received) -> Result<Rebuilt, Obstacle> {
-        let (state, log) = (self.replica.state.clone(), self.replica.log.clone());
-        let catalogue = Arc::clone(&self.replica.catalogue);
+        let (state, log) = (self.log_state.state.clone(), self.log_state.log.clone());
+        let catalogue = Arc::clone(&self.log_state.catalogue);
         let remaking = move || {
             let reader = match &received {
                 Received::Listed(kept) => catalogue.reader(kept.id)?,
@@ -220,8 +220,8 @@ impl StateResync {
     /// Replaces the wrong state by the correct one, after its snapshots were removed; returns the
     /// entry at which it does.
     async fn install(&self, id: SnapshotId, mut replayer: Replayer) -> Result<u64, Obstacle> {
-        let (state, journal) = (self.replica.state.clone(), self.replica.journal.clone());
-        let catalogue = Arc::clone(&self.replica.catalogue);
+        let (state, journal) = (self.log_state.state.clone(), self.log_state.journal.clone());
+        let catalogue = Arc::clone(&self.log_state.catalogue);
         let installing = move || {
             catalogue.keep_only(id)?;
             loop {

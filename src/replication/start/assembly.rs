@@ -16,9 +16,7 @@ use crate::background::cluster_duties::{ClusterDuties, Progress};
 use crate::background::quorum_watch::{LeaderContact, QuorumView};
 use crate::background::remote_links::RemoteLinks;
 use crate::background::waiting::Waiting;
-use crate::bootstrap::data_dir::{Directory, random_number};
 use crate::bootstrap::phase::BootstrapPhase;
-use crate::bootstrap::switches_note;
 use crate::cluster::{Calls, Peers, Roster};
 use crate::consensus::campaign::Campaign;
 use crate::consensus::log_store::LogStore;
@@ -28,26 +26,28 @@ use crate::consensus::pace::Pace;
 use crate::consensus::state_store::{Raft, StateStore, membership_of};
 use crate::consensus::vote_gate::VoteGate;
 use crate::core::Core;
+use crate::directory::data_dir::{Directory, random_number};
+use crate::directory::marker::{LINEAGE_OVER, Marker, QUARANTINED};
+use crate::directory::switches;
 use crate::error::StartError;
 use crate::handle::{Member, Replication};
+use crate::log_state::pending::Pending;
+use crate::log_state::replay::damage_reports::{self, DamageReports};
+use crate::log_state::replay::indexing::{self, IndexSources};
+use crate::log_state::replay::journal_reader::History;
+use crate::log_state::state::AppliedState;
+use crate::log_state::storage::{ReplicaStorage, continue_from};
+use crate::log_state::{AppliedLog, Journal, LogHealth, Retention};
 use crate::members::committed::{CommittedFile, Rejoining};
 use crate::members::directory_check::{judge_peers, publish_log_end};
 use crate::members::known::KnownPeers;
 use crate::members::log_ends::LogEnds;
-use crate::members::note::{LINEAGE_OVER, Note, QUARANTINED};
 use crate::members::peer_rpc::RpcServer;
 use crate::peer::IncomingStream;
 use crate::proposing::log_time::LogTime;
 use crate::proposing::proposer::Forwarded;
 use crate::repair::log_repair::Repair;
 use crate::repair::online_repair::LogRepairer;
-use crate::replica::pending::Pending;
-use crate::replica::replay::damage_reports::{self, DamageReports};
-use crate::replica::replay::indexing::{self, IndexSources};
-use crate::replica::replay::journal_reader::History;
-use crate::replica::state::ReplicaState;
-use crate::replica::storage::{ReplicaStorage, continue_from};
-use crate::replica::{Journal, LogHealth, Replica, Retention};
 use crate::settings::{BootstrapSettings, Switches, Timing};
 use crate::status::{DrainPlans, NodeState};
 use quorate_runtime::clock::{Clock, milliseconds};
@@ -81,14 +81,14 @@ pub(super) struct Assembly {
 
 /// The replica as it was before the last stop, and what continues from it.
 struct Restored {
-    replica: Replica,
+    log_state: AppliedLog,
     history: History,
     index: Index,
     log_repairer: LogRepairer,
     committed: CommittedFile,
     /// The newest entry that is known to be committed.
     known: Option<u64>,
-    lineage_over: Note,
+    lineage_over: Marker,
 }
 
 /// The consensus engine, and what decides whether this node and its peers may vote.
@@ -109,7 +109,7 @@ impl Assembly {
     ) -> Result<Replication, StartError> {
         self.state.send_replace(NodeState::Replaying);
         let restored = self.restored(&mut streams).await?;
-        let quarantine = self.note(QUARANTINED);
+        let quarantine = self.marker(QUARANTINED);
         let is_diverged = self.is_quarantined(&quarantine).await?;
         self.state.send_replace(match is_diverged {
             true => NodeState::Quarantined,
@@ -155,8 +155,8 @@ impl Assembly {
         let ReplicaStorage { log, catalogue, owner, .. } = &self.store;
         let repair = self.repair()?;
         let log_repairer = LogRepairer::new(repair.clone(), log.clone());
-        let mut replica = Replica {
-            state: ReplicaState::default(),
+        let mut log_state = AppliedLog {
+            state: AppliedState::default(),
             journal: Journal::new(0, self.retention.journal_bytes),
             pending: Pending::new(random_number()?, self.permits),
             catalogue: Arc::clone(catalogue),
@@ -168,7 +168,7 @@ impl Assembly {
         };
         let committed = CommittedFile::open(&self.directory.disk, &self.directory.dir);
         let known = committed.newest_in(log, catalogue);
-        let lineage_over = self.note(LINEAGE_OVER);
+        let lineage_over = self.marker(LINEAGE_OVER);
         let mut has_rejoined = false;
         if let Some(known) = known.filter(|_| self.roster.members.len() > 1) {
             let (log, catalogue) = (log.clone(), Arc::clone(catalogue));
@@ -180,8 +180,8 @@ impl Assembly {
                 mesh.change_hello(|hello| publish_log_end(hello, &self.store.log));
             }
         }
-        self.restore(&replica, streams).await?;
-        switches_note::accept(&self.directory, &self.switches, &replica.state.view())?;
+        self.restore(&log_state, streams).await?;
+        switches::accept(&self.directory, &self.switches, &log_state.state.view())?;
         let known = committed.newest_in(log, catalogue).map(|known| known.index);
         let (damage_reports, reported) = DamageReports::new();
         let damage = log_repairer.handler();
@@ -191,7 +191,7 @@ impl Assembly {
             place: self.index.clone(),
             log: log.clone(),
             catalogue: Arc::clone(catalogue),
-            journal: replica.journal.clone(),
+            journal: log_state.journal.clone(),
             owner: *owner,
             damage_reports: damage_reports.clone(),
         };
@@ -199,9 +199,9 @@ impl Assembly {
         if has_rejoined {
             index.invalidate("it was made from entries that the cluster has continued without");
         }
-        replica.index = Some(index.clone());
+        log_state.index = Some(index.clone());
         let history = History::new(
-            replica.journal.clone(),
+            log_state.journal.clone(),
             log.clone(),
             Arc::clone(catalogue),
             group.clone(),
@@ -209,7 +209,7 @@ impl Assembly {
             damage,
             damage_reports,
         );
-        Ok(Restored { replica, history, index, log_repairer, committed, known, lineage_over })
+        Ok(Restored { log_state, history, index, log_repairer, committed, known, lineage_over })
     }
 
     /// Starts the consensus engine, with the checks of peers that it relies on.
@@ -241,26 +241,26 @@ impl Assembly {
         progress: watch::Receiver<Progress>,
     ) -> Core {
         let raft = voting.raft.clone();
-        let Restored { replica, history, index, .. } = restored;
+        let Restored { log_state, history, index, .. } = restored;
         let quorum = QuorumView::new(self.clock);
         let rpc_server = RpcServer {
             raft: raft.clone(),
             reads: voting.reads.clone(),
-            applied: replica.state.clone(),
+            applied: log_state.state.clone(),
             state: self.state.subscribe(),
             drain_plans: DrainPlans::default(),
             quorum: quorum.clone(),
             own: self.member.id,
             peers: self.peers.clone(),
-            log: replica.log.clone(),
-            catalogue: Arc::clone(&replica.catalogue),
+            log: log_state.log.clone(),
+            catalogue: Arc::clone(&log_state.catalogue),
             supervisor: self.groups.consensus.clone(),
             local_log: Arc::default(),
         };
         Core {
             member: self.member.clone(),
             raft,
-            replica: replica.clone(),
+            log_state: log_state.clone(),
             history: history.clone(),
             peers: self.peers.clone(),
             calls: Calls::new(self.peers.clone()),
@@ -270,7 +270,7 @@ impl Assembly {
             lineage_seen: watch::Sender::new(self.member.lineage),
             rpc_server,
             progress,
-            health: LogHealth::new(replica.log.clone(), self.store.flushes.clone(), self.clock),
+            health: LogHealth::new(log_state.log.clone(), self.store.flushes.clone(), self.clock),
             waiting: self.waiting.clone(),
             clock: self.clock,
             index: index.clone(),
@@ -283,9 +283,9 @@ impl Assembly {
         }
     }
 
-    fn note(&self, name: &'static str) -> Note {
+    fn marker(&self, name: &'static str) -> Marker {
         let Directory { disk, dir, .. } = &self.directory;
-        Note::new(name, disk, dir, &self.groups.consensus)
+        Marker::new(name, disk, dir, &self.groups.consensus)
     }
 
     /// Whether other members have continued since this directory was the only one. It must not lead
@@ -309,7 +309,7 @@ impl Assembly {
     /// Whether an earlier run has found the state wrong and not resynced it. With fewer than three
     /// members no majority of others can ever say so, nor resync it: this node's state is then
     /// accepted.
-    async fn is_quarantined(&self, note: &Note) -> Result<bool, StartError> {
+    async fn is_quarantined(&self, note: &Marker) -> Result<bool, StartError> {
         let dir = self.directory.dir.clone();
         let is_there = note.is_there().await.map_err(|source| StartError::State { dir, source })?;
         let is_diverged = is_there && self.others_can_judge();
@@ -326,13 +326,13 @@ impl Assembly {
     /// member that has no intact snapshot left which its log continues from gets one from a peer.
     async fn restore(
         &self,
-        replica: &Replica,
+        log_state: &AppliedLog,
         streams: &mut mpsc::Receiver<IncomingStream>,
     ) -> Result<(), StartError> {
         let dir = self.directory.dir.clone();
         let state_fault = |source| StartError::State { dir: dir.clone(), source };
         loop {
-            let loading = replica.clone();
+            let loading = log_state.clone();
             let loaded = self
                 .groups
                 .consensus
@@ -383,7 +383,7 @@ impl Assembly {
     ) -> Result<Raft, StartError> {
         let refused =
             |reason: &dyn std::fmt::Display| StartError::Consensus { reason: reason.to_string() };
-        let Restored { replica, log_repairer, known, .. } = restored;
+        let Restored { log_state, log_repairer, known, .. } = restored;
         let election_max = milliseconds(self.timing.election_max);
         let config = Config {
             cluster_name: self.member.cluster.to_string(),
@@ -410,7 +410,7 @@ impl Assembly {
         )
         .purging_in_background()
         .with_repairer(log_repairer.clone())
-        .with_committed(replica.state.clone(), *known)
+        .with_committed(log_state.state.clone(), *known)
         .with_pace(pace.clone());
         let network = Network {
             peers: self.peers.clone(),
@@ -423,7 +423,7 @@ impl Assembly {
             campaign: campaign.clone(),
             reads: reads.clone(),
         };
-        let (id, state_store) = (self.member.id.0, StateStore::new(replica.clone()));
+        let (id, state_store) = (self.member.id.0, StateStore::new(log_state.clone()));
         let raft = Raft::new(id, Arc::new(config), network, log_store, state_store);
         Box::pin(pace.scope(raft)).await.map_err(|error| refused(&error))
     }

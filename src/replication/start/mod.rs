@@ -40,19 +40,19 @@ use tokio::sync::watch;
 
 use self::assembly::Assembly;
 use self::member_log::{Recovery, open_as_member, open_storage};
-use crate::bootstrap::data_dir::Directory;
-use crate::bootstrap::former_member::FormerMember;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::bootstrap::run::{HelloExtension, extend_hello, form_cluster, membership};
-use crate::bootstrap::{set_aside, switches_note};
 use crate::cluster::{Peers, Roster, RosterView};
+use crate::directory::data_dir::Directory;
+use crate::directory::former_member::FormerMember;
+use crate::directory::{set_aside, switches};
 use crate::error::StartError;
 use crate::handle::{Member, Replication};
+use crate::log_state::Retention;
+use crate::log_state::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
 use crate::members::directory_check::{await_admission, newer_roster, publish_log_end};
 use crate::members::known::KnownPeers;
 use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
-use crate::replica::Retention;
-use crate::replica::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
 use crate::settings::{Formation, PeerSettings, ReplicationSettings, Switches};
 use crate::status::NodeState;
 use quorate_domain::node::name::NodeName;
@@ -157,7 +157,7 @@ impl Replication {
         let (feature_level, switches) = (settings.feature_level, settings.switches);
         let state = watch::Sender::new(NodeState::Starting);
         let mut directory = open_directory(&disk, dir, &retention, &groups.storage).await?;
-        switches_note::check(&directory, &switches)?;
+        switches::check(&directory, &switches)?;
         let known = KnownPeers::open(&disk, &directory.dir);
         // A node that has known a cluster must not create another one.
         let former = FormerMember::read(&disk, &directory.dir);

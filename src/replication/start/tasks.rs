@@ -11,24 +11,24 @@ use crate::background::pace_keeper::PaceKeeper;
 use crate::background::quorum_watch::{LeaderContact, QuorumWatch};
 use crate::background::scrubber::Scrubber;
 use crate::background::snapshotter::Snapshotter;
-use crate::bootstrap::data_dir::Directory;
-use crate::bootstrap::directory_notes::{DirectoryNotes, publish};
 use crate::cluster::Lanes;
 use crate::consensus::pace::Pace;
 use crate::core::Core;
+use crate::directory::data_dir::Directory;
+use crate::directory::marker::Marker;
+use crate::directory::updater::{DirectoryUpdater, publish};
+use crate::log_state::snapshot_and_purge_plan::Upkeep;
 use crate::members::committed::CommittedFile;
 use crate::members::feed::downstream::FeedClient;
 use crate::members::feed::upstream::FeedServer;
 use crate::members::join::JoinServer;
 use crate::members::lanes::ConsensusLanes;
 use crate::members::log_ends::LogEnds;
-use crate::members::note::Note;
 use crate::peer::IncomingStream;
 use crate::proposing::proposer::{Forwarded, Proposer};
 use crate::repair::divergence::Comparison;
 use crate::repair::online_repair::LogRepairer;
 use crate::repair::state_resync::StateResync;
-use crate::replica::snapshot_and_purge_plan::Upkeep;
 
 impl Assembly {
     /// Serves the streams of other members, and of nodes that join.
@@ -43,7 +43,7 @@ impl Assembly {
         let group = &core.groups.consensus;
         let handlers = ConsensusLanes {
             raft: core.raft.clone(),
-            replica: core.replica.clone(),
+            log_state: core.log_state.clone(),
             forwarded: Arc::clone(forwarded),
             contact,
             gate: voting.gate.clone(),
@@ -55,11 +55,11 @@ impl Assembly {
         };
         let mut lanes = Lanes::new(core.peers.clone(), group.clone());
         handlers.register(&mut lanes);
-        JoinServer { replica: core.replica.clone(), peers: core.peers.clone() }
+        JoinServer { log_state: core.log_state.clone(), peers: core.peers.clone() }
             .register(&mut lanes);
         FeedServer {
             raft: core.raft.clone(),
-            replica: core.replica.clone(),
+            log_state: core.log_state.clone(),
             state: self.state.subscribe(),
         }
         .register(&mut lanes);
@@ -96,11 +96,11 @@ impl Assembly {
         };
         group.spawn("quorum watch", watch.run(group.stop_signal()));
         let proposer = Proposer {
-            pending: Arc::clone(&core.replica.pending),
+            pending: Arc::clone(&core.log_state.pending),
             forwarded,
             raft: core.raft.clone(),
-            applied: core.replica.state.clone(),
-            journal: core.replica.journal.clone(),
+            applied: core.log_state.state.clone(),
+            journal: core.log_state.journal.clone(),
             peers: core.peers.clone(),
             quorum: core.quorum.clone(),
             log_time: core.log_time.clone(),
@@ -117,7 +117,7 @@ impl Assembly {
             upstream,
             clock: core.clock,
             raft: core.raft.clone(),
-            replica: core.replica.clone(),
+            log_state: core.log_state.clone(),
             peers: core.peers.clone(),
             supervisor: group.clone(),
         };
@@ -129,7 +129,7 @@ impl Assembly {
         let snapshotter = Snapshotter {
             history: core.history.clone(),
             raft: core.raft.clone(),
-            replica: core.replica.clone(),
+            log_state: core.log_state.clone(),
             disk: Arc::clone(&self.directory.disk),
             dir: self.directory.dir.clone(),
             upkeep: Upkeep {
@@ -166,12 +166,12 @@ impl Assembly {
         &self,
         core: &Arc<Core>,
         voting: &Voting,
-        quarantine: Note,
+        quarantine: Marker,
         is_diverged: bool,
     ) {
         let group = &core.groups.consensus;
         let resync = StateResync {
-            replica: core.replica.clone(),
+            log_state: core.log_state.clone(),
             peers: core.peers.clone(),
             history: core.history.clone(),
             index: core.index.clone(),
@@ -180,8 +180,8 @@ impl Assembly {
             obstacle: watch::Sender::new(None),
         };
         let comparison = Comparison {
-            applied: core.replica.state.clone(),
-            journal: core.replica.journal.clone(),
+            applied: core.log_state.state.clone(),
+            journal: core.log_state.journal.clone(),
             peers: core.peers.clone(),
             resync,
             every: self.timing.compare_entries,
@@ -206,8 +206,8 @@ impl Assembly {
     pub(super) fn spawn_notes(self, core: &Core, committed: CommittedFile, log_ends: LogEnds) {
         let group = &core.groups.consensus;
         let noting = committed.run(
-            core.replica.state.clone(),
-            core.replica.log.clone(),
+            core.log_state.state.clone(),
+            core.log_state.log.clone(),
             group.clone(),
             group.stop_signal(),
         );
@@ -220,7 +220,7 @@ impl Assembly {
             group.stop_signal(),
         );
         group.spawn("known peers", remembering);
-        let notes = DirectoryNotes {
+        let notes = DirectoryUpdater {
             directory: self.directory,
             own: self.member.name,
             log: self.store.log,

@@ -17,7 +17,7 @@ use ring::digest::{self, Digest, SHA256};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::caller::Account;
+use crate::pool::Account;
 use crate::problem::Problem;
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_protocol::ErrorCode;
@@ -211,7 +211,7 @@ fn open(ticket: &Secret, mut sealed: Vec<u8>) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Callers;
+    use crate::pool::SessionPool;
     use quorate_gateway::session::open::ClientAddress;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -221,16 +221,16 @@ mod tests {
     }
 
     /// Draws a ticket of a principal; without a name, of somebody who shares an address with many.
-    fn draw(tickets: &Tickets, callers: &Callers, principal: &str) -> Result<String, Problem> {
+    fn draw(tickets: &Tickets, pool: &SessionPool, principal: &str) -> Result<String, Problem> {
         let remote = "10.0.0.1:1".parse().unwrap();
         let client = ClientAddress { remote, network: None, certificate: None };
-        tickets.draw(credentials(), &callers.account(principal, &client, tickets.clock.now()))
+        tickets.draw(credentials(), &pool.account(principal, &client, tickets.clock.now()))
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_is_valid_once_and_for_a_while() {
-        let (tickets, callers) = (Tickets::new(Clock::system()), Callers::new());
-        let ticket = draw(&tickets, &callers, "ann").unwrap();
+        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let ticket = draw(&tickets, &pool, "ann").unwrap();
         assert!(!format!("{tickets:?}").contains("secret"));
         let (shown, used) = tickets.redeem(&ticket).unwrap();
         assert_eq!(shown, credentials());
@@ -238,7 +238,7 @@ mod tests {
         tickets.restore(used);
         assert!(tickets.redeem(&ticket).is_some());
 
-        let (early, late) = (draw(&tickets, &callers, "ann"), draw(&tickets, &callers, "ann"));
+        let (early, late) = (draw(&tickets, &pool, "ann"), draw(&tickets, &pool, "ann"));
         tokio::time::advance(TICKET_TIME - SECOND).await;
         let early = early.unwrap();
         let (_, used) = tickets.redeem(&early).unwrap();
@@ -254,8 +254,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_continues_with_its_ticket() {
-        let (tickets, callers) = (Tickets::new(Clock::system()), Callers::new());
-        let ticket = draw(&tickets, &callers, "ann").unwrap();
+        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let ticket = draw(&tickets, &pool, "ann").unwrap();
         let (given, first) = tickets.redeem_for_stream(&ticket, "?a//").unwrap();
         assert_eq!(given, credentials());
         for _ in 0..10 {
@@ -273,49 +273,49 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn their_number_is_limited() {
-        let (tickets, callers) = (Tickets::new(Clock::system()), Callers::new());
+        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
         for _ in 0..TICKETS_MAX {
-            assert!(draw(&tickets, &callers, "").is_ok());
+            assert!(draw(&tickets, &pool, "").is_ok());
         }
-        let refused = draw(&tickets, &callers, "").unwrap_err();
+        let refused = draw(&tickets, &pool, "").unwrap_err();
         assert_eq!((refused.code, refused.retry_ms.is_some()), (ErrorCode::Overloaded, true));
         tokio::time::advance(TICKET_TIME).await;
-        assert!(draw(&tickets, &callers, "").is_ok());
+        assert!(draw(&tickets, &pool, "").is_ok());
         assert_eq!(tickets.lock().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn tickets_that_are_over_do_not_keep_the_accounts_of_their_principals() {
-        let (tickets, callers) = (Tickets::new(Clock::system()), Callers::new());
-        assert!(draw(&tickets, &callers, "ann").is_ok());
+        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        assert!(draw(&tickets, &pool, "ann").is_ok());
         tokio::time::advance(TICKET_TIME).await;
-        assert!(draw(&tickets, &callers, "bob").is_ok());
+        assert!(draw(&tickets, &pool, "bob").is_ok());
         assert_eq!(tickets.lock().len(), 1, "that of bob");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_principal_leaves_tickets_for_others() {
-        let (tickets, callers) = (Tickets::new(Clock::system()), Callers::new());
+        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
         let mut drawn = Vec::new();
         let refused = loop {
-            match draw(&tickets, &callers, "ann") {
+            match draw(&tickets, &pool, "ann") {
                 Ok(ticket) => drawn.push(ticket),
                 Err(refused) => break refused,
             }
         };
         assert!(drawn.len() <= TICKETS_MAX / 32, "{}", drawn.len());
         assert_eq!((refused.status.as_u16(), refused.retry_ms.is_some()), (429, true));
-        assert!(draw(&tickets, &callers, "bob").is_ok());
+        assert!(draw(&tickets, &pool, "bob").is_ok());
         // One that is used up makes room, and so do those that are no longer valid.
         assert!(tickets.redeem(&drawn[0]).is_some());
-        assert!(draw(&tickets, &callers, "ann").is_ok());
-        assert!(draw(&tickets, &callers, "ann").is_err());
+        assert!(draw(&tickets, &pool, "ann").is_ok());
+        assert!(draw(&tickets, &pool, "ann").is_err());
         // Requests for a stream prolong a ticket, whether one opens or not.
         assert!(tickets.redeem_for_stream(&drawn[1], "a").is_some());
         tokio::time::advance(TICKET_TIME).await;
         for _ in 1..drawn.len() {
-            assert!(draw(&tickets, &callers, "ann").is_ok());
+            assert!(draw(&tickets, &pool, "ann").is_ok());
         }
-        assert!(draw(&tickets, &callers, "ann").is_err());
+        assert!(draw(&tickets, &pool, "ann").is_err());
     }
 }

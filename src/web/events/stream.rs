@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
-use crate::caller::{STREAMS_MAX, Taken, TopicRoom};
 use crate::credentials::count_guess;
 use crate::credentials::tickets::StreamTicket;
 use crate::events::record::RECORDS;
 use crate::events::text::EventText;
 use crate::events::writer::EventWriter;
 use crate::events::{RETRY_MS, last_event};
+use crate::pool::{STREAMS_MAX, Taken, TopicRoom};
 use crate::problem::Problem;
 use crate::{WebContext, http_hello, open_session};
 use quorate_domain::id::Position;
@@ -196,7 +196,7 @@ fn admit(
     let (gateway, now) = (&context.gateway, context.gateway.clock.now());
     let view = gateway.replication.view();
     let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
-    let account = context.callers.account(principal, client, now);
+    let account = context.pool.account(principal, client, now);
     account.take(Taken::Request, now)?;
     let permit = account.open_stream().ok_or_else(|| {
         let text = format!("a principal has at most {STREAMS_MAX} event streams");

@@ -16,9 +16,9 @@ use std::fmt::Write as _;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::caller::TopicRoom;
 use crate::events::NOWHERE;
 use crate::events::record::Record;
+use crate::pool::TopicRoom;
 use quorate_domain::id::{Lineage, Position, TopicId};
 use quorate_protocol::json::put_text;
 use quorate_runtime::entropy::HashMap;
@@ -241,9 +241,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::caller::Callers;
-    use crate::caller::tests::account;
     use crate::events::record::RECORDS;
+    use crate::pool::SessionPool;
+    use crate::pool::tests::account;
     use quorate_domain::id::Index;
     use quorate_domain::topic::headers::Headers;
     use quorate_domain::topic::info::TopicInfo;
@@ -256,7 +256,7 @@ mod tests {
     const TOPIC: TopicId = TopicId(17);
 
     fn room() -> TopicRoom {
-        account(&Callers::new()).topic_room()
+        account(&SessionPool::new()).topic_room()
     }
 
     fn gold() -> TopicInfo {

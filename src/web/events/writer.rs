@@ -17,7 +17,7 @@ use quorate_gateway::delivery::item::topic_of;
 use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::write_buffer::WriteBuffer;
 use quorate_protocol::ErrorCode;
-use quorate_replication::replica::{Block, Read};
+use quorate_replication::log_state::{Block, Read};
 
 /// What ends a stream.
 enum Stopped {

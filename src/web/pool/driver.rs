@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::caller::Admitted;
-use crate::caller::accounts::{Accounts, ValueRoom};
-use crate::caller::commands::Commands;
 use crate::credentials::count_guess;
+use crate::pool::Admitted;
+use crate::pool::accounts::{Accounts, ValueRoom};
+use crate::pool::commands::Commands;
 use crate::problem::Problem;
 use crate::{http_hello, open_session};
 use quorate_domain::id::Index;

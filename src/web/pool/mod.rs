@@ -10,7 +10,7 @@
 mod accounts;
 mod commands;
 mod driver;
-mod visitor;
+mod requester;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,8 +21,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::WebContext;
-use crate::caller::accounts::Accounts;
-use crate::caller::driver::{Asked, Start};
+use crate::pool::accounts::Accounts;
+use crate::pool::driver::{Asked, Start};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
 use quorate_domain::security::revisions::VersionedStore;
@@ -34,7 +34,7 @@ use quorate_runtime::entropy::HashMap;
 
 pub(crate) use accounts::{Account, STREAMS_MAX, Taken, TopicRoom, ValueRoom};
 pub(crate) use driver::{CommandAnswer, Order, Page};
-pub(crate) use visitor::{Submitted, Visitor, in_turn};
+pub(crate) use requester::{Requester, Submitted, in_turn};
 
 /// Sessions of the pool.
 const CALLERS_MAX: usize = 1_024;
@@ -50,7 +50,7 @@ const CREDENTIALS_TIME: Duration = Duration::from_secs(300);
 
 /// The pool.
 #[derive(Debug)]
-pub(crate) struct Callers {
+pub(crate) struct SessionPool {
     /// None: the operating system gave no random bytes, and requests are refused.
     key: Option<hmac::Key>,
     pool: Mutex<HashMap<[u8; 32], Pooled>>,
@@ -59,7 +59,7 @@ pub(crate) struct Callers {
 
 /// One session of the pool, for those who send it requests.
 #[derive(Debug, Clone)]
-struct Caller {
+struct PooledSession {
     requests: mpsc::Sender<Asked>,
     /// Set when the credentials have been accepted.
     admitted: Arc<OnceLock<Admitted>>,
@@ -77,7 +77,7 @@ struct Admitted {
 /// A session in the pool. It ends when it is unused and nobody can send it requests.
 #[derive(Debug)]
 struct Pooled {
-    caller: Caller,
+    caller: PooledSession,
     /// None: an address that many clients share.
     network: Option<IpAddr>,
     principal: String,
@@ -90,7 +90,7 @@ struct Pooled {
     used_at: Instant,
 }
 
-impl Callers {
+impl SessionPool {
     /// An empty pool.
     #[must_use]
     pub(crate) fn new() -> Self {
@@ -118,7 +118,7 @@ impl Callers {
         web: &WebContext,
         client: &ClientAddress,
         credentials: &Credentials,
-    ) -> Result<Caller, Problem> {
+    ) -> Result<PooledSession, Problem> {
         let (context, tag) = (&web.gateway, self.tag(client, credentials)?);
         let (view, now) = (context.replication.view(), context.clock.now());
         let security = view.configuration().security();
@@ -132,7 +132,7 @@ impl Callers {
         pool.remove(&tag);
         make_room(&mut pool, now)?;
         let (requests, received) = mpsc::channel(WAITING_MAX);
-        let caller = Caller { requests, admitted: Arc::default() };
+        let caller = PooledSession { requests, admitted: Arc::default() };
         let pooled = Pooled {
             caller: caller.clone(),
             network: client.network,
@@ -172,7 +172,7 @@ impl Callers {
     }
 }
 
-impl Caller {
+impl PooledSession {
     /// Waits until the session has ended. One that takes no more requests still carries out those that it has.
     async fn ended(&self) {
         if let Some(admitted) = self.admitted.get() {
@@ -258,13 +258,13 @@ pub(crate) mod tests {
     }
 
     /// That of a principal.
-    pub(crate) fn account(callers: &Callers) -> Arc<Account> {
-        callers.account("ann", &client("10.0.0.1:1"), Clock::system().now())
+    pub(crate) fn account(pool: &SessionPool) -> Arc<Account> {
+        pool.account("ann", &client("10.0.0.1:1"), Clock::system().now())
     }
 
     fn session_of_ann(now: Instant) -> (Pooled, mpsc::Receiver<Asked>) {
         let (requests, received) = mpsc::channel(1);
-        let caller = Caller { requests, admitted: Arc::default() };
+        let caller = PooledSession { requests, admitted: Arc::default() };
         let principal = "ann".to_owned();
         let (opened_at, used_at) = (now, now);
         let (network, by_token, version, entry) = (None, false, 0, 1);
@@ -275,19 +275,22 @@ pub(crate) mod tests {
 
     #[test]
     fn credentials_are_distinguished_and_not_kept() {
-        let callers = Callers::new();
+        let pool = SessionPool::new();
         let password = |password: &str| Credentials::Password {
             principal: "ann".to_owned(),
             password: password.to_owned(),
         };
         let (here, port) = (client("10.0.0.1:1"), client("10.0.0.1:2"));
         let tag = |client: &ClientAddress, credentials: &Credentials| {
-            callers.tag(client, credentials).unwrap()
+            pool.tag(client, credentials).unwrap()
         };
         assert_eq!(tag(&here, &password("a")), tag(&port, &password("a")));
         assert_ne!(tag(&here, &password("a")), tag(&here, &password("b")));
         assert_ne!(tag(&here, &password("a")), tag(&client("10.0.0.2:1"), &password("a")));
-        assert_ne!(tag(&here, &password("a")), Callers::new().tag(&here, &password("a")).unwrap());
+        assert_ne!(
+            tag(&here, &password("a")),
+            SessionPool::new().tag(&here, &password("a")).unwrap()
+        );
     }
 
     #[test]
@@ -308,7 +311,7 @@ pub(crate) mod tests {
     async fn a_session_that_takes_no_more_requests_has_not_ended() {
         let now = Clock::system().now();
         let (Pooled { caller, .. }, mut received) = session_of_ann(now);
-        let account = Callers::new().account("ann", &client("10.0.0.1:1"), now);
+        let account = SessionPool::new().account("ann", &client("10.0.0.1:1"), now);
         let (open, ends) = watch::channel(());
         caller.admitted.set(Admitted { session: SessionId(1), account, ends }).unwrap();
         received.close();

@@ -11,11 +11,11 @@ use tokio::sync::mpsc::error::{SendError, TrySendError};
 use tokio::sync::oneshot;
 
 use crate::WebContext;
-use crate::caller::Caller;
-use crate::caller::accounts::{Account, Taken, ValueRoom};
-use crate::caller::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
 use crate::client_stream::ClientConnection;
 use crate::credentials::credentials_of;
+use crate::pool::PooledSession;
+use crate::pool::accounts::{Account, Taken, ValueRoom};
+use crate::pool::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
 use crate::problem::Problem;
 use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{Command, OpenTopic};
@@ -36,12 +36,12 @@ const ANSWER_TIME: Duration = Duration::from_secs(15);
 const ATTEMPTS_MAX: usize = 3;
 
 /// Who sends a request. The credentials have been accepted.
-pub(crate) struct Visitor {
+pub(crate) struct Requester {
     context: Arc<WebContext>,
     client: ClientAddress,
     credentials: Credentials,
     /// The session that was open last.
-    caller: Caller,
+    caller: PooledSession,
     /// Version of the rules by which the credentials were valid last.
     rules: u64,
 }
@@ -54,7 +54,7 @@ pub(crate) struct Submitted {
     first: Option<oneshot::Receiver<Result<CommandAnswer, Failure>>>,
 }
 
-impl FromRequestParts<Arc<WebContext>> for Visitor {
+impl FromRequestParts<Arc<WebContext>> for Requester {
     type Rejection = Problem;
 
     async fn from_request_parts(
@@ -67,28 +67,29 @@ impl FromRequestParts<Arc<WebContext>> for Visitor {
         let credentials = shown.unwrap_or(Credentials::Anonymous);
         let client = context.client(remote);
         let rules = version_of_rules(context);
-        let caller = context.callers.find(context, &client, &credentials)?;
-        let mut visitor = Self { context: Arc::clone(context), client, credentials, caller, rules };
+        let caller = context.pool.find(context, &client, &credentials)?;
+        let mut requester =
+            Self { context: Arc::clone(context), client, credentials, caller, rules };
         // Before that nothing is read of the body, and the answer says nothing about topics.
-        visitor.open().await?;
-        if let Some(account) = visitor.account() {
+        requester.open().await?;
+        if let Some(account) = requester.account() {
             account.take(Taken::Request, context.gateway.clock.now())?;
         }
         if let Some(connection) = parts.extensions.get::<Arc<ClientConnection>>() {
             connection.authenticated();
         }
-        Ok(visitor)
+        Ok(requester)
     }
 }
 
-impl Visitor {
+impl Requester {
     /// What the listener knows.
     #[must_use]
     pub(crate) fn context(&self) -> &Arc<WebContext> {
         &self.context
     }
 
-    /// What the visitor's principal has taken.
+    /// What the requester's principal has taken.
     #[must_use]
     pub(crate) fn account(&self) -> Option<Arc<Account>> {
         self.caller.admitted.get().map(|admitted| Arc::clone(&admitted.account))
@@ -121,11 +122,11 @@ impl Visitor {
 
     /// Whether the pool has a session for the credentials, which are valid by the newest rules then.
     fn is_admitted(&self) -> Result<bool, Problem> {
-        let caller = self.context.callers.find(&self.context, &self.client, &self.credentials)?;
+        let caller = self.context.pool.find(&self.context, &self.client, &self.credentials)?;
         Ok(caller.admitted.get().is_some())
     }
 
-    /// The type of the topic at a path, as far as this node knows it, and the visitor may.
+    /// The type of the topic at a path, as far as this node knows it, and the requester may.
     #[must_use]
     pub(crate) fn type_at(&self, path: &TopicPath) -> Option<TopicType> {
         let gateway = &self.context.gateway;
@@ -223,10 +224,13 @@ impl Visitor {
     }
 
     /// Gives the answer, and the session that it came from.
-    async fn ask<T>(&self, asked: impl Fn(Answer<T>) -> Asked) -> Result<(T, Caller), Problem> {
+    async fn ask<T>(
+        &self,
+        asked: impl Fn(Answer<T>) -> Asked,
+    ) -> Result<(T, PooledSession), Problem> {
         let Self { context, client, credentials, .. } = self;
         for _ in 0..ATTEMPTS_MAX {
-            let caller = context.callers.find(context, client, credentials)?;
+            let caller = context.pool.find(context, client, credentials)?;
             let (answer, received) = oneshot::channel();
             match caller.requests.try_send(asked(answer)) {
                 Ok(()) => {}
@@ -255,7 +259,7 @@ impl Submitted {
     /// Waits for the outcome.
     ///
     /// # Errors
-    /// As [`Visitor::command`].
+    /// As [`Requester::command`].
     pub(crate) async fn answer(self) -> Result<CommandAnswer, Problem> {
         let reason = |failure| match failure {
             Failure::Refused(problem) => problem,

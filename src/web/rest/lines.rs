@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::caller::Account;
+use crate::pool::Account;
 use crate::problem::Problem;
 use crate::rest::body_encoding::fault_of;
 use crate::rest::in_time;
@@ -156,8 +156,8 @@ mod tests {
     use std::convert::Infallible;
 
     use super::*;
-    use crate::caller::Callers;
-    use crate::caller::tests::account;
+    use crate::pool::SessionPool;
+    use crate::pool::tests::account;
 
     fn lines_of(parts: impl IntoIterator<Item = impl Into<Bytes>>, account: Arc<Account>) -> Lines {
         let parts: Vec<_> =
@@ -167,7 +167,7 @@ mod tests {
     }
 
     async fn lines(parts: impl IntoIterator<Item = impl Into<Bytes>>) -> Vec<Result<String, u16>> {
-        let mut lines = lines_of(parts, account(&Callers::new()));
+        let mut lines = lines_of(parts, account(&SessionPool::new()));
         let mut found = Vec::new();
         while let Some(line) = lines.next().await {
             let text = line.map(|line| String::from_utf8(line.text.to_vec()).unwrap());
@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_line_waits_for_a_place_among_those_of_its_principal() {
-        let (ann, mut full) = (account(&Callers::new()), Vec::new());
+        let (ann, mut full) = (account(&SessionPool::new()), Vec::new());
         while let Ok(place) = tokio::time::timeout(Duration::from_secs(1), ann.large_body()).await {
             full.push(place);
         }
@@ -221,7 +221,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_line_has_a_place_and_an_idle_request_has_none() {
-        let ann = account(&Callers::new());
+        let ann = account(&SessionPool::new());
         let full = short_places(&ann).await;
         let mut lines = lines_of(["unfini", "shed\n"], Arc::clone(&ann));
         let waiting = tokio::time::timeout(Duration::from_secs(3_600), lines.next()).await;

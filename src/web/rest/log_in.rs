@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::WebContext;
-use crate::caller::Taken;
 use crate::credentials::tickets::TICKET_TIME;
 use crate::credentials::{count_guess, credentials_of};
+use crate::pool::Taken;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
 use quorate_domain::id::{Index, SessionId};
@@ -70,7 +70,7 @@ pub(super) async fn ticket(
     let client = context.client(remote);
     let shown = check(&context, &client, &credentials, Taken::Ticket).await?;
     let now = context.gateway.clock.now();
-    let account = context.callers.account(&shown.principal, &client, now);
+    let account = context.pool.account(&shown.principal, &client, now);
     let ticket = context.tickets.draw(credentials, &account)?;
     let ticket = json(&Ticket { ticket, expires_in_ms: milliseconds(TICKET_TIME) });
     Ok(([(header::CACHE_CONTROL, "no-store")], ticket).into_response())
@@ -170,7 +170,7 @@ async fn check(
     let checked = gateway.supervisor.complete("web log-in", checking).await;
     let shown = checked.map_err(|_| Problem::of(ErrorCode::Draining))??;
     let now = gateway.clock.now();
-    context.callers.account(&shown.principal, client, now).take(what, now)?;
+    context.pool.account(&shown.principal, client, now).take(what, now)?;
     Ok(shown)
 }
 

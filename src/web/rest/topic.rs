@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::caller::{CommandAnswer, Page, ValueRoom, Visitor, in_turn};
 use crate::client_stream::ClientConnection;
+use crate::pool::{CommandAnswer, Page, Requester, ValueRoom, in_turn};
 use crate::problem::Problem;
 use crate::rest::body_encoding::{Decompressed, check_charset};
 use crate::rest::conditions::{Condition, condition, is_known, is_wanted, tag_of};
@@ -43,13 +43,13 @@ struct Changed {
 
 /// Answers with the value.
 pub(super) async fn fetch(
-    visitor: Visitor,
+    requester: Requester,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let path = topic_path(uri.path(), TOPICS)?;
     Parameters::read(uri.query(), &[])?;
-    let Page { index, mut rows, held, .. } = visitor.fetch(&one(&path)).await?;
+    let Page { index, mut rows, held, .. } = requester.fetch(&one(&path)).await?;
     let row = rows.pop().ok_or_else(|| missing(&path))?;
     let topic_type = TopicType::from_code(row.specification.topic_type);
     let name = topic_type.map_or("unknown", TopicType::name).to_owned();
@@ -79,7 +79,7 @@ pub(super) async fn fetch(
 
 /// Sets the value, and adds the topic if it is missing.
 pub(super) async fn set(
-    mut visitor: Visitor,
+    mut requester: Requester,
     Extension(connection): Extension<Arc<ClientConnection>>,
     decompressed: Option<Extension<Decompressed>>,
     uri: Uri,
@@ -95,12 +95,12 @@ pub(super) async fn set(
     let named = parameters.one::<String>("type")?.map(|name| topic_type(&name)).transpose()?;
     let claim = Claim::of(named, &headers);
     let in_memory = connection.take_body(&body)?;
-    let account = visitor.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
+    let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let place = match in_memory {
         Some(_) => in_turn(account.large_body()).await?,
         None => in_turn(account.small_body()).await?,
     };
-    let gateway = &visitor.context().gateway;
+    let gateway = &requester.context().gateway;
     let until = gateway.clock.now() + gateway.limits.body_timeout;
     let body = whole(until, body, VALUE_BYTES_MAX).await?.ok_or_else(|| {
         let text = format!("a value has at most {VALUE_BYTES_MAX} bytes");
@@ -109,9 +109,9 @@ pub(super) async fn set(
     let room = in_turn(account.room(body.len())).await?;
     drop(place);
     let (CommandAnswer { index, reply }, is_exact) =
-        match set_as_it_is(&mut visitor, &path, &headers, claim, body, room).await {
+        match set_as_it_is(&mut requester, &path, &headers, claim, body, room).await {
             Err(refused) if refused.code == ErrorCode::UnsatisfiedConstraint => {
-                return Err(with_version(&visitor, &path, refused).await);
+                return Err(with_version(&requester, &path, refused).await);
             }
             outcome => outcome?,
         };
@@ -120,11 +120,11 @@ pub(super) async fn set(
         // The tag would promise that the client has what others read.
         _ if !is_exact || decompressed.is_some() => None,
         Some(_) => Some(index),
-        None if !visitor.may_fetch(&path) => None,
+        None if !requester.may_fetch(&path) => None,
         // It had this value already, and keeps its version. A newer version is that of a value which the client has not
         // read, and would allow it to replace that.
         None => {
-            let row = visitor.fetch(&one(&path)).await.ok().and_then(|mut page| page.rows.pop());
+            let row = requester.fetch(&one(&path)).await.ok().and_then(|mut page| page.rows.pop());
             row.and_then(|row| row.version).filter(|version| *version <= index)
         }
     };
@@ -136,7 +136,7 @@ pub(super) async fn set(
 /// Sets a topic by what this node knows of it, and again if it was added or removed meanwhile. Also says whether readers get
 /// the very bytes of the body.
 async fn set_as_it_is(
-    visitor: &mut Visitor,
+    requester: &mut Requester,
     path: &TopicPath,
     headers: &HeaderMap,
     claim: Claim,
@@ -144,15 +144,15 @@ async fn set_as_it_is(
     room: Option<ValueRoom>,
 ) -> Result<(CommandAnswer, bool), Problem> {
     let condition = condition(headers)?;
-    if !matches!(claim, Claim::Exactly(_)) && visitor.type_at(path).is_none() {
+    if !matches!(claim, Claim::Exactly(_)) && requester.type_at(path).is_none() {
         // The value has the type of its topic, which may just have been added through another node.
-        visitor.catch_up().await?;
+        requester.catch_up().await?;
     }
     let mut attempt = 1;
     loop {
         // The session may have ended while the body came, and without one no type is known.
-        visitor.open().await?;
-        let existing = visitor.type_at(path);
+        requester.open().await?;
+        let existing = requester.type_at(path);
         let topic_type = claim.resolve(existing)?;
         if topic_type != TopicType::Binary {
             check_charset(headers, &body)?;
@@ -161,7 +161,7 @@ async fn set_as_it_is(
         let is_exact = to_body(Some(topic_type), bytes.clone()) == body;
         let is_there = existing.is_some();
         let command = value::set(path, is_there, condition.clone(), topic_type, Some(bytes));
-        let refused = match visitor.command(&command, room.clone()).await {
+        let refused = match requester.command(&command, room.clone()).await {
             Ok(answer) => return Ok((answer, is_exact)),
             Err(refused) => refused,
         };
@@ -180,9 +180,9 @@ async fn set_as_it_is(
     }
 }
 
-/// A condition that does not hold, with what the visitor can read of the topic.
-async fn with_version(visitor: &Visitor, path: &TopicPath, refused: Problem) -> Problem {
-    let row = visitor.fetch(&one(path)).await.ok().and_then(|mut page| page.rows.pop());
+/// A condition that does not hold, with what the requester can read of the topic.
+async fn with_version(requester: &Requester, path: &TopicPath, refused: Problem) -> Problem {
+    let row = requester.fetch(&one(path)).await.ok().and_then(|mut page| page.rows.pop());
     with_found(path, row.map(|row| row.version), refused)
 }
 
@@ -198,7 +198,7 @@ fn with_found(path: &TopicPath, version: Option<Option<Index>>, refused: Problem
 
 /// Removes the topic.
 pub(super) async fn remove(
-    visitor: Visitor,
+    requester: Requester,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -208,7 +208,7 @@ pub(super) async fn remove(
         return Err(conditional_removal());
     }
     let command = ClientCommand::RemoveTopics { selector: format!(">{path}"), from: None };
-    match removed(visitor.command(&command, None).await?) {
+    match removed(requester.command(&command, None).await?) {
         (0, _) => Err(missing(&path)),
         (count, _) => Ok(json(&Removed { removed: count.into() })),
     }

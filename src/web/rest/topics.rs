@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, BytesMut};
 
-use crate::caller::{Page, Visitor};
+use crate::pool::{Page, Requester};
 use crate::problem::Problem;
 use crate::rest::accept::prefers_lines;
 use crate::rest::conditions::condition;
@@ -29,7 +29,7 @@ const TOPICS_PER_PAGE: u32 = 1_000;
 /// A listing, page by page. The next page is read when the connection has taken the last one: a listing that held a
 /// permit for rows and waited for another could wait for ever, beside others that do the same.
 struct Pages {
-    visitor: Visitor,
+    requester: Requester,
     fetch: Fetch,
     /// Topics that may still be written; none: all.
     left: Option<u32>,
@@ -42,7 +42,7 @@ struct Pages {
 
 /// Lists topics: a page in JSON, or all of them in lines.
 pub(super) async fn fetch(
-    visitor: Visitor,
+    requester: Requester,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -62,12 +62,12 @@ pub(super) async fn fetch(
     if prefers_lines(&headers) {
         // Only its size limits a page.
         fetch.limit = limit.map(Limit::First);
-        let first = Some(visitor.fetch(&fetch).await?);
+        let first = Some(requester.fetch(&fetch).await?);
         let (left, has_more, sent) = (limit, true, None);
-        let lines = Pages { visitor, fetch, left, first, has_more, sent }.lines();
+        let lines = Pages { requester, fetch, left, first, has_more, sent }.lines();
         return Ok((by_accept, [(header::CONTENT_TYPE, NDJSON)], lines).into_response());
     }
-    let Page { rows, more, held, .. } = visitor.fetch(&fetch).await?;
+    let Page { rows, more, held, .. } = requester.fetch(&fetch).await?;
     let mut body = BytesMut::from(&b"{\"topics\":["[..]);
     for (at, row) in rows.iter().enumerate() {
         if at > 0 {
@@ -110,7 +110,7 @@ impl Pages {
     async fn next(&mut self) -> Option<Result<Page, Problem>> {
         let read = match self.first.take() {
             Some(first) => Ok(first),
-            None if self.has_more => self.visitor.fetch(&self.fetch).await,
+            None if self.has_more => self.requester.fetch(&self.fetch).await,
             None => return None,
         };
         Some(read.and_then(|page| {
@@ -168,7 +168,7 @@ pub(super) fn put_error(buffer: &mut BytesMut, problem: &Problem) {
 
 /// Removes all topics that are selected.
 pub(super) async fn remove(
-    visitor: Visitor,
+    requester: Requester,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -180,7 +180,7 @@ pub(super) async fn remove(
     let (mut total, mut from) = (0_u64, None);
     loop {
         let command = ClientCommand::RemoveTopics { selector: selector.clone(), from };
-        let answer = visitor.command(&command, None).await;
+        let answer = requester.command(&command, None).await;
         let (count, next) = removed(answer.map_err(|problem| broken_off(problem, total))?);
         total += u64::from(count);
         if next.is_none() {

@@ -15,8 +15,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::caller::{Account, Order, Submitted, Visitor};
 use crate::client_stream::ClientConnection;
+use crate::pool::{Account, Order, Requester, Submitted};
 use crate::problem::Problem;
 use crate::rest::PART_BYTES;
 use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
@@ -100,7 +100,7 @@ impl Added {
 
 /// Sets the topics that the lines of the body name.
 pub(super) async fn apply(
-    mut visitor: Visitor,
+    mut requester: Requester,
     Extension(connection): Extension<Arc<ClientConnection>>,
     uri: Uri,
     headers: HeaderMap,
@@ -111,16 +111,16 @@ pub(super) async fn apply(
     check_charset(&headers, b"")?;
     let in_memory = connection.take_body(&body)?;
     connection.begin_request(true);
-    let account = visitor.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
-    let timeout = visitor.context().gateway.limits.body_timeout;
+    let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
+    let timeout = requester.context().gateway.limits.body_timeout;
     let mut lines = Lines::of(unread::request_body(body), Arc::clone(&account), timeout);
     // Read before the answer begins: a client may wait for "100 Continue".
     let first = lines.next().await;
     let (answers, parts) = mpsc::channel(PARTS_MAX);
-    let supervisor = visitor.context().gateway.supervisor.clone();
+    let supervisor = requester.context().gateway.supervisor.clone();
     supervisor.spawn("web updates", async move {
         let (submitted, unanswered) = mpsc::channel(UNANSWERED_MAX);
-        let submit = submit_all(&mut visitor, first, lines, submitted);
+        let submit = submit_all(&mut requester, first, lines, submitted);
         let answer = answer_all(unanswered, answers.clone(), &account);
         while_read(answers, async { tokio::join!(submit, answer) }).await;
         drop(in_memory);
@@ -147,7 +147,7 @@ async fn while_read(answers: mpsc::Sender<Bytes>, work: impl Future<Output = (()
 
 /// Sends lines on until there are no more, nobody reads the answers, or the credentials are no longer valid.
 async fn submit_all(
-    visitor: &mut Visitor,
+    requester: &mut Requester,
     first: Option<Result<RawLine, Problem>>,
     mut lines: Lines,
     submitted: mpsc::Sender<Result<Submitted, Problem>>,
@@ -168,10 +168,10 @@ async fn submit_all(
             // The client waits until all has been read, and reads why no more is carried out.
             return lines.skip_all().await;
         };
-        let (opened, is_unread) = (visitor.open().await, line.is_err());
+        let (opened, is_unread) = (requester.open().await, line.is_err());
         let sent = match opened.and(line) {
             Ok(line) => {
-                let sent = submit(visitor, &mut added, &mut order, &line).await;
+                let sent = submit(requester, &mut added, &mut order, &line).await;
                 // Not before there was room for the value.
                 drop(line.place);
                 sent
@@ -189,7 +189,7 @@ async fn submit_all(
             // The rest of the body is not read, so the connection ends with the answer, whose head does not say so. The pause
             // comes before both: after it, a client could have sent another request that nobody reads.
             drop(lines);
-            visitor.context().gateway.shutdown.pause(REFUSED_PAUSE).await;
+            requester.context().gateway.shutdown.pause(REFUSED_PAUSE).await;
             return;
         }
         next = lines.next().await;
@@ -263,7 +263,7 @@ async fn put_answer(answers: &mut Answers, submitted: Result<Submitted, Problem>
 
 /// Has a line carried out.
 async fn submit(
-    visitor: &mut Visitor,
+    requester: &mut Requester,
     added: &mut Added,
     history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
@@ -279,11 +279,11 @@ async fn submit(
     let path = &line.path;
     let earlier = added.at(path).map(|topic| topic.topic_type);
     // Once for all lines that have come together: thousands may add topics.
-    if added.known_parts < *parts && earlier.is_none() && visitor.type_at(path).is_none() {
-        visitor.catch_up().await?;
+    if added.known_parts < *parts && earlier.is_none() && requester.type_at(path).is_none() {
+        requester.catch_up().await?;
         added.known_parts = *parts;
     }
-    let existing = visitor.type_at(path);
+    let existing = requester.type_at(path);
     let topic_type = match line.topic_type().map_err(refused)? {
         Some(named) => Claim::Exactly(named).resolve(existing)?,
         None => existing.or(earlier).unwrap_or(TopicType::Json),
@@ -310,7 +310,7 @@ async fn submit(
     };
     let mut sent: Option<Submitted> = None;
     for order in [command.map(Order::from), record.map(Order::Update)].into_iter().flatten() {
-        sent = Some(visitor.submit(order).await?.after(sent));
+        sent = Some(requester.submit(order).await?.after(sent));
     }
     sent.ok_or_else(|| Problem::of(ErrorCode::Internal))
 }
@@ -349,8 +349,8 @@ fn refused(error: TopicLineError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caller::Callers;
-    use crate::caller::tests::account;
+    use crate::pool::SessionPool;
+    use crate::pool::tests::account;
     use quorate_runtime::supervisor::Supervisor;
 
     /// Refusals whose answers fit, at the least.
@@ -380,8 +380,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn answers_that_nobody_reads_are_bounded_for_each_principal() {
-        let (supervisor, callers) = (Supervisor::new("test"), Callers::new());
-        let ann = || account(&callers);
+        let (supervisor, pool) = (Supervisor::new("test"), SessionPool::new());
+        let ann = || account(&pool);
         let mut open = Vec::new();
         for _ in 0..4 {
             let (waiting, request) = unread(&supervisor, ann()).await;
@@ -398,8 +398,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_for_too_long_reads_in_the_end_which_lines_were_left_out() {
-        let (supervisor, callers) = (Supervisor::new("test"), Callers::new());
-        let (waiting, (submitted, mut parts)) = unread(&supervisor, account(&callers)).await;
+        let (supervisor, pool) = (Supervisor::new("test"), SessionPool::new());
+        let (waiting, (submitted, mut parts)) = unread(&supervisor, account(&pool)).await;
         tokio::time::timeout(2 * UNREAD_TIME, submitted.closed()).await.unwrap();
         let mut text = Vec::new();
         while let Some(part) = parts.recv().await {

@@ -9,7 +9,7 @@ use crate::delivery::item::{Encoding, Item, Slot};
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::id::{Index, TopicId};
 use quorate_domain::topic::info::TopicInfo;
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 use quorate_runtime::entropy::HashMap;
 
 /// The items that one block holds for sessions of this node, in position order. They are encoded when

@@ -26,7 +26,7 @@ use quorate_domain::effect::{ChangedSession, Effect};
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_protocol::value_delta::VALUE_BYTES_MIN;
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::telemetry::{event, metrics};
 

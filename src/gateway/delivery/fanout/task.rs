@@ -9,7 +9,7 @@ use super::Changes;
 use crate::context::GatewayContext;
 use crate::log::Log;
 use quorate_domain::id::Position;
-use quorate_replication::replica::Read;
+use quorate_replication::log_state::Read;
 use quorate_runtime::supervisor::StopSignal;
 
 /// Blocks fanned out before other tasks of the thread run.

@@ -9,7 +9,7 @@ use crate::delivery::item::{notified_listeners, topic_of};
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::specification::Conflation;
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 use quorate_runtime::entropy::HashMap;
 
 /// Estimated bytes of the notifications of one block, which are kept encoded while a session has not taken it. Sessions

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use quorate_domain::effect::Effect;
 use quorate_domain::id::Position;
 use quorate_replication::Replication;
-use quorate_replication::replica::{Block, Journal, Read};
+use quorate_replication::log_state::{Block, Journal, Read};
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::supervisor::Supervisor;
 

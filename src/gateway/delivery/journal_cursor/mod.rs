@@ -21,7 +21,7 @@ use quorate_domain::id::{Position, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_protocol::delivery::UnsubscribeReason;
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 use quorate_runtime::entropy::HashMap;
 
 /// Topics for which a reader remembers whether the session wants them.

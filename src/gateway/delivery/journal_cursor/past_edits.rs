@@ -13,7 +13,7 @@ use quorate_domain::security::disclosure::may_read_edited;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::topic::info::TopicInfo;
-use quorate_replication::replica::{Block, JournalReader, Read};
+use quorate_replication::log_state::{Block, JournalReader, Read};
 use quorate_runtime::entropy::HashMap;
 
 /// Edited events that are remembered for one session. If there are more, it receives no past events of time series.

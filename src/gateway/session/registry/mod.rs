@@ -153,7 +153,6 @@ impl Registry {
     /// Sessions connected here.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "callers report or compare the number")]
-    #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
     pub fn len(&self) -> usize {
         self.lock().len()
     }

@@ -15,7 +15,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{
     Answer, HISTORY_VALUES_MAX, History, HistoryStart, PastUpdate, UpdatePage,
 };
-use quorate_replication::replica::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
+use quorate_replication::log_state::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
 
 /// The history of a time series includes values that were edited later, and needs the permission to read those.
 ///

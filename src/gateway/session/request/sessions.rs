@@ -29,7 +29,7 @@ use quorate_protocol::read::{
     Answer, FormerProperties, ListedSelection, ListedSession, SELECTIONS_LISTED_MAX, SESSIONS_MAX,
     SessionChanged, SessionEvent, SessionEventPage, SessionInfo, SessionPage,
 };
-use quorate_replication::replica::{Block, Read};
+use quorate_replication::log_state::{Block, Read};
 
 /// Bytes of texts after which a page ends, though at least one session is in it.
 const PAGE_BYTES: usize = 256 * 1024;

@@ -18,7 +18,7 @@ use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::Reply;
-use quorate_replication::replica::{NumberedCommand, Refusal};
+use quorate_replication::log_state::{NumberedCommand, Refusal};
 use quorate_runtime::telemetry::metrics;
 
 /// Changes of a session's interest that have been applied and whose items have not all been sent; further

@@ -26,7 +26,7 @@ use quorate_domain::topic::specification::{Conflation, Specification, TopicType}
 use quorate_domain::topic::value::TypedValue;
 use quorate_protocol::delivery::{self, EventMessage};
 use quorate_protocol::handshake::ResetReason;
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 
 /// What one session has received, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -37,7 +37,7 @@ use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_domain::topic::value::TypedValue;
 use quorate_protocol::delivery::{self, BY_OTHERS, BulkMessage, EventMessage};
-use quorate_replication::replica::Block;
+use quorate_replication::log_state::Block;
 
 const SESSION: SessionId = SessionId(1);
 const SELECTORS: [&str; 5] = ["?.*//", "?a//", ">a/0", "?c//", "*.*1"];

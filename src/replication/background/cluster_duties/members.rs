@@ -64,7 +64,7 @@ impl ClusterDuties {
     async fn detach_sessions_of(&self, node: NodeId) {
         // The command names one run; a node that was lost soon after its start may still have
         // sessions of earlier runs.
-        let machine = self.core.replica.state.view();
+        let machine = self.core.log_state.state.view();
         let runs: BTreeSet<u64> =
             machine.sessions_hosted_by(node).map(Session::incarnation).collect();
         for incarnation in runs {
@@ -88,7 +88,7 @@ impl ClusterDuties {
         let Some(timeout) = self.dead_member_timeout else { return };
         let now = self.clock.now();
         silences.note(now, &self.silent_for(LIVE_WITHIN));
-        let members = self.core.replica.state.view().configuration().members().clone();
+        let members = self.core.log_state.state.view().configuration().members().clone();
         let is_dead = |id: &NodeId| silences.last(*id, now) >= timeout;
         let is_changing = |id: &NodeId, role| match role {
             MemberRole::Leaving => true,
@@ -117,8 +117,8 @@ impl Core {
     pub(crate) async fn detach_own_sessions(&self) {
         let (node, incarnation) = (self.member.id, self.member.incarnation);
         let command = Command::NodeLost(NodeLost { node, incarnation });
-        while self.replica.state.view().sessions_hosted_by(node).next().is_some() {
-            if self.replica.propose(&command, PATIENCE).await.is_err() {
+        while self.log_state.state.view().sessions_hosted_by(node).next().is_some() {
+            if self.log_state.propose(&command, PATIENCE).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }

@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use self::members::Silences;
 use crate::cluster::Roster;
 use crate::core::Core;
-use crate::members::note::Note;
+use crate::directory::marker::Marker;
+use crate::log_state::pending::Basis;
 use crate::members::reconciliation::LogGrowth;
-use crate::replica::pending::Basis;
 use crate::settings::BootstrapSettings;
 use quorate_domain::command::Command;
 use quorate_domain::outcome::Outcome;
@@ -51,7 +51,7 @@ pub(crate) struct ClusterDuties {
     pub(crate) roster: Roster,
     pub(crate) settings: BootstrapSettings,
     /// Whether this node knows of committed entries that the cluster has lost.
-    pub(crate) lineage_over: Note,
+    pub(crate) lineage_over: Marker,
     pub(crate) node_lost_timeout: Duration,
     pub(crate) dead_member_timeout: Option<Duration>,
     pub(crate) progress: watch::Sender<Progress>,
@@ -83,7 +83,7 @@ impl ClusterDuties {
         if !self.core.is_leader() {
             return None;
         }
-        let proposed = self.core.replica.propose_on(Basis::Leadership, command, PATIENCE).await;
+        let proposed = self.core.log_state.propose_on(Basis::Leadership, command, PATIENCE).await;
         proposed.ok().map(|(outcome, _)| outcome)
     }
 

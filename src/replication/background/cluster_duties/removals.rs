@@ -30,7 +30,7 @@ impl ClusterDuties {
     /// `last` one of the pass before, if that was not complete.
     async fn remove_topics(&self, last: &mut Option<TopicId>) {
         let Some(log_time_ms) = self.core.log_time.now_ms() else { return };
-        let (view, wall_time_ms) = (self.core.replica.state.view(), self.clock.wall_ms());
+        let (view, wall_time_ms) = (self.core.log_state.state.view(), self.clock.wall_ms());
         if view.topics().removals().is_empty() {
             return;
         }
@@ -54,7 +54,7 @@ impl ClusterDuties {
         let mut from = Some(first);
         while from.is_some() {
             let remove = Command::RemoveByPolicy(RemoveByPolicy { topic, from });
-            from = match self.core.replica.propose(&remove, PATIENCE).await {
+            from = match self.core.log_state.propose(&remove, PATIENCE).await {
                 Ok((Outcome::Removed { next, .. }, _)) => next,
                 _ => None,
             };

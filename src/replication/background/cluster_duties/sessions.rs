@@ -14,13 +14,13 @@ impl ClusterDuties {
     pub(super) async fn publish_wills(&self) {
         let Some(now_ms) = self.core.log_time.now_ms() else { return };
         let wills: Vec<_> = {
-            let machine = self.core.replica.state.view();
+            let machine = self.core.log_state.state.view();
             let due = machine.sessions().wills().due(now_ms).take(PAGE_ITEMS_MAX);
             due.map(|(session, will)| PublishWill { session, will: will.clone() }).collect()
         };
         let publish = |will| async move {
             // What was not applied is proposed again at the next check.
-            let proposed = self.core.replica.propose(&Command::PublishWill(will), PATIENCE).await;
+            let proposed = self.core.log_state.propose(&Command::PublishWill(will), PATIENCE).await;
             if matches!(proposed, Ok((Outcome::Done, _))) {
                 metrics::will_published();
             }
@@ -32,7 +32,7 @@ impl ClusterDuties {
     pub(super) async fn expire_credentials(&self) {
         let now_ms = self.clock.wall_ms();
         let expired: Vec<_> = {
-            let machine = self.core.replica.state.view();
+            let machine = self.core.log_state.state.view();
             machine.sessions().with_expired_credentials(now_ms).take(PAGE_ITEMS_MAX).collect()
         };
         let close = |session| async move {
@@ -49,14 +49,14 @@ impl ClusterDuties {
         loop {
             let Some(now_ms) = self.core.log_time.now_ms() else { return };
             let sessions = {
-                let machine = self.core.replica.state.view();
+                let machine = self.core.log_state.state.view();
                 machine.expired_sessions(now_ms, PAGE_ITEMS_MAX)
             };
             if sessions.is_empty() {
                 return;
             }
             let command = Command::ExpireSessions(ExpireSessions { sessions });
-            if self.core.replica.propose(&command, PATIENCE).await.is_err() {
+            if self.core.log_state.propose(&command, PATIENCE).await.is_err() {
                 return;
             }
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::{ClusterDuties, PATIENCE, POLL_INTERVAL};
-use crate::bootstrap::data_dir::random_number;
 use crate::bootstrap::password_hash::{hash_at, random_text};
 use crate::cluster::RosterEntry;
+use crate::directory::data_dir::random_number;
 use crate::status::NodeState;
 use quorate_domain::command::{BeginLineage, BootstrapCluster, Command, NodeStarted};
 use quorate_domain::configuration::ADMINISTRATOR;
@@ -22,7 +22,7 @@ impl ClusterDuties {
         let mut own = None;
         loop {
             let applied = {
-                let state = self.core.replica.state.lock();
+                let state = self.core.log_state.state.lock();
                 let configuration = state.machine.configuration();
                 let password = configuration.password(ADMINISTRATOR).map(str::to_owned);
                 configuration.identity().map(|_| password)
@@ -41,8 +41,11 @@ impl ClusterDuties {
                 }
                 let hash = own.as_ref().map(|(hash, _)| hash.clone());
                 if let Some(admin_password) = hash {
-                    let _outcome =
-                        self.core.replica.propose(&self.bootstrap(admin_password), PATIENCE).await;
+                    let _outcome = self
+                        .core
+                        .log_state
+                        .propose(&self.bootstrap(admin_password), PATIENCE)
+                        .await;
                     continue;
                 }
             }
@@ -87,7 +90,7 @@ impl ClusterDuties {
             feature_level: member.feature_level,
         });
         loop {
-            match self.core.replica.propose(&command, PATIENCE).await {
+            match self.core.log_state.propose(&command, PATIENCE).await {
                 Ok((Outcome::Rejected(reason), _)) => {
                     tracing::error!(event = event::START_REJECTED, %reason, "this node's start was rejected");
                     return;
@@ -120,7 +123,7 @@ impl ClusterDuties {
         // A proposal whose answer came too late may have been applied all the same.
         while self.core.lineage() != lineage {
             let begin = Command::BeginLineage(BeginLineage { lineage });
-            if self.core.replica.propose(&begin, PATIENCE).await.is_err() {
+            if self.core.log_state.propose(&begin, PATIENCE).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }

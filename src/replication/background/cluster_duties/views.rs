@@ -22,7 +22,7 @@ impl ClusterDuties {
             if !self.core.is_leader() || !self.core.quorum.is_quorate() {
                 continue;
             }
-            let has_work = |now_ms| self.core.replica.state.view().views().has_work_at(now_ms);
+            let has_work = |now_ms| self.core.log_state.state.view().views().has_work_at(now_ms);
             if self.core.log_time.now_ms().is_some_and(has_work) {
                 // While the entry of one is applied, that of the other is replicated.
                 tokio::join!(self.derive_topics(Duration::ZERO), self.derive_topics(ENTRIES_APART));
@@ -36,7 +36,7 @@ impl ClusterDuties {
         let command = &Command::DeriveTopics(DeriveTopics { work: VIEW_WORK_MAX as u32 });
         let mut is_left = true;
         while is_left && self.core.is_leader() && self.core.quorum.is_quorate() {
-            let propose = |_| self.core.replica.propose(command, PATIENCE);
+            let propose = |_| self.core.log_state.propose(command, PATIENCE);
             let proposed = futures::future::join_all((0..PAGES_PER_ENTRY).map(propose)).await;
             // The state is not asked: it is locked while the other entry is applied.
             is_left = proposed.iter().all(|one| matches!(one, Ok((Outcome::Done, _))));

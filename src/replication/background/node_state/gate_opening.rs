@@ -58,14 +58,14 @@ impl NodeStateWatch {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        if !clear_doubts(&self.core.replica.log, &self.supervisor).await {
+        if !clear_doubts(&self.core.log_state.log, &self.supervisor).await {
             return;
         }
         if !is_early {
             self.vote_again();
         }
         let mesh = self.core.peers.mesh();
-        mesh.change_hello(|hello| publish_log_end(hello, &self.core.replica.log));
+        mesh.change_hello(|hello| publish_log_end(hello, &self.core.log_state.log));
         change_extension(mesh, |extension| extension.cut = false);
     }
 

@@ -15,10 +15,10 @@ use crate::background::waiting::Waiting;
 use crate::consensus::pace::Pace;
 use crate::consensus::vote_gate::VoteGate;
 use crate::core::Core;
+use crate::log_state::pending::AdmissionState;
 use crate::members::log_ends::LogEnds;
 use crate::peer::MeshEvent;
 use crate::repair::divergence::Comparison;
-use crate::replica::pending::AdmissionState;
 use crate::status::{NodeState, Quorum};
 use peer_admission::{Notice, RejectedByPeer, is_of_others};
 use quorate_domain::node::members::MemberRole;
@@ -224,7 +224,7 @@ impl NodeStateWatch {
         self.follow_members();
         let lineage = self.core.lineage();
         self.core.lineage_seen.send_if_modified(|seen| std::mem::replace(seen, lineage) != lineage);
-        let log = match self.core.replica.log.poisoned() {
+        let log = match self.core.log_state.log.poisoned() {
             Some(_) => LogFact::Poisoned,
             None if self.core.health.lacks().is_some() => LogFact::Full,
             None => LogFact::Writable,
@@ -233,7 +233,7 @@ impl NodeStateWatch {
         let quorum = *self.core.quorum.subscribe().borrow();
         let drained = self.core.is_drained.load(Ordering::Relaxed);
         let facts = Facts { quorum, started, diverged, drained, log };
-        self.core.replica.pending.set_admission_state(admission_of(facts));
+        self.core.log_state.pending.set_admission_state(admission_of(facts));
         let next = state_of(facts);
         self.core.state.send_if_modified(|state| {
             if *state == next || matches!(*state, NodeState::Draining | NodeState::Stopped) {
@@ -253,7 +253,7 @@ impl NodeStateWatch {
     /// Takes over the members that have been applied; stops the node if it is none any more.
     fn follow_members(&self) {
         let peers = &self.core.peers;
-        let members = self.core.replica.state.view().configuration().members().clone();
+        let members = self.core.log_state.state.view().configuration().members().clone();
         peers.roster_view().follow(&members, self.is_up_to_date());
         if peers.roster_view().has_news() {
             self.log_ends.keep_only(&peers.roster());
@@ -274,7 +274,7 @@ impl NodeStateWatch {
     fn leave(&self) {
         let since = *self.removed_at.get_or_init(|| self.clock.now());
         let committed = self.core.raft.metrics().borrow_watched().local_committed;
-        let state = self.core.replica.state.lock();
+        let state = self.core.log_state.state.lock();
         let is_applying = committed.is_some_and(|id| id.index() > state.machine.applied());
         if self.removes_silent_members && is_applying && self.clock.since(since) < APPLY_PATIENCE {
             return;
@@ -300,7 +300,7 @@ impl NodeStateWatch {
                 Some(peers.quorum_missing(self.core.followed(), obstacle))
             }
             NodeState::CatchingUp => {
-                let applied = self.core.replica.state.view().applied();
+                let applied = self.core.log_state.state.view().applied();
                 if applied != advance.applied {
                     *advance = Advance { applied, since: self.clock.now() };
                 }

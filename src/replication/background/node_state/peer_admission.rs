@@ -149,9 +149,9 @@ impl NodeStateWatch {
     /// Sends the other members the known log ends. This node's own is read again: when it stops
     /// leading or shuts down, no other node may know its last entries.
     pub(super) fn send_log_ends(&self) {
-        let Core { raft, replica, peers, .. } = &*self.core;
+        let Core { raft, log_state, peers, .. } = &*self.core;
         self.log_ends.count(raft, peers);
-        self.log_ends.count_own(raft, &replica.log, peers);
+        self.log_ends.count_own(raft, &log_state.log, peers);
         let ends = self.log_ends.all();
         peers.mesh().change_hello(|hello| hello.log_ends = ends);
     }

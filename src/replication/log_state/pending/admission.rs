@@ -1,7 +1,7 @@
 //! Whether the node accepts commands, and how many can be unanswered.
 
 use super::{Pending, RETRY_MS, Table};
-use crate::replica::error::Refusal;
+use crate::log_state::error::Refusal;
 
 /// Bytes of unanswered commands on a node.
 const PERMIT_BYTES: usize = 64 * 1024 * 1024;

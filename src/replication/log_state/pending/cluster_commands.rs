@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::{Pending, Table};
-use crate::replica::error::Refusal;
+use crate::log_state::error::Refusal;
 use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
 use quorate_domain::command::{Command, ExpireSessions};
 use quorate_domain::id::{Origin, SessionId};

@@ -34,7 +34,7 @@ use quorate_runtime::telemetry::metrics::AppliedMetrics;
 
 /// Unanswered commands on a node.
 pub const PERMITS: usize = 16_384;
-/// The hint in [`Refusal::Overloaded`](crate::replica::Refusal).
+/// The hint in [`Refusal::Overloaded`](crate::log_state::Refusal).
 const RETRY_MS: u32 = 20;
 
 /// The table; shared by sessions, the proposer and apply.
@@ -149,7 +149,7 @@ impl Pending {
         }
     }
 
-    /// Counts what this replica applies and answers.
+    /// Counts what this log state applies and answers.
     pub(crate) fn metrics(&self) -> &AppliedMetrics {
         &self.metrics
     }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Pending, RETRY_MS, Slot, Submitted, Table};
-use crate::replica::error::Refusal;
+use crate::log_state::error::Refusal;
 use quorate_domain::id::{Origin, SessionId};
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::machine::Answered;

@@ -3,7 +3,7 @@
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::*;
-use crate::replica::error::Refusal;
+use crate::log_state::error::Refusal;
 use quorate_domain::id::Index;
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::outcome::{Outcome, Rejection};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_storage::{Disk, RecordKind};
 
-use crate::replica::replay::offline::{OfflineError, OfflineReplica};
+use crate::log_state::replay::offline::{OfflineError, OfflineReplica};
 use quorate_domain::command::Command;
 use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::command::target::{Access, Target};
@@ -56,8 +56,8 @@ pub fn explain(
     subject: &Subject,
     mut each: impl FnMut(Explained) -> bool,
 ) -> Result<u64, OfflineError> {
-    let replica = OfflineReplica::open(disk, dir)?;
-    let (log, (first, machine)) = (&replica.log, replica.beginning()?);
+    let log_state = OfflineReplica::open(disk, dir)?;
+    let (log, (first, machine)) = (&log_state.log, log_state.beginning()?);
     let mut explainer = Explainer::new(machine, subject);
     let mut next = first;
     while next < log.next_index() {

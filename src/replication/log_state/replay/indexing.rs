@@ -18,9 +18,9 @@ use quorate_storage::index::{
 use quorate_storage::snapshot::{Catalogue, Owner};
 use quorate_storage::{Log, Record, RecordKind};
 
-use crate::replica::journal::Journal;
-use crate::replica::replay::damage_reports::DamageReports;
-use crate::replica::replay::replayer::{ReplayError, Replayer};
+use crate::log_state::journal::Journal;
+use crate::log_state::replay::damage_reports::DamageReports;
+use crate::log_state::replay::replayer::{ReplayError, Replayer};
 use quorate_domain::command::entry::commands_of;
 use quorate_domain::command::target::Target;
 use quorate_domain::command::{Command, RemoteChange};

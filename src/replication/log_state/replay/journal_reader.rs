@@ -7,11 +7,11 @@ use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
 use tokio::sync::Semaphore;
 
-use crate::replica::journal::{Block, Journal, Read};
-use crate::replica::replay::damage_reports::{DamageHandler, DamageReports};
-use crate::replica::replay::replayer::{ReplayError, Replayer, reaches};
-use crate::replica::replay::replayer_pool::{Done, Grant, Lease, Page, ReplayerPool};
-use crate::replica::replay::topic_history::PAGES_MAX;
+use crate::log_state::journal::{Block, Journal, Read};
+use crate::log_state::replay::damage_reports::{DamageHandler, DamageReports};
+use crate::log_state::replay::replayer::{ReplayError, Replayer, reaches};
+use crate::log_state::replay::replayer_pool::{Done, Grant, Lease, Page, ReplayerPool};
+use crate::log_state::replay::topic_history::PAGES_MAX;
 use quorate_domain::id::Position;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;

@@ -9,7 +9,7 @@ use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::snapshot::{Catalogue, CatalogueError, Owner, SnapshotId};
 use quorate_storage::{Disk, Log, LogOptions, OpenError, ReadError, layout};
 
-use crate::replica::replay::replayer::{ReplayError, Replayer, restore};
+use crate::log_state::replay::replayer::{ReplayError, Replayer, restore};
 use quorate_domain::machine::Machine;
 
 /// Bytes reserved for a segment that opening the log creates in memory.
@@ -131,8 +131,8 @@ pub fn state_after(
 ) -> Result<Machine, OfflineError> {
     let mut attempts = 1;
     loop {
-        let state = OfflineReplica::open(disk, dir).and_then(|replica| {
-            replica.state_after(entry.or_else(|| replica.newest()).unwrap_or(0))
+        let state = OfflineReplica::open(disk, dir).and_then(|log_state| {
+            log_state.state_after(entry.or_else(|| log_state.newest()).unwrap_or(0))
         });
         match state {
             // The log of a running node is purged meanwhile.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::replica::journal::Block;
+use crate::log_state::journal::Block;
 
 /// Replayers, and so readers of one node that apply the log again at the same time.
 pub(super) const MACHINES_MAX: usize = 2;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use quorate_storage::index::{Completeness, Index as LogIndex, IndexError, IndexedSegment};
 use quorate_storage::{Log, ReadError, Record, RecordKind};
 
-use crate::replica::replay::indexing::{id_key, path_key, posting_keys};
-use crate::replica::replay::journal_reader::History;
+use crate::log_state::replay::indexing::{id_key, path_key, posting_keys};
+use crate::log_state::replay::journal_reader::History;
 use quorate_domain::command::entry::{commands_of, wall_time_of};
 use quorate_domain::command::target::Target;
 use quorate_domain::command::{Command, RemoteChange};

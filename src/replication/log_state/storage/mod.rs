@@ -1,4 +1,4 @@
-//! The files of a replica: opening them, waiting for space, and changes of the log that are awaited.
+//! The files of a log state: opening them, waiting for space, and changes of the log that are awaited.
 
 mod changes;
 pub(crate) mod measured_disk;

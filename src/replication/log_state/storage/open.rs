@@ -1,4 +1,4 @@
-//! Opens the files of a replica: the log and the snapshots, and the threads that write the log.
+//! Opens the files of a log state: the log and the snapshots, and the threads that write the log.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use quorate_storage::{
     Disk, Log, LogOptions, OpenReport, Preparation, SegmentPreallocator, Step, Writer, shorten,
 };
 
-use crate::replica::error::StorageError;
-use crate::replica::snapshots::log_quarantined;
-use crate::replica::storage::measured_disk::{Flushes, MeasuredDisk};
+use crate::log_state::error::StorageError;
+use crate::log_state::snapshots::log_quarantined;
+use crate::log_state::storage::measured_disk::{Flushes, MeasuredDisk};
 use quorate_runtime::supervisor::{Exit, ExitCode, Next, StopSignal, Supervisor, Waiting};
 use quorate_runtime::telemetry::event;
 
@@ -38,7 +38,7 @@ const PREPARE_AGAIN: Duration = Duration::from_millis(500);
 /// With less free space than this many segments take, a log is purged before it is opened.
 const SEGMENTS_FREE_MIN: u64 = 4;
 
-/// Where and how the files of a replica are opened.
+/// Where and how the files of a log state are opened.
 #[derive(Debug, Clone)]
 pub(crate) struct StorageOptions {
     pub(crate) disk: Arc<dyn Disk>,
@@ -75,7 +75,7 @@ impl StorageOptions {
     }
 }
 
-/// The open files of a replica.
+/// The open files of a log state.
 #[derive(Debug)]
 pub(crate) struct ReplicaStorage {
     pub(crate) log: Log,

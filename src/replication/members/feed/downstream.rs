@@ -8,9 +8,9 @@ use futures::StreamExt as _;
 use super::{FRAME_FIRST, LAG_MAX};
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::state_store::Raft;
+use crate::log_state::AppliedLog;
 use crate::members::committed::is_contradicted;
 use crate::members::lanes::next_append;
-use crate::replica::Replica;
 use quorate_domain::id::NodeId;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::node::name::NodeName;
@@ -42,7 +42,7 @@ enum Unfed {
 pub(crate) struct FeedClient {
     pub(crate) upstream: NodeName,
     pub(crate) raft: Raft,
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) peers: Peers,
     pub(crate) supervisor: Supervisor,
     pub(crate) clock: Clock,
@@ -95,7 +95,7 @@ impl FeedClient {
         let source = self.source()?.0;
         // The first entries, or a snapshot, come from the leader.
         let first =
-            self.replica.journal.applied().wait_for(|last| *last > 0).await.map(|last| *last + 1);
+            self.log_state.journal.applied().wait_for(|last| *last > 0).await.map(|last| *last + 1);
         let first = first.map_err(|_| PeerFault::Closed)?;
         let (mut sender, mut receiver) = self.peers.open(source, Lane::Feed).await?;
         sender.send(FRAME_FIRST, &first.to_le_bytes()).await.map_err(|_| PeerFault::Closed)?;
@@ -122,7 +122,7 @@ impl FeedClient {
         let (mut goal, mut since) = (0, self.clock.now());
         while let Some(Ok(Ok(Some(received)))) = answers.next().await {
             if received.index() >= goal {
-                (goal, since) = (self.replica.journal.applied_now(), self.clock.now());
+                (goal, since) = (self.log_state.journal.applied_now(), self.clock.now());
             } else if self.clock.since(since) > LAG_MAX {
                 return Err(Unfed::Slow);
             }

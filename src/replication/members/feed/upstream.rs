@@ -12,8 +12,8 @@ use crate::consensus::log_store::entry_of;
 use crate::consensus::network::queue_append;
 use crate::consensus::raft_types::{Entry, Types, log_id};
 use crate::consensus::state_store::Raft;
+use crate::log_state::AppliedLog;
 use crate::peer::IncomingStream;
-use crate::replica::Replica;
 use crate::status::NodeState;
 
 const HEARTBEAT: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ const REQUEST_BYTES: usize = 64 * 1024;
 #[derive(Debug, Clone)]
 pub(crate) struct FeedServer {
     pub(crate) raft: Raft,
-    pub(crate) replica: Replica,
+    pub(crate) log_state: AppliedLog,
     pub(crate) state: watch::Receiver<NodeState>,
 }
 
@@ -39,7 +39,7 @@ impl FeedServer {
     async fn serve(self, mut stream: IncomingStream) -> Option<()> {
         let first = stream.receiver.next().await.ok()?.filter(|frame| frame.kind == FRAME_FIRST)?;
         let mut next = u64::from_le_bytes(first.body.as_ref().try_into().ok()?);
-        let mut applied = self.replica.journal.applied();
+        let mut applied = self.log_state.journal.applied();
         while *self.state.borrow() == NodeState::Ready {
             let last = *applied.borrow_and_update();
             let request = self.request(next, last).await?;
@@ -65,7 +65,7 @@ impl FeedServer {
                 leader_commit: None,
             });
         }
-        let (log, previous) = (&self.replica.log, next.checked_sub(1)?);
+        let (log, previous) = (&self.log_state.log, next.checked_sub(1)?);
         let prev_log_id = Some(log_id(log.term_at(previous)?, previous));
         let end = (last + 1).min(next + APPEND_ENTRIES_MAX as u64);
         let records = log.read(next..end, REQUEST_BYTES).ok()?;

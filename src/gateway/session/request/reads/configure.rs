@@ -16,7 +16,7 @@ use quorate_domain::security::authorizer::Denied;
 use quorate_domain::security::permission::GlobalPermission;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
-use quorate_replication::replica::ProposeError;
+use quorate_replication::log_state::ProposeError;
 
 /// Whether the reader has a permission by the newest rules that the node knows: the work before may have taken a while.
 ///
