@@ -7,12 +7,11 @@ import os
 import shutil
 import signal
 import sys
-import tarfile
 import time
 
 import collect
 import wire
-from kit import Cluster, Json, kill_all, say, wait
+from kit import Cluster, Json, kill_all, pack, say, wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 DAY = 86_400_000
@@ -537,25 +536,11 @@ def main(program: str, scratch: str, port: int, version: str) -> None:
     cluster.run("backup", os.path.join(cluster.directory, "n3"), os.path.join(scratch, "stopped.backup"))
     expected["facts"] = facts
     with open(os.path.join(HERE, "expected", f"{version}.json"), "w") as file:
-        json.dump(expected, file, ensure_ascii=False, indent=1, sort_keys=True)
-    pack(scratch, version)
+        # Texts of errors name files in the scratch directory.
+        file.write(json.dumps(expected, ensure_ascii=False, indent=1, sort_keys=True).replace(f"{scratch}/", ""))
+    names = ["three", "single", "local", "running.backup", "stopped.backup"]
+    pack(os.path.join(HERE, f"{version}.tar.gz"), scratch, names)
     say("packed")
-
-
-def pack(scratch: str, version: str) -> None:
-    """Without what a start makes anew, and without times and owners that say nothing."""
-
-    def kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        if os.path.basename(entry.name) in ("node.log", "lock", "pid", "ports.json"):
-            return None
-        entry.uid = entry.gid = 0
-        entry.uname = entry.gname = ""
-        entry.mtime = 0
-        return entry
-
-    with tarfile.open(os.path.join(HERE, f"{version}.tar.gz"), "w:gz", compresslevel=9) as archive:
-        for name in ["three", "single", "local", "running.backup", "stopped.backup"]:
-            archive.add(os.path.join(scratch, name), name, filter=kept)
 
 
 if __name__ == "__main__":

@@ -9,10 +9,13 @@ import shutil
 import signal
 import subprocess
 import sys
+import tarfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, TypeVar
 
 # What a text of JSON may be.
@@ -58,6 +61,60 @@ def wait(what: str, holds: Callable[[], T], seconds: float | None = None) -> T:
         if time.time() > end:
             raise TimeoutError(f"not in time: {what}" + (f" ({last})" if last else ""))
         time.sleep(0.1)
+
+
+class Tally:
+    """Counts comparisons, and prints those that differ."""
+
+    def __init__(self) -> None:
+        self.count = self.differences = 0
+
+    def equal(self, what: str, expected: Json, found: Json) -> None:
+        self.count += 1
+        if found != expected:
+            self.differences += 1
+            print(f"DIFFERS {what}: {found!r}, not {expected!r}", flush=True)
+
+    def finish(self) -> None:
+        if self.differences:
+            raise SystemExit(f"{self.differences} of {self.count} comparisons differ")
+        print(f"ok: {self.count} comparisons")
+
+
+def records(folder: Path, pattern: str) -> list[Path]:
+    """The files that releases have left. A check without any would pass without comparing."""
+    found = sorted(folder.glob(pattern))
+    if not found:
+        raise SystemExit(f"{folder} has no {pattern}")
+    return found
+
+
+@contextmanager
+def empty_directory(path: str) -> Iterator[Path]:
+    """It is kept after a failure, and with KEEP=1."""
+    directory = Path(path).resolve()
+    directory.mkdir(parents=True, exist_ok=True)
+    if any(directory.iterdir()):
+        raise SystemExit(f"{directory} is not empty")
+    yield directory
+    if not os.environ.get("KEEP"):
+        shutil.rmtree(directory)
+
+
+def pack(path: str, directory: str, names: Iterable[str]) -> None:
+    """Archives directories of clusters without what a start makes anew, and without times and owners."""
+
+    def kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+        if os.path.basename(entry.name) in ("node.log", "lock", "pid", "ports.json"):
+            return None
+        entry.uid = entry.gid = 0
+        entry.uname = entry.gname = ""
+        entry.mtime = 0
+        return entry
+
+    with tarfile.open(path, "w:gz", compresslevel=9) as archive:
+        for name in names:
+            archive.add(os.path.join(directory, name), name, filter=kept)
 
 
 def dev(program: str, directory: str, nodes: int, port: int) -> tuple[str, bool]:
@@ -112,6 +169,9 @@ class Cluster:
 
     def web(self, name: str = "n1") -> int:
         return self.port + 10 * (int(name[1:]) - 1) + 3
+
+    def mqtt(self, name: str) -> int:
+        return self.port + 10 * (int(name[1:]) - 1) + 4
 
     def create(self) -> None:
         """Lets `quorate dev` write its files, then adds settings and forgets the first cluster."""
