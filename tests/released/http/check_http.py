@@ -29,6 +29,8 @@ HEADERS = [
     "www-authenticate",
     "access-control-allow-origin",
 ]
+# Programs for the JavaScript client, and the copies that are older than what they use.
+PROGRAMS = {"client.mjs": [], "history_headers.mjs": ["quorate-504c78ec.mjs"]}
 
 
 class Requests:
@@ -163,12 +165,12 @@ def described(document: Json) -> Iterator[str]:
                 yield f"{name} answers {status}"
 
 
-def javascript(cluster: Cluster, client: str) -> tuple[bool, int]:
+def javascript(cluster: Cluster, application: str, client: str) -> tuple[bool, int]:
     done = subprocess.run(
         [
             "node",
             "--experimental-websocket",
-            os.path.join(HERE, "client.mjs"),
+            os.path.join(HERE, application),
             client,
             *(f"http://127.0.0.1:{cluster.web(name)}" for name in cluster.names),
         ],
@@ -206,11 +208,15 @@ def main(program: str, scratch: str, port: str) -> None:
         served = os.path.join(scratch, "quorate.mjs")
         with open(served, "w") as file:
             file.write(ask("client again", "GET", "/client/quorate.mjs", credentials=False)[0])
+        cluster.run("topics", "set", "past/bell", "quiet", "--add", "string")
+        cluster.run("topics", "set", "past/bell", "loud", "--header", "unit=words")
         for client in [served, *sorted(glob.glob(os.path.join(HERE, "quorate-*.mjs")))]:
-            works, steps = javascript(cluster, client)
-            count += steps
-            if not works:
-                differences.append(f"the JavaScript client {client}")
+            for application, too_old in PROGRAMS.items():
+                if os.path.basename(client) not in too_old:
+                    works, steps = javascript(cluster, application, client)
+                    count += steps
+                    if not works:
+                        differences.append(f"{application} with the JavaScript client {client}")
         say("JavaScript")
         cluster.stop()
     finally:

@@ -1,0 +1,46 @@
+"""See check.sh."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from kit import PATIENCE, Cluster, Tally, empty_directory, kill_all, records, say
+
+HERE = Path(__file__).resolve().parent
+PIP = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
+QUIET = {"PIP_ROOT_USER_ACTION": "ignore", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
+
+
+def main(program: str, scratch: str, port: str, source: str) -> None:
+    clients = {wheel.parent.name: wheel for wheel in records(HERE, "*/*.whl")}
+    clients["current"] = Path(source).resolve(strict=True)
+    tally = Tally()
+    with empty_directory(scratch) as directory:
+        for name, client in clients.items():
+            subprocess.run([*PIP, "--target", directory / name, client], check=True, env=os.environ | QUIET)
+        cluster = Cluster(os.path.abspath(program), str(directory / "node"), int(port), 1)
+        cluster.create()
+        try:
+            cluster.start()
+            cluster.ready()
+            token = cluster.run("security", "add-token", "admin").strip()
+            for name in clients:
+                # With -S, no other installed client can take its place.
+                done = subprocess.run(
+                    [sys.executable, "-B", "-S", HERE / "application.py", str(cluster.web())],
+                    env={"PYTHONPATH": str(directory / name), "PASSWORD": cluster.admin(), "TOKEN": token},
+                    timeout=2 * PATIENCE,
+                )
+                tally.equal(f"exit code with the Python client {name}", 0, done.returncode)
+                say(f"Python client {name}")
+            cluster.stop()
+        finally:
+            kill_all([cluster])
+        tally.finish()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 5:
+        raise SystemExit("usage: check.sh Q SCRATCH PORT CLIENT")
+    main(*sys.argv[1:])
