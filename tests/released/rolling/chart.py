@@ -7,9 +7,9 @@ from pathlib import Path
 
 import kubernetes_validate
 import yaml
-from manifests import DEPLOY, PLAIN, Manifests
+from chart_values import CHART, check_released_values
+from manifests import PLAIN, Manifests
 
-CHART = DEPLOY / "helm"
 # The oldest that the chart allows, and a recent one.
 KUBERNETES = ["1.26", "1.35"]
 
@@ -67,6 +67,7 @@ def main(program: Path) -> None:
     count = validate(plain) + validate(changed)
     check_settings(program, changed)
     check_refusals(plain)
+    check_released_values()
     print(f"ok: {count} objects are valid for Kubernetes {' and '.join(KUBERNETES)}")
 
 
