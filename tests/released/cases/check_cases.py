@@ -9,8 +9,9 @@ import tarfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
-def parts(text: str, path: str) -> set[str]:
-    """Cases are separated by empty lines; samples are lines."""
+def parts(content: bytes, path: str) -> set[str]:
+    """Cases are separated by empty lines; samples are lines. Some samples are not in UTF-8."""
+    text = content.decode(errors="backslashreplace")
     cases = re.split(r"\n\s*\n", text) if "language" in path or "conversations" in path else text.split("\n")
     kept = (
         "\n".join(line.rstrip() for line in case.split("\n") if line.strip() and not line.startswith("#"))
@@ -27,9 +28,9 @@ def main(source: str) -> None:
                 path = os.path.join(source, entry.name)
                 now: set[str] = set()
                 if os.path.exists(path):
-                    with open(path) as file:
+                    with open(path, "rb") as file:
                         now = parts(file.read(), entry.name)
-                then = parts(stored.extractfile(entry).read().decode(), entry.name)
+                then = parts(stored.extractfile(entry).read(), entry.name)
                 count += len(then)
                 for part in sorted(then - now):
                     gone += 1
