@@ -77,5 +77,5 @@ totals() {
 # that other stages are running.
 simulation_test() {
     CARGO_BUILD_BUILD_DIR=$PWD/target nice -n 19 cargo test --locked --target-dir target/simulation \
-        --config tests/simulation/optimised.toml --test simulation "$@"
+        --config .cargo/simulation.toml --test simulation "$@"
 }
