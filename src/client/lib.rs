@@ -6,7 +6,7 @@
 //! positions, so no event is missed or repeated. The application sees only a pause and an [`Event::Moved`].
 //!
 //! ```no_run
-//! # mod quorate { pub use quorate_client as client; }
+//! # mod quorate { pub(crate) use quorate_client as client; }
 //! use quorate::client::{Authority, Client, ClientConfig, TopicType};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

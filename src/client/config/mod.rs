@@ -16,7 +16,7 @@ use quorate_transport::tls::{Authority, Identity};
 /// The configuration of a client. `new` creates a configuration with the default settings.
 ///
 /// ```no_run
-/// # mod quorate { pub use quorate_client as client; }
+/// # mod quorate { pub(crate) use quorate_client as client; }
 /// # use quorate::client::{Authority, ClientConfig};
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let authority = Authority::load("ca.pem".as_ref())?;

@@ -15,7 +15,7 @@ impl Client {
     /// already exists with this definition. Its results appear in [`metrics`](Self::metrics).
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, MetricCollector, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let by_principal = MetricCollector::sessions("all", &["$Principal"]);

@@ -140,7 +140,7 @@ impl Client {
     /// [`fetch`](Self::fetch) with the level `Linearizable`.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, Value};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let topic = client.get("rooms/attic/temperature").await?;
@@ -166,7 +166,7 @@ impl Client {
     /// Reads the topics that match a selector, without subscribing to them.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; pub(crate) use quorate_protocol as protocol; }
     /// # use quorate::client::{Client, RequestError};
     /// # use quorate::protocol::read::{Fetch, Level};
     /// # async fn example(client: Client) -> Result<(), RequestError> {

@@ -14,7 +14,7 @@ impl Client {
     /// Every node that can become the leader needs the credential files (see `docs/remotes.md`).
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RemoteServer, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let paris = RemoteServer {

@@ -31,7 +31,7 @@ impl Client {
     /// cluster's clock. `None` uses the current time.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError, SeriesQuery, Specification, TopicType};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let series = Specification::new(TopicType::Double, [("TIME_SERIES", "true")])?;

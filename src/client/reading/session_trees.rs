@@ -15,7 +15,7 @@ impl Client {
     /// themselves, so do not rely on those properties to protect topics. `docs/session-trees.md` describes the rules.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let rows = [("Team is 'blue'", "teams/blue"), ("all", "teams/guests")];

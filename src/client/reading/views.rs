@@ -14,7 +14,7 @@ impl Client {
     /// background, and [`views`](Self::views) shows when it is complete. `docs/views.md` describes the language.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// client.put_view("delays", "map ?flights// to delays/<path(1)> as <value(/delay)>").await?;

@@ -51,7 +51,7 @@ impl Client {
     /// others queue to take over. Requires the permissions `AUTHENTICATE` and `REGISTER_HANDLER`.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Allowance, Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let mut authenticator = client.authenticator("staff").await?;

@@ -85,7 +85,7 @@ impl Client {
     /// Requires the permission `REGISTER_HANDLER`.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, HandlerOptions, RequestError, Value};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let mut requests = client.handle_requests("echo", HandlerOptions::default()).await?;

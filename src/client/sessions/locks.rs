@@ -111,7 +111,7 @@ impl Client {
     /// cancels the wait.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, LockScope, RequestError, SetTopic, TopicPath, Value};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let lock = client.lock("jobs/report", LockScope::Session).await?;

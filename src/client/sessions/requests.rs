@@ -89,7 +89,7 @@ impl Client {
     /// delivered at most once.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let answer = client.request("echo", "hello").await?;

@@ -53,7 +53,7 @@ impl Client {
     /// `client.add_topic(path, TopicType::Json)`.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// #[derive(serde::Serialize, serde::Deserialize)]
     /// struct Price {
@@ -127,7 +127,7 @@ impl EventStream {
     /// Returns an adapter that deserializes the values of this stream as `T`.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut events = client.subscribe("?sensors//").await?;

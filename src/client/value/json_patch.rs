@@ -23,7 +23,7 @@ impl Client {
     /// number lose digits.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; }
     /// # use quorate::client::{Client, RequestError};
     /// # async fn example(client: Client) -> Result<(), RequestError> {
     /// let patch = serde_json::json!([{ "op": "replace", "path": "/bid", "value": 1943.5 }]);

@@ -34,7 +34,7 @@ impl Client {
     /// window also applies.
     ///
     /// ```no_run
-    /// # mod quorate { pub use quorate_client as client; }
+    /// # mod quorate { pub(crate) use quorate_client as client; pub(crate) use quorate_protocol as protocol; }
     /// # use quorate::client::{Client, RequestError, Value};
     /// # use quorate::protocol::record::Target;
     /// # async fn example(client: Client, target: Target) -> Result<(), RequestError> {
