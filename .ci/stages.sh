@@ -73,6 +73,12 @@ totals() {
          END { if (passed + failed) printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped }' "$logs"/*
 }
 
+# Passes the output of a test program on, and fails unless exactly so many tests have passed. A name that matches no test
+# would pass otherwise.
+expect_passed() {
+    awk -v count="$1" '{ print; fflush() } /^test result:/ { passed += $4 } END { exit passed != count }'
+}
+
 # The simulation with its own options. It shares the libraries of the tests, but its binary must not replace the one
 # that other stages are running.
 simulation_test() {
