@@ -1,6 +1,6 @@
 //! Wire errors, numbered by area. Numbers are never reused.
 //!
-//! Codes that are also stored in the log are those of [`Rejection`](quorate_model::outcome::Rejection),
+//! Codes that are also stored in the log are those of the domain's `Rejection`,
 //! with the same numbers; `tests/single_node/fronts/protocol.rs` checks that both lists match.
 
 use std::fmt;

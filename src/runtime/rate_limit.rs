@@ -127,7 +127,7 @@ impl<K: Hash + Eq> RateLimiters<K> {
         self.limiter(key, now).is_none_or(|rate_limiter| rate_limiter.admit(quota, now))
     }
 
-    /// As [`RateLimiter::record_up_to_burst`].
+    /// As `RateLimiter::record_up_to_burst`.
     pub fn record_up_to_burst(&mut self, key: K, now: Instant) {
         let quota = self.quota;
         if let Some(rate_limiter) = self.limiter(key, now) {

@@ -8,7 +8,7 @@
 //! with headers: length u16 · CBOR map, before the value
 //! ```
 //!
-//! The layout belongs to [`domain::command`](quorate_model::command). This file writes it without
+//! The layout belongs to `quorate_domain::command`. This file writes it without
 //! building a command first, for the client's hot path.
 
 use bytes::{BufMut, BytesMut};

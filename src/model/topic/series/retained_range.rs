@@ -7,7 +7,7 @@
 //! ```
 //!
 //! In any case. Of several parts, the one that keeps the fewest events counts. Events are dropped in
-//! [`events`](super::events).
+//! `quorate_domain::topic::series::events`.
 
 use std::fmt;
 
