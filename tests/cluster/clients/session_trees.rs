@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::client::{
     Client, ClientConfig, ErrorCode, Event, EventStream, Fetch, History, MappingRow, ReadLevel,
-    ReadOptions, ScriptOptions, SessionChange, SessionControl, SessionlessReader,
+    ReadOptions, ResetReason, ScriptOptions, SessionChange, SessionControl, SessionlessReader,
     UnsubscribeReason, Value,
 };
 use quorate::domain::topic::specification::TopicType;
@@ -34,6 +34,16 @@ async fn sees(
     known: &mut BTreeMap<String, i64>,
     wanted: &[(&str, i64)],
 ) -> Vec<String> {
+    sees_or_starts_over(events, known, wanted, None).await
+}
+
+/// As [`sees`], but the stream may be reset for this reason.
+async fn sees_or_starts_over(
+    events: &mut EventStream,
+    known: &mut BTreeMap<String, i64>,
+    wanted: &[(&str, i64)],
+    allowed: Option<ResetReason>,
+) -> Vec<String> {
     let wanted: BTreeMap<_, _> =
         wanted.iter().map(|(path, value)| ((*path).to_owned(), *value)).collect();
     let mut left = Vec::new();
@@ -49,7 +59,10 @@ async fn sees(
                 known.remove(topic.path.as_str());
                 left.push(topic.path.to_string());
             }
-            Event::Reset { reason, .. } => panic!("{reason:?}"),
+            Event::Reset { reason, .. } => {
+                assert_eq!(Some(reason), allowed);
+                known.clear();
+            }
             _ => {}
         }
     }
@@ -116,10 +129,14 @@ async fn sessions_see_different_topics_at_one_path_and_keep_them_on_the_next_nod
     let (remaining, ()) = tokio::join!(stopping, changing);
     assert!(remaining.is_empty(), "{remaining:?}");
     cluster.stop("n2").await;
-    sees(&mut blue_events, &mut blue_knows, &[("team/x", 2), ("team/z", 6)]).await;
+    // A connection that ends partway through the change is continued with a reset, which may follow these values.
+    let reset = Some(ResetReason::SelectionsChanged);
+    let wanted = [("team/x", 2), ("team/z", 6)];
+    sees_or_starts_over(&mut blue_events, &mut blue_knows, &wanted, reset).await;
     sees(&mut red_events, &mut red_knows, &[("team/x", 2), ("team/z", 6)]).await;
     set(&admin, "teams/red/x", 7).await;
-    sees(&mut blue_events, &mut blue_knows, &[("team/x", 7), ("team/z", 6)]).await;
+    let wanted = [("team/x", 7), ("team/z", 6)];
+    sees_or_starts_over(&mut blue_events, &mut blue_knows, &wanted, reset).await;
 
     // Without the mapping all see the topic tree.
     assert_eq!(soon(admin.remove_branch_mapping("team")).await, Ok(true));
