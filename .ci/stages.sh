@@ -79,9 +79,8 @@ expect_passed() {
     awk -v count="$1" '{ print; fflush() } /^test result:/ { passed += $4 } END { exit passed != count }'
 }
 
-# The simulation with its own options. It shares the libraries of the tests, but its binary must not replace the one
-# that other stages are running.
-simulation_test() {
-    CARGO_BUILD_BUILD_DIR=$PWD/target nice -n 19 cargo test --locked --target-dir target/simulation \
-        --config .cargo/simulation.toml --test simulation "$@"
+# Passes the output of test programs on, and ends with the messages of the failed tests, which are far up in a long log.
+repeat_failures() {
+    awk '{ print; fflush() } /^---- .* ----$/ { kept = 25 } /^failures:$/ { kept = 0 } kept-- > 0 { failures = failures $0 "\n" }
+         END { printf "%s", failures }'
 }
