@@ -30,7 +30,7 @@ const quorate = (words, input) => execFileSync(QUORATE_PROGRAM, words, { input }
 /** Runs the example of docs/http.md. `btoa` alone garbles the first password, and throws at the second. */
 async function logInByTicket(page) {
   const manual = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8');
-  const [, example] = manual.match(/^### In a page$.*?^```text$(.*?)^```$/ms);
+  const [, example] = manual.match(/^### Tickets for web pages$.*?^```text$(.*?)^```$/ms);
   const code = example.replace('http://127.0.0.1:7403', node);
   for (const password of ['pässwörd', 'пароль']) {
     quorate(['security', 'apply', '-'], `add principal "page" "${password}" ["CLIENT"]`);
