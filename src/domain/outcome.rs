@@ -291,6 +291,9 @@ pub enum Rejection {
     /// The event's time is before that of the newest event.
     #[error("the time is before that of the newest event")]
     EventTooEarly = 320,
+    /// The command would take more work than one command may.
+    #[error("the command needs too much work")]
+    TooExpensive = 321,
     /// The caller may not do this.
     #[error("permission denied")]
     PermissionDenied = 401,
@@ -316,6 +319,9 @@ pub enum Rejection {
     /// cluster may have.
     #[error("the principal or the cluster has as many sessions as it may")]
     TooManySessions = 508,
+    /// The command would enlarge the state beyond the cluster's limit.
+    #[error("the cluster has reached its memory limit for topics and sessions")]
+    StateLimit = 515,
     /// The session has a handler of this kind at this path.
     #[error("the session has a handler at this path already")]
     HandlerExists = 601,
@@ -341,7 +347,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// Every reason there is.
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 49] = [
         Self::Undecodable,
         Self::NoSuchSession,
         Self::StaleEpoch,
@@ -374,6 +380,7 @@ impl Rejection {
         Self::NotTimeSeries,
         Self::NoSuchEvent,
         Self::EventTooEarly,
+        Self::TooExpensive,
         Self::PermissionDenied,
         Self::ConfigurationConflict,
         Self::InvalidScript,
@@ -382,6 +389,7 @@ impl Rejection {
         Self::NoSuchMember,
         Self::MemberNeeded,
         Self::TooManySessions,
+        Self::StateLimit,
         Self::HandlerExists,
         Self::InvalidCollector,
         Self::InvalidBranchMapping,

@@ -41,7 +41,9 @@ pub(super) fn of_publish(code: ErrorCode) -> Reason {
         | ErrorCode::RemoteTopic => Reason::NOT_AUTHORIZED,
         ErrorCode::InvalidPath | ErrorCode::OtherLog => Reason::INVALID_NAME,
         ErrorCode::IncompatibleValue => Reason::INVALID_PAYLOAD,
-        ErrorCode::ValueTooLarge | ErrorCode::TooMany => Reason::QUOTA_EXCEEDED,
+        ErrorCode::ValueTooLarge | ErrorCode::TooMany | ErrorCode::StateLimit => {
+            Reason::QUOTA_EXCEEDED
+        }
         _ => Reason::IMPLEMENTATION_SPECIFIC,
     }
 }
@@ -51,7 +53,9 @@ pub(super) fn of_filter(code: ErrorCode) -> Reason {
     match code {
         ErrorCode::PermissionDenied | ErrorCode::StaleRoles => Reason::NOT_AUTHORIZED,
         ErrorCode::InvalidSelector => Reason::INVALID_FILTER,
-        ErrorCode::TooMany => Reason::QUOTA_EXCEEDED,
+        ErrorCode::TooMany | ErrorCode::StateLimit | ErrorCode::TooExpensive => {
+            Reason::QUOTA_EXCEEDED
+        }
         _ => Reason::IMPLEMENTATION_SPECIFIC,
     }
 }

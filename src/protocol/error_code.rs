@@ -157,6 +157,8 @@ error_codes! {
     NoSuchEvent = 319, "the time series has no such event, or it is an edit itself";
     /// The event's time is before that of the newest event.
     EventTooEarly = 320, "the time is before that of the newest event";
+    /// The command would take more work than one command may: its selector, constraint or filter is too complex.
+    TooExpensive = 321, "the command needs too much work";
 
     // 4xx: security.
     /// The caller may not do this.
@@ -201,6 +203,8 @@ error_codes! {
     MemberNeeded = 513, "the cluster needs this member";
     /// Some members cannot read the command yet, as they run an older version.
     FeatureLevel = 514, "not all members of the cluster can read this yet";
+    /// The cluster's state has reached its memory limit. Removals, and updates that do not enlarge it, still work.
+    StateLimit = 515, "the cluster has reached its memory limit for topics and sessions";
     /// The node failed in a way that is not the client's fault.
     Internal = 599, "the node failed internally";
 

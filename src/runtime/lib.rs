@@ -9,6 +9,8 @@ pub mod config;
 pub mod entropy;
 pub mod exit_code;
 #[cfg(feature = "server")]
+pub mod memory;
+#[cfg(feature = "server")]
 pub mod rate_limit;
 #[doc(hidden)]
 pub mod simulated_host;

@@ -115,7 +115,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         ErrorCode::ValueTooLarge | ErrorCode::FrameTooLong => StatusCode::PAYLOAD_TOO_LARGE,
         ErrorCode::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
         ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
-        ErrorCode::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::DiskFull | ErrorCode::StateLimit => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         code if code.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
@@ -148,6 +148,7 @@ mod tests {
             (ErrorCode::Draining, 503),
             (ErrorCode::Deadline, 504),
             (ErrorCode::DiskFull, 507),
+            (ErrorCode::StateLimit, 507),
         ] {
             assert_eq!(Problem::of(code).status.as_u16(), status, "{code}");
         }

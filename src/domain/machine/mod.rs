@@ -163,6 +163,14 @@ impl Machine {
         self.hash().wrapping_add(sessions)
     }
 
+    /// Estimated memory of the topics, time series, views and sessions, in bytes: equal on all nodes that have applied the
+    /// same entries.
+    #[must_use]
+    pub fn state_bytes(&self) -> u64 {
+        let sessions = self.sessions.usage();
+        (self.topics.bytes() + self.views.bytes() + sessions.bytes + sessions.answers_bytes) as u64
+    }
+
     /// The newest applied entry; zero before the first.
     #[must_use]
     pub fn applied(&self) -> u64 {

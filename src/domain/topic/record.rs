@@ -8,8 +8,16 @@ use crate::hash::{ItemKind, digest, item};
 use crate::id::{Index, SessionId, StreamId};
 use crate::topic::headers::Headers;
 use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
 use crate::topic::series::events::{NewEvent, Series, SeriesEvent};
 use crate::topic::specification::TopicType;
+
+/// Estimated memory of a topic beside its path and value: its slot, its entry in the path order, and the allocator's share.
+const TOPIC_BYTES: usize = 256;
+/// Estimated memory of the headers of a value beside their texts.
+const HEADERS_BYTES: usize = 64;
+/// Estimated memory of a time series beside its events.
+const SERIES_BYTES: usize = 1024;
 
 /// A topic: what never changes while it lives, and what does.
 ///
@@ -185,6 +193,30 @@ impl Topic {
     #[must_use]
     pub fn series(&self) -> Option<&Series> {
         self.rare.as_ref()?.series.as_ref()
+    }
+
+    /// Estimated memory, in bytes, without the specification, which topics share. Outcomes of commands depend on it, so
+    /// another estimate needs a new feature level.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        Self::bytes_at(&self.info.path) + self.content_bytes()
+    }
+
+    /// Estimated memory of a topic without a value.
+    pub(crate) fn bytes_at(path: &TopicPath) -> usize {
+        TOPIC_BYTES + path.as_str().len()
+    }
+
+    /// Estimated memory of a value with its headers.
+    pub(crate) fn value_bytes(value: Option<&Bytes>, headers: &Headers) -> usize {
+        let headers = if headers.is_empty() { 0 } else { HEADERS_BYTES + headers.as_bytes().len() };
+        value.map_or(0, Bytes::len) + headers
+    }
+
+    /// Estimated memory of what changes.
+    pub(super) fn content_bytes(&self) -> usize {
+        let series = self.series().map_or(0, |series| SERIES_BYTES + series.bytes());
+        Self::value_bytes(self.value(), self.headers()) + series
     }
 
     /// The items of the state hash.

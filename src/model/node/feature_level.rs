@@ -26,6 +26,8 @@ impl FeatureLevel {
     pub const CORRECTIONS: Self = Self(6);
     /// MQTT: its messages, subscriptions and receipts, and wills with options. The same level as the corrections.
     pub const MESSAGING: Self = Self(6);
+    /// Limits on the size of the state and on the work of one command.
+    pub const BUDGETS: Self = Self(7);
     /// The newest that this version can read.
     pub const NEWEST: Self = Self::CORRECTIONS;
 }

@@ -282,6 +282,15 @@ settings! { written;
             from Duration::ZERO => session_reconnect_timeout_max;
         /// Recent events kept in memory.
         journal_bytes: u64 = 64 << 20, from 1 << 20 => 1 << 40;
+        /// The memory that the node plans with. The two limits below follow from it.
+        memory_bytes: Option<u64> = None, shown "what the machine or container has",
+            from Some(64 << 20) => Some(1 << 50);
+        /// The largest state that the node can hold. The cluster's limit is the smallest among its voters.
+        state_bytes: Option<u64> = None, shown "follows from the memory",
+            from Some(1 << 20) => Some(1 << 50);
+        /// The memory for slow readers and readers of the past, all together.
+        reader_bytes: Option<u64> = None, shown "follows from the memory",
+            from Some(1 << 20) => Some(1 << 50);
     }
 
     /// What is logged, and in which format.

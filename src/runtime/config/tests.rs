@@ -103,6 +103,9 @@ session_queue_events = 10
 session_reconnect_timeout = "11s"
 session_reconnect_timeout_max = "13s"
 journal_bytes = "12MiB"
+memory_bytes = "3GiB"
+state_bytes = "1GiB"
+reader_bytes = "200MiB"
 [telemetry]
 log_format = "json"
 log_filter = "info,quorate::peer=debug"

@@ -157,6 +157,12 @@ events! {
     FEED_ENDED = "Q-221";
     /// The node is waiting; logged once until the reason changes.
     WAITING = "Q-230";
+    /// The state has reached the cluster's limit; commands that would enlarge it are refused.
+    STATE_FULL = "Q-240";
+    /// The state is well below the cluster's limit again.
+    STATE_HAS_ROOM = "Q-241";
+    /// The cluster's state limit is more than this node can hold.
+    STATE_LIMIT_TOO_HIGH = "Q-242";
 
     /// A UDP socket was bound; the fields say what buffers the kernel granted.
     SOCKET_BOUND = "Q-300";

@@ -69,6 +69,12 @@ pub fn node(figures: &Figures, states: &[&'static str], roles: &[&'static str]) 
     gauge!("quorate_sessions_open").set(figures.sessions as f64);
 }
 
+/// The size of the replicated state, and the cluster's limit for it.
+pub fn state_size(bytes: u64, limit_bytes: Option<u64>) {
+    gauge!("quorate_state_bytes").set(bytes as f64);
+    gauge!("quorate_state_limit_bytes").set(limit_bytes.unwrap_or(0) as f64);
+}
+
 /// The program's version and the commit that it was built from, for `quorate_build_info`.
 pub fn build(version: &'static str, commit: &'static str) {
     gauge!("quorate_build_info", "version" => version, "commit" => commit).set(1.0);

@@ -108,6 +108,11 @@ impl Series {
         self.events.is_empty()
     }
 
+    /// Estimated memory of the events, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The events, in the order of their sequences.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<SeriesEvent>> {
         self.events.iter()

@@ -45,6 +45,8 @@ pub struct TopicTree {
     removals: RemovalTable,
     remotes: RemoteTable,
     of_messages: MessageTopics,
+    /// Estimated memory of the topics, without their specifications.
+    topic_bytes: usize,
     /// Of the values of the topics that views have made.
     reference_bytes: usize,
     /// Topics of high priority.
@@ -107,6 +109,7 @@ impl Default for TopicTree {
             removals: RemovalTable::default(),
             remotes: RemoteTable::default(),
             of_messages: MessageTopics::default(),
+            topic_bytes: 0,
             reference_bytes: 0,
             of_high_priority: 0,
             sum: ItemSum::default(),
@@ -232,6 +235,12 @@ impl TopicTree {
         topics.filter(|topic| !topic.info.is_reference()).count()
     }
 
+    /// Estimated memory of the topics with their values, events and specifications, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.topic_bytes + self.specifications.bytes()
+    }
+
     /// Bytes of the values of all topics that views have made.
     pub(crate) fn reference_bytes(&self) -> usize {
         self.reference_bytes
@@ -288,6 +297,9 @@ impl TopicTree {
         with_policy.sort_unstable();
         if !recorded.eq(with_policy) {
             return Err("the records of removal policies are not those of the topics");
+        }
+        if self.iter().map(Topic::bytes).sum::<usize>() != self.topic_bytes {
+            return Err("the bytes of topics are miscounted");
         }
         if self.iter().map(reference_bytes).sum::<usize>() != self.reference_bytes {
             return Err("the bytes of reference topics are miscounted");
@@ -405,6 +417,7 @@ impl TopicTree {
     /// Removes a topic.
     pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
         let topic = self.by_id.remove(id.0)?;
+        self.topic_bytes -= topic.bytes();
         self.reference_bytes -= reference_bytes(&topic);
         self.of_high_priority -= high_priority(&topic);
         self.removals.remove(id);
@@ -440,7 +453,9 @@ impl TopicTree {
         if let Some(topic) = self.by_id.get_mut(id.0) {
             self.sum.remove(topic.content_item());
             self.reference_bytes -= reference_bytes(topic);
+            self.topic_bytes -= topic.content_bytes();
             change(topic);
+            self.topic_bytes += topic.content_bytes();
             self.reference_bytes += reference_bytes(topic);
             self.sum.add(topic.content_item());
         }
@@ -451,6 +466,7 @@ impl TopicTree {
         for item in topic.items() {
             self.sum.add(item);
         }
+        self.topic_bytes += topic.bytes();
         self.reference_bytes += reference_bytes(&topic);
         self.of_high_priority += high_priority(&topic);
         self.by_id.insert(topic.info.id.0, topic);

@@ -9,7 +9,11 @@ use crate::topic::specification::Specification;
 
 /// The specifications in use, by their canonical bytes.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Specifications(OrdMap<Box<[u8]>, Shared>);
+pub(super) struct Specifications {
+    shared: OrdMap<Box<[u8]>, Shared>,
+    /// Estimated memory.
+    bytes: usize,
+}
 
 /// A specification and how many topics have it.
 #[derive(Debug, Clone)]
@@ -22,25 +26,32 @@ impl Specifications {
     /// The specification for one more topic.
     pub(super) fn share(&mut self, specification: Specification) -> Arc<Specification> {
         let key = canonical(&specification);
-        if let Some(shared) = self.0.get_mut(key.as_slice()) {
+        if let Some(shared) = self.shared.get_mut(key.as_slice()) {
             shared.topics += 1;
             return Arc::clone(&shared.specification);
         }
         let specification = Arc::new(specification);
         let shared = Shared { specification: Arc::clone(&specification), topics: 1 };
-        self.0.insert(key.into_boxed_slice(), shared);
+        self.bytes += bytes_of(&key);
+        self.shared.insert(key.into_boxed_slice(), shared);
         specification
     }
 
     /// A topic that had a specification is gone.
     pub(super) fn unshare(&mut self, specification: &Specification) {
         let key = canonical(specification);
-        if let Some(shared) = self.0.get_mut(key.as_slice()) {
+        if let Some(shared) = self.shared.get_mut(key.as_slice()) {
             shared.topics -= 1;
             if shared.topics == 0 {
-                self.0.remove(key.as_slice());
+                self.shared.remove(key.as_slice());
+                self.bytes -= bytes_of(&key);
             }
         }
+    }
+
+    /// Estimated memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Checks them against those of all topics.
@@ -51,18 +62,27 @@ impl Specifications {
         let mut uses: OrdMap<Box<[u8]>, u64> = OrdMap::new();
         for specification in used {
             let key = canonical(specification).into_boxed_slice();
-            let shared = self.0.get(&key).map(|shared| &shared.specification);
+            let shared = self.shared.get(&key).map(|shared| &shared.specification);
             if !shared.is_some_and(|shared| Arc::ptr_eq(shared, specification)) {
                 return Err("a specification is not shared");
             }
             *uses.entry(key).or_default() += 1;
         }
-        let counted = self.0.iter().map(|(key, shared)| (key, &shared.topics));
+        let counted = self.shared.iter().map(|(key, shared)| (key, &shared.topics));
         if !counted.eq(uses.iter()) {
             return Err("the uses of specifications are miscounted");
         }
+        if uses.keys().map(|key| bytes_of(key)).sum::<usize>() != self.bytes {
+            return Err("the bytes of specifications are miscounted");
+        }
         Ok(())
     }
+}
+
+/// Estimated memory of a specification with these canonical bytes: its texts are in the key and in a map of properties.
+fn bytes_of(canonical: &[u8]) -> usize {
+    const SPECIFICATION_BYTES: usize = 640;
+    SPECIFICATION_BYTES + 2 * canonical.len()
 }
 
 /// One byte sequence per specification, for sharing and for the state hash.

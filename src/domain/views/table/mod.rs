@@ -426,6 +426,15 @@ impl ViewTable {
         }
     }
 
+    /// Estimated memory, in bytes: the definitions, the changes that wait, and the record of each reference topic. The
+    /// reference topics themselves are counted with the other topics.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        const REFERENCE_BYTES: usize = 256;
+        let waiting = self.delayed_bytes + self.held_bytes + self.passing_bytes;
+        self.bytes + waiting + self.references * REFERENCE_BYTES
+    }
+
     /// How much work further commands of an entry may do.
     pub(super) fn work_left(&self, entry: u64) -> usize {
         let (of, done) = self.entry_work;

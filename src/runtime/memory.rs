@@ -1,0 +1,130 @@
+//! How much memory the process may use, and how a node divides it.
+
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
+
+use crate::config::settings::LimitSettings;
+
+const MIB: u64 = 1 << 20;
+/// What a node needs without any state: the program, the caches of log and index, and the commands in flight.
+const BASE_BYTES: u64 = 192 * MIB;
+/// The least that the state and the readers get, however little memory there is.
+const SHARE_BYTES_MIN: u64 = 16 * MIB;
+
+/// How a node divides its memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryPlan {
+    /// All that the node may use.
+    pub total_bytes: u64,
+    /// The largest state that the node can hold.
+    pub state_bytes: u64,
+    /// The most that readers can get: former versions of the state, and what is rebuilt from the log.
+    pub reader_bytes: u64,
+}
+
+impl MemoryPlan {
+    /// The plan for these settings. What they leave open follows from the memory that the process may use.
+    #[must_use]
+    pub fn of(limits: &LimitSettings) -> Self {
+        Self::within(limits.memory_bytes.unwrap_or_else(available_bytes), limits)
+    }
+
+    /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.
+    fn within(total_bytes: u64, limits: &LimitSettings) -> Self {
+        let spare = total_bytes.saturating_sub(BASE_BYTES + limits.journal_bytes);
+        Self {
+            total_bytes,
+            state_bytes: limits.state_bytes.unwrap_or_else(|| (spare / 3 * 2).max(SHARE_BYTES_MIN)),
+            reader_bytes: limits.reader_bytes.unwrap_or_else(|| (spare / 4).max(SHARE_BYTES_MIN)),
+        }
+    }
+}
+
+/// The smallest of the machine's memory, the limits of the process's control groups, and its resource limits.
+fn available_bytes() -> u64 {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let rlimits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
+    let limits = rlimits.into_iter().chain([machine_bytes(&read), control_group_bytes(&read)]);
+    limits.flatten().min().unwrap_or(u64::MAX)
+}
+
+fn machine_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let text = read(Path::new("/proc/meminfo"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The smallest limit of the process's control group and of the groups above it, in version 1 or 2. A container sees its
+/// own group at the root, whatever path `/proc/self/cgroup` names.
+fn control_group_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let mut files: Vec<PathBuf> = Vec::new();
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
+        let (root, names): (_, &[&str]) = match controllers {
+            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            }
+            _ => continue,
+        };
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            files.extend(names.iter().map(|name| Path::new(root).join(group).join(name)));
+        }
+    }
+    // A group without a limit has the word `max`.
+    files.iter().filter_map(|file| read(file)?.trim().parse().ok()).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(files: &'static [(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
+        |path| files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
+    }
+
+    #[test]
+    fn the_smallest_limit_of_a_control_group_and_its_parents_counts() {
+        let service = files(&[
+            ("/proc/self/cgroup", "0::/system.slice/quorate.service\n"),
+            ("/sys/fs/cgroup/system.slice/quorate.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/quorate.service/memory.high", "900\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "700\n"),
+        ]);
+        assert_eq!(control_group_bytes(&service), Some(700));
+        let container_of_version_1 = files(&[
+            ("/proc/self/cgroup", "5:cpu,cpuacct:/docker/ab\n4:memory:/docker/ab\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "512\n"),
+        ]);
+        assert_eq!(control_group_bytes(&container_of_version_1), Some(512));
+        let unlimited =
+            files(&[("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "max\n")]);
+        assert_eq!(control_group_bytes(&unlimited), None);
+    }
+
+    #[test]
+    fn the_memory_of_the_machine_is_read() {
+        let machine = files(&[("/proc/meminfo", "MemTotal:        2048 kB\nMemFree: 1 kB\n")]);
+        assert_eq!(machine_bytes(&machine), Some(2 * MIB));
+        assert!((BASE_BYTES..u64::MAX).contains(&available_bytes()));
+    }
+
+    /// The examples of the sizing table in `docs/deploy.md`.
+    #[test]
+    fn the_shares_follow_from_the_memory_unless_they_are_set() {
+        let shares = |total_mib, limits: &LimitSettings| {
+            let plan = MemoryPlan::within(total_mib * MIB, limits);
+            (plan.state_bytes / MIB, plan.reader_bytes / MIB)
+        };
+        let defaults = LimitSettings::default();
+        assert_eq!(shares(128, &defaults), (16, 16));
+        assert_eq!(shares(512, &defaults), (170, 64));
+        assert_eq!(shares(2_048, &defaults), (1_194, 448));
+        assert_eq!(shares(8_192, &defaults), (5_290, 1_984));
+        let set = LimitSettings { state_bytes: Some(900 * MIB), ..defaults };
+        assert_eq!(shares(512, &set), (900, 64));
+    }
+}
