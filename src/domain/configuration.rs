@@ -7,6 +7,7 @@ use imbl::OrdMap;
 
 use super::collectors::CollectorTable;
 use super::id::{ClusterId, Lineage, NodeId};
+use super::node::capacity::{Capacities, StateLimit};
 use super::node::feature_level::FeatureLevel;
 use super::node::members::Members;
 use super::outcome::Rejection;
@@ -29,6 +30,7 @@ pub struct Configuration {
     identity: Option<ClusterIdentity>,
     members: Members,
     runs: OrdMap<NodeId, NodeRun>,
+    capacities: Capacities,
     feature_level: FeatureLevel,
     security: VersionedStore,
     /// The security store's share of the state hash.
@@ -62,6 +64,7 @@ impl Default for Configuration {
             identity: None,
             members: Members::default(),
             runs: OrdMap::new(),
+            capacities: Capacities::default(),
             feature_level: FeatureLevel::default(),
             security_hash: hash_of(&security),
             security,
@@ -95,6 +98,23 @@ impl Configuration {
     #[must_use]
     pub fn run(&self, node: NodeId) -> NodeRun {
         self.runs.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The largest state that each member can hold.
+    #[must_use]
+    pub fn capacities(&self) -> &Capacities {
+        &self.capacities
+    }
+
+    /// The capacities, to be changed.
+    pub(crate) fn capacities_mut(&mut self) -> &mut Capacities {
+        &mut self.capacities
+    }
+
+    /// The limit of the state; none before a voter has reported its capacity.
+    #[must_use]
+    pub fn state_limit(&self) -> Option<StateLimit> {
+        self.capacities.limit(&self.members)
     }
 
     /// The newest feature level that the log may contain.
@@ -174,6 +194,7 @@ impl Configuration {
         self.sum
             .value()
             .wrapping_add(self.members.hash())
+            .wrapping_add(self.capacities.hash())
             .wrapping_add(self.security_hash)
             .wrapping_add(self.audit.hash())
             .wrapping_add(self.collectors.hash())
@@ -258,6 +279,7 @@ impl Configuration {
             .collect();
         sum.value()
             .wrapping_add(self.members.recomputed_hash())
+            .wrapping_add(self.capacities.recomputed_hash())
             .wrapping_add(hash_of(&self.security))
             .wrapping_add(self.audit.recomputed_hash())
             .wrapping_add(self.collectors.recomputed_hash())

@@ -2,8 +2,10 @@
 
 use super::effect::{Effect, Event};
 use super::id::{Index, Origin, Position};
+use super::node::capacity::StateLimit;
 use super::node::feature_level::FeatureLevel;
 use super::outcome::{Outcome, Rejection};
+use super::work::Work;
 
 /// The result of a command.
 pub(super) type Decision = Result<Outcome, Rejection>;
@@ -20,6 +22,18 @@ pub(super) struct Context {
     pub(super) wall_time_ms: u64,
     /// The cluster's feature level before the command.
     pub(super) feature_level: FeatureLevel,
+    /// The limit of the state before the command's entry; none before a voter has reported its capacity.
+    pub(super) state_limit: Option<StateLimit>,
+}
+
+impl Context {
+    /// The work that the command may do. A node's local log has a state limit without the feature level.
+    pub(super) fn work(&self) -> Work {
+        match self.feature_level >= FeatureLevel::BUDGETS || self.state_limit.is_some() {
+            true => Work::OF_COMMAND,
+            false => Work::UNLIMITED,
+        }
+    }
 }
 
 /// The events of one command, appended to those of its entry.
@@ -56,6 +70,12 @@ impl<'a> Effects<'a> {
     /// The same, to complete them.
     pub(super) fn own_mut(&mut self) -> &mut [Event] {
         self.events.get_mut(self.before..).unwrap_or_default()
+    }
+
+    /// Takes back the events of a command that is rejected after all.
+    pub(super) fn discard(&mut self) {
+        self.events.truncate(self.before);
+        self.ordinal = 0;
     }
 
     /// The command has no more.

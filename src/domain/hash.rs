@@ -76,6 +76,8 @@ pub(crate) enum ItemKind {
     Remainder = 32,
     /// The principal whose message has added a topic.
     MessageTopic = 33,
+    /// The largest state that a member can hold.
+    Capacity = 34,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,
     View = 41,

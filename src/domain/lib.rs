@@ -21,7 +21,7 @@
 //! | `selector`, `constraint` | conditions on paths and on values |
 //! | `topic` | paths, specifications, values, the topic tree |
 //! | `outcome` | the answers to commands |
-//! | `node` | names, addresses, members, feature levels |
+//! | `node`, `work` | names, addresses, members, feature levels; the work that a command may still do |
 //! | `hash`, `id`, `limits`, `reader` | the state hash, identifiers, limits, the text reader |
 //!
 //! The types that clients use too are in `quorate-model`, and are re-exported here under the same paths.
@@ -46,4 +46,4 @@ pub mod topic;
 pub mod views;
 
 use quorate_model::reader;
-pub use quorate_model::{encoding, id, limits};
+pub use quorate_model::{encoding, id, limits, work};

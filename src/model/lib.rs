@@ -19,3 +19,5 @@ pub mod selector;
 #[cfg(feature = "machine")]
 pub mod session;
 pub mod topic;
+#[cfg(feature = "machine")]
+pub mod work;

@@ -4,6 +4,8 @@
 pub const PATH_BYTES_MAX: usize = 1024;
 /// A topic's value.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+/// Estimated memory of a topic whose value may still grow when the state is too large for new topics, in bytes.
+pub const SMALL_TOPIC_BYTES_MAX: usize = 2 * 1024;
 /// Events that a time series keeps.
 pub const SERIES_EVENTS_MAX: usize = 100_000;
 /// Estimated memory of these events, in bytes. The newest is always kept.
@@ -88,6 +90,9 @@ pub const LISTENERS_MAX: usize = 64;
 pub const PAGE_ITEMS_MAX: usize = 1_000;
 /// Topics that one paged command visits.
 pub const PAGE_VISITS_MAX: usize = 10_000;
+/// Work that one command may spend on comparing selectors, constraints and filters. A unit is an estimate of one nanosecond
+/// of CPU time in the worst case. It depends only on the command and the state, so every node counts the same.
+pub const COMMAND_WORK_MAX: usize = 25_000_000;
 /// Commands of one session that may be unanswered; its answer ring keeps at least as many.
 pub const SESSION_IN_FLIGHT_MAX: usize = 1_024;
 /// Bytes that the details of a session's kept answers may take before pages of removals are

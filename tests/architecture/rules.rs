@@ -29,7 +29,7 @@ pub(crate) const KEPT_IN_CRATE: &[(&str, &str)] =
 /// lower floors; tests may name all.
 pub(crate) const FLOORS: &[&[&str]] = &[
     &["hash", "id", "limits", "reader"],
-    &["node"],
+    &["node", "work"],
     &["outcome"],
     &["topic"],
     &["selector", "constraint", "encoding"],

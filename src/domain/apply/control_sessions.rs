@@ -15,7 +15,7 @@ use crate::command::samples::{self, Choices};
 use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::configuration::Configuration;
-use crate::context::{Decision, Effects};
+use crate::context::{Context, Decision, Effects};
 use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
 use crate::limits::PAGE_ITEMS_MAX;
@@ -229,6 +229,7 @@ impl ControlSessions {
         topics: &TopicTree,
         sessions: &mut SessionTable,
         configuration: &Configuration,
+        context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
         if self.sessions.len() > PAGE_ITEMS_MAX {
@@ -252,7 +253,7 @@ impl ControlSessions {
                 count
             }
             SessionControl::Select { scope, selector, select } => {
-                self.select(scope.as_deref(), selector, *select, sessions, effects)?
+                self.select(scope.as_deref(), selector, *select, sessions, context, effects)?
             }
         };
         Ok(Outcome::Sessions { count: count as u32, more: false })
@@ -315,8 +316,10 @@ impl ControlSessions {
         selector: &str,
         select: bool,
         sessions: &mut SessionTable,
+        context: &Context,
         effects: &mut Effects<'_>,
     ) -> Result<usize, Rejection> {
+        let mut work = context.work();
         let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
         // It shares all that is not changed.
         let mut selected = sessions.clone();
@@ -329,7 +332,8 @@ impl ControlSessions {
                 None => scopes_with(session, &selector.ranges()),
             };
             for scope in scopes {
-                let change = selected.select_for(session.id(), scope, select, selector.clone());
+                let change =
+                    selected.select_for(session.id(), scope, select, selector.clone(), &mut work);
                 changes.extend(change.map_err(rejection)?.map(|change| (session.id(), change)));
             }
             count += usize::from(changes.len() > before);

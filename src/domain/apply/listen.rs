@@ -94,7 +94,8 @@ impl Listen {
     ) -> Decision {
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
         let session = context.origin.session;
-        let change = sessions.listen(session, self.listener, self.select, selector);
+        let change =
+            sessions.listen(session, self.listener, self.select, selector, &mut context.work());
         if let Some(change) = change.map_err(rejection)? {
             effects.push(Effect::selections(session, change));
         }

@@ -58,6 +58,7 @@ pub(super) mod remove_view;
 pub(super) mod select;
 pub(super) mod set_anonymous;
 pub(super) mod set_by_path;
+pub(super) mod set_capacity;
 pub(super) mod set_member_role;
 pub(super) mod set_password;
 pub(super) mod set_reconnect_timeout;
@@ -98,7 +99,7 @@ macro_rules! table {
             19 = begin_lineage::BeginLineage(configuration, effects),
             20 = add_member::AddMember(configuration, context, effects),
             21 = set_member_role::SetMemberRole(configuration, context, effects),
-            22 = control_sessions::ControlSessions(topics, sessions, configuration, effects),
+            22 = control_sessions::ControlSessions(topics, sessions, configuration, context, effects),
             23 = acquire_lock::AcquireLock(sessions, context),
             24 = release_lock::ReleaseLock(sessions, context, effects),
             25 = note_removals::NoteRemovals(topics, context),
@@ -128,6 +129,7 @@ macro_rules! table {
             52 = set_reconnect_timeout::SetReconnectTimeout(sessions, context),
             53 = settle_remainder::SettleRemainder(sessions, context),
             54 = add_message_topic::AddMessageTopic(topics, sessions, context, effects),
+            55 = set_capacity::SetCapacity(configuration),
         }
     };
 }

@@ -441,6 +441,7 @@ mod tests {
             log_time_ms: 0,
             wall_time_ms: 0,
             feature_level: FeatureLevel::OLDEST,
+            state_limit: None,
         };
         let properties = BTreeMap::from([("k".to_owned(), "x".repeat(4_000))]);
         let of = |principal: &str, id: u64| {
@@ -514,6 +515,7 @@ mod tests {
             log_time_ms: 0,
             wall_time_ms: 0,
             feature_level: FeatureLevel::OLDEST,
+            state_limit: None,
         };
         let mut open = |sessions: &mut SessionTable, id, reconnect_timeout_ms| {
             let mut effects = Effects::new(&mut events, &context);
@@ -536,7 +538,12 @@ mod tests {
         assert_eq!(open(&mut sessions, 4, 0), done);
         for id in [2, 4] {
             let selector = Selector::parse(">a").unwrap();
-            assert!(sessions.select(SessionId(id), "", true, selector).unwrap().is_some());
+            assert!(
+                sessions
+                    .select(SessionId(id), "", true, selector, &mut context.work())
+                    .unwrap()
+                    .is_some()
+            );
         }
         sessions.check().unwrap();
     }
@@ -564,7 +571,8 @@ mod tests {
         sessions.insert(guest);
         let mut select = |id, at: usize| {
             let selector = Selector::parse(&format!(">{at}")).unwrap();
-            sessions.select(SessionId(id), "", true, selector)
+            sessions
+                .select(SessionId(id), "", true, selector, &mut { crate::work::Work::UNLIMITED })
         };
         let refused = (0..1_000).find_map(|at| select(1, at).err());
         assert_eq!(refused, Some(SelectionsError::NoRoom));
@@ -587,7 +595,9 @@ mod tests {
             let mut sessions = SessionTable::bounded(bounds);
             sessions.insert(opening(ONE).into_session(Index::new(1, 0)));
             let mut select = |select: bool, selector: &str| {
-                sessions.select(ONE, "", select, Selector::parse(selector).unwrap())
+                sessions.select(ONE, "", select, Selector::parse(selector).unwrap(), &mut {
+                    crate::work::Work::UNLIMITED
+                })
             };
             let refused = (0..1_000).find_map(|at| select(true, &format!(">{at}")).err());
             assert_eq!(refused, Some(SelectionsError::NoRoom));

@@ -19,6 +19,7 @@ use crate::removal::pass::{Facts, Visits};
 use crate::security::authorizer::may_remove;
 use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
+use crate::topic::info::TopicInfo;
 use crate::topic::path::TopicPath;
 use crate::topic::tree::TopicTree;
 
@@ -85,23 +86,28 @@ impl RemoveByPolicy {
         let &Context { log_time_ms, wall_time_ms, .. } = context;
         let members = configuration.members();
         let facts = Facts { sessions, members, wall_time_ms };
-        let hold = pass::hold(&policy, topic, record, facts, &mut Visits::default());
+        // The conditions and the page each get the work of a command.
+        let hold = pass::hold(&policy, topic, record, facts, &mut Visits::within(context.work()));
         if !pass::is_due(&policy, record, &hold, log_time_ms) {
             return Ok(Outcome::Unchanged);
         }
         let (removed, next) = match policy.target() {
             None => (vec![self.topic], None),
             Some(target) => {
-                let (mut matching, next) = page(topics, target, self.from.as_ref());
-                matching.retain(|id| *id != self.topic);
-                if let Some(author) = &record.author {
-                    let rights = rights.of(configuration.security(), &author.roles);
-                    matching.retain(|id| {
-                        let topic = topics.get(*id);
-                        topic.is_none_or(|it| may_remove(it.info(), &rights, &author.principal))
-                    });
+                let author = record.author.as_deref();
+                let author = author.map(|it| (rights.of(configuration.security(), &it.roles), it));
+                let removes = |info: &TopicInfo| {
+                    author
+                        .as_ref()
+                        .is_none_or(|(rights, it)| may_remove(info, rights, &it.principal))
+                };
+                let (own, mut work) = (&topic.info().path, context.work());
+                if !work.spend(|| target.work(own)) {
+                    return Err(Rejection::TooExpensive);
                 }
-                if next.is_none() && target.matches(&topic.info().path) {
+                let (mut matching, next) = page(topics, target, self.from.as_ref(), work, removes)?;
+                matching.retain(|id| *id != self.topic);
+                if next.is_none() && target.matches(own) {
                     matching.push(self.topic);
                 }
                 (matching, next)
@@ -235,7 +241,8 @@ mod tests {
 
     #[test]
     fn what_the_author_may_not_remove_takes_few_commands() {
-        let mut fixture = Fixture::newest();
+        // From the next level on, such topics do not fill a page at all.
+        let mut fixture = Fixture::of_level(FeatureLevel::CORRECTIONS);
         let add = |number: usize| {
             let path = TopicPath::parse(&format!("z/{number:04}")).unwrap();
             let specification = plain(TopicType::String);

@@ -27,6 +27,7 @@ use crate::topic::path::TopicPath;
 use crate::topic::path_range::PathRange;
 use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
+use crate::work::Work;
 
 /// Remove one page of the topics that a selector matches, in path order.
 #[derive(Debug, Clone, PartialEq)]
@@ -82,11 +83,12 @@ impl CommandRules for RemoveTopics {
 }
 
 impl RemoveTopics {
-    /// The topics that it would remove now.
+    /// The topics that it would remove now, at most.
     #[must_use]
     pub fn matching(&self, topics: &TopicTree) -> Vec<TopicId> {
         let selector = Selector::parse(&self.selector);
-        selector.map_or_else(|_| Vec::new(), |it| page(topics, &it, self.from.as_ref()).0)
+        let page = |it| page(topics, &it, self.from.as_ref(), Work::UNLIMITED, |_| true).ok();
+        selector.ok().and_then(page).map_or_else(Vec::new, |(matching, _)| matching)
     }
 
     /// Without `rights` the sender may remove everything.
@@ -101,49 +103,65 @@ impl RemoveTopics {
     ) -> Decision {
         sessions.check_room_for_details(context.origin.session)?;
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
-        let (mut matching, mut next) = page(topics, &selector, self.from.as_ref());
-        if context.feature_level >= FeatureLevel::SECURITY
-            && let Some(session) = sessions.get(context.origin.session)
-        {
-            let rights = &*rights.of(configuration.security(), session.roles());
-            let removes = |info: &TopicInfo| may_remove(info, rights, session.principal());
-            matching.retain(|id| topics.get(*id).is_none_or(|topic| removes(topic.info())));
+        let sender = sessions.get(context.origin.session);
+        let sender = sender.filter(|_| context.feature_level >= FeatureLevel::SECURITY);
+        let sender =
+            sender.map(|it| (rights.of(configuration.security(), it.roles()), it.principal()));
+        let removes = |info: &TopicInfo| {
+            sender.as_ref().is_none_or(|(rights, principal)| may_remove(info, rights, principal))
+        };
+        let (matching, mut next) =
+            page(topics, &selector, self.from.as_ref(), context.work(), removes)?;
+        if let (Some((rights, _)), Some(from)) = (&sender, &next) {
             let reads =
                 |info: &TopicInfo| rights.may(PathPermission::ReadTopic, info.path.as_str());
-            let is_known = |info: &TopicInfo| removes(info) || reads(info);
-            next = match next {
-                Some(from) => first_known(topics, &selector, &from, is_known)?,
-                None => None,
-            };
+            next = first_known(topics, &selector, from, |info| removes(info) || reads(info))?;
         }
         Ok(Outcome::Removed { count: remove(topics, &matching, effects), next })
     }
 }
 
-/// The topics of one page that a selector matches and clients write, and where the next page begins.
+/// The topics of one page that a selector matches, clients write and the sender may remove, and where the next page begins. The
+/// page ends early when the `work` is spent.
+///
+/// # Errors
+/// [`Rejection::TooExpensive`]: all of the work is not enough for the first comparison.
 pub(super) fn page(
     topics: &TopicTree,
     selector: &Selector,
     from: Option<&TopicPath>,
-) -> (Vec<TopicId>, Option<TopicPath>) {
+    mut work: Work,
+    is_permitted: impl Fn(&TopicInfo) -> bool,
+) -> Result<(Vec<TopicId>, Option<TopicPath>), Rejection> {
     let start = from.cloned().map_or(Bound::Unbounded, Bound::Included);
     let rest = PathRange::new(start, Bound::Unbounded);
-    let mut matching = Vec::new();
-    let mut visits = 0;
+    let mut removable = Vec::new();
+    let (mut visits, mut matches) = (0, 0);
     // Topics between the members of a set are not visited.
     for range in selector.ranges() {
-        for topic in topics.range(range.intersection(&rest)) {
-            let info = topic.info();
-            if visits == PAGE_VISITS_MAX || matching.len() == PAGE_ITEMS_MAX {
-                return (matching, Some(info.path.clone()));
+        for info in topics.range(range.intersection(&rest)).map(Topic::info) {
+            if visits == PAGE_VISITS_MAX || matches == PAGE_ITEMS_MAX {
+                return Ok((removable, Some(info.path.clone())));
             }
             visits += 1;
-            if topics.is_written(info) && selector.matches(&info.path) {
-                matching.push(info.id);
+            // The topics of others cost no work, so the length of a page says nothing about them. Without a limit they
+            // count towards its length, as they do on members of earlier versions.
+            if !topics.is_written(info) || work.is_limited() && !is_permitted(info) {
+                continue;
+            }
+            if !work.spend(|| selector.work(&info.path)) {
+                return match visits {
+                    1 => Err(Rejection::TooExpensive),
+                    _ => Ok((removable, Some(info.path.clone()))),
+                };
+            }
+            if selector.matches(&info.path) {
+                matches += 1;
+                removable.extend((work.is_limited() || is_permitted(info)).then_some(info.id));
             }
         }
     }
-    (matching, None)
+    Ok((removable, None))
 }
 
 /// The first topic from a path on that the sender of a removal may know of; none: there is no other. It must not learn
@@ -253,7 +271,13 @@ mod tests {
 
     #[test]
     fn the_answer_names_no_topic_that_the_sender_may_not_know_of() {
-        let mut fixture = Fixture::newest();
+        for level in [FeatureLevel::CORRECTIONS, FeatureLevel::BUDGETS] {
+            names_no_unknown_topic(level);
+        }
+    }
+
+    fn names_no_unknown_topic(level: FeatureLevel) {
+        let mut fixture = Fixture::of_level(level);
         let add = |name: String| {
             Command::AddTopic(AddTopic { path: path(&name), specification: plain(TopicType::Json) })
         };
@@ -273,9 +297,14 @@ mod tests {
         };
         let next = |next| Outcome::Removed { count: 0, next };
         assert_eq!(ask(&fixture, "?vault//"), next(None));
-        assert_eq!(ask(&fixture, "?.*//"), next(Some(path("zoo"))));
-        for from in (1_000..=PAGE_VISITS_MAX + 1_000).step_by(1_000) {
-            fixture.send_all(ONE, vault(from));
+        // From the level of budgets on, only the number of visits ends a page of topics that the sender may not remove.
+        let pages = if level < FeatureLevel::BUDGETS { 1 } else { 2 };
+        for page in 0..pages {
+            let is_last = page + 1 == pages;
+            assert_eq!(ask(&fixture, "?.*//"), next(is_last.then(|| path("zoo"))));
+            for from in (1_000..=PAGE_VISITS_MAX + 1_000).step_by(1_000) {
+                fixture.send_all(ONE, vault(from + page * (PAGE_VISITS_MAX + 1_000)));
+            }
         }
         assert_eq!(ask(&fixture, "?.*//"), Outcome::Rejected(Rejection::PermissionDenied));
     }

@@ -92,7 +92,8 @@ impl Select {
     ) -> Decision {
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
         let session = context.origin.session;
-        let change = sessions.select(session, &self.scope, self.select, selector);
+        let change =
+            sessions.select(session, &self.scope, self.select, selector, &mut context.work());
         // A redundant entry is not stored, but the host still renews subscriptions that
         // back-pressure had ended.
         if let Some(change) = change.map_err(rejection)? {

@@ -135,6 +135,7 @@ impl SetMemberRole {
             Some(role) => members.set(node, Member { role, ..member }),
             None => {
                 members.remove(node);
+                configuration.capacities_mut().set(node, None);
                 if configuration.feature_level() >= FeatureLevel::CORRECTIONS {
                     configuration.forget_former_runs(node);
                 }

@@ -186,8 +186,9 @@ impl Subscribe {
             messaging.put(name, next);
         })?;
         if (selects || !after.uses_scope(name))
-            && let Some(change) =
-                sessions.select(session, &scope_of(name), selects, selector).map_err(rejection)?
+            && let Some(change) = sessions
+                .select(session, &scope_of(name), selects, selector, &mut context.work())
+                .map_err(rejection)?
         {
             effects.push(Effect::selections(session, change));
         }

@@ -213,6 +213,11 @@ impl Constraint {
         evaluate::holds(&self.0, topic, &Facts { version, is_held })
     }
 
+    /// The most work that it takes to decide whether it holds for a value of this length.
+    pub(crate) fn work(&self, value_bytes: usize) -> usize {
+        evaluate::work(&self.0, value_bytes)
+    }
+
     /// Its bytes, the same for equal constraints.
     #[must_use]
     pub fn encode(&self) -> Bytes {

@@ -33,6 +33,25 @@ pub(super) fn holds(form: &Form, topic: Option<TopicView<'_>>, facts: &Facts<'_>
     }
 }
 
+/// The most work that [`holds`] takes for a topic with a value of this length.
+pub(super) fn work(form: &Form, value_bytes: usize) -> usize {
+    /// Work for each byte of a value that is parsed.
+    const PARSE_WORK: usize = 6;
+    match form {
+        Form::Unconstrained
+        | Form::NoTopic
+        | Form::NoValue
+        | Form::Locked { .. }
+        | Form::Version(_) => 0,
+        Form::Value(ValueTest::Is { bytes, .. }) => bytes.len() / 8,
+        Form::Value(ValueTest::Lenient(_)) => PARSE_WORK * value_bytes,
+        Form::Json(conditions) => conditions.len() * PARSE_WORK * value_bytes,
+        Form::And(parts) | Form::Or(parts) => {
+            parts.iter().map(|part| work(part, value_bytes)).sum()
+        }
+    }
+}
+
 fn holds_value(test: &ValueTest, topic: TopicView<'_>) -> bool {
     match test {
         ValueTest::Is { topic_type, bytes } => {

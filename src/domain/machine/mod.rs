@@ -4,6 +4,9 @@
 //! part of the state checks its own invariants. A clone is O(1) and immutable, so readers never
 //! block apply and apply never waits for a reader.
 
+mod budget;
+#[cfg(test)]
+mod budget_tests;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -20,12 +23,13 @@ use crate::collectors::{CollectorReading, Countable, count_all};
 use crate::command::authorize::authorize;
 use crate::command::disclosure::authorize_indirect;
 use crate::command::entry::{Payload, Proposal};
-use crate::command::{Command, DeriveTopics, Parts, Sender, SetWill};
+use crate::command::{Command, DeriveTopics, Sender, SetWill};
 use crate::configuration::Configuration;
 use crate::context::{Context, Effects};
 use crate::effect::Event;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
+use crate::node::capacity::StateLimit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::removal::pass::{Facts, Inspected, RemovalPass};
@@ -114,13 +118,18 @@ impl Machine {
         };
         // An index has 16 bits for the place in the entry, and so has the count of a payload.
         let mut offsets = 0..=u16::MAX;
+        let state_limit = self.configuration.state_limit();
         for together in payload.proposals.chunks(LOOKED_AHEAD) {
             self.look_at_topics_of(together);
             for (proposal, offset) in together.iter().zip(&mut offsets) {
                 let at = Index::new(entry, offset);
-                let (index, outcome) = self.apply_one(at, proposal, &mut applied.events);
+                let (index, outcome) =
+                    self.apply_one(at, proposal, state_limit, &mut applied.events);
                 applied.outcomes.push(Answered { origin: proposal.origin, index, outcome });
             }
+        }
+        if !self.views.is_empty() {
+            self.note_room_for_views(self.configuration.state_limit());
         }
         applied
     }
@@ -167,8 +176,7 @@ impl Machine {
     /// same entries.
     #[must_use]
     pub fn state_bytes(&self) -> u64 {
-        let sessions = self.sessions.usage();
-        (self.topics.bytes() + self.views.bytes() + sessions.bytes + sessions.answers_bytes) as u64
+        self.topics_bytes() + self.sessions_bytes()
     }
 
     /// The newest applied entry; zero before the first.
@@ -295,12 +303,14 @@ impl Machine {
         &mut self,
         index: Index,
         proposal: &Proposal,
+        state_limit: Option<StateLimit>,
         events: &mut Vec<Event>,
     ) -> (Index, Outcome) {
         let origin = proposal.origin;
         let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
         let feature_level = self.configuration.feature_level();
-        let context = Context { index, origin, log_time_ms, wall_time_ms, feature_level };
+        let context =
+            Context { index, origin, log_time_ms, wall_time_ms, feature_level, state_limit };
         if origin.session == SessionId::CLUSTER {
             return (index, self.execute(&context, proposal, events));
         }
@@ -353,7 +363,10 @@ impl Machine {
     fn accept(&mut self, proposal: &Proposal) -> Result<Command, Rejection> {
         let command =
             Command::decode(proposal.command.clone()).map_err(|error| error.rejection())?;
-        if command.feature_level() > self.configuration.feature_level() {
+        // A node's local log stays at a low feature level, and no other node reads it.
+        let is_local = Index::new(self.clock.applied, 0).0 & LOCAL != 0;
+        let is_readable = is_local && matches!(command, Command::SetCapacity(_));
+        if command.feature_level() > self.configuration.feature_level() && !is_readable {
             // As the members decide that cannot read it. Their hosts have refused it before.
             return Err(Rejection::Undecodable);
         }
@@ -395,9 +408,8 @@ impl Machine {
             _ => CatchUp::Nothing,
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
-        let Self { topics, sessions, configuration, rights, views, clock: _ } = self;
-        let parts = Parts { topics, sessions, configuration, rights, views };
-        let decision = command.apply(parts, context, &mut effects);
+        let decision =
+            self.apply_within_budget(command, proposal.command.len(), context, &mut effects);
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if let Ok(outcome) = &decision
             && !self.views.is_empty()
@@ -405,6 +417,7 @@ impl Machine {
             // A client may send any number of commands that change no view.
             let is_idle = catch_up == CatchUp::WithinEntry && *outcome == Outcome::Unchanged;
             let catch_up = if is_idle { CatchUp::Nothing } else { catch_up };
+            self.note_room_for_views(context.state_limit);
             let security = self.configuration.security();
             derive(&mut self.topics, &mut self.views, security, context, &mut effects, catch_up);
         }

@@ -1,5 +1,6 @@
 //! Nodes: names, addresses, membership.
 
+pub mod capacity;
 pub mod members;
 
 pub use quorate_model::node::{address, feature_level, name};

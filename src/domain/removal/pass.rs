@@ -18,6 +18,7 @@ use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
 use crate::topic::tree::removals::{PolicyAuthor, RemovalNote, RemovalRecord};
+use crate::work::Work;
 
 /// Updates are noted when a period has passed by this part of it since the last note: a topic without updates is
 /// removed late by at most as much.
@@ -50,10 +51,27 @@ pub struct RemovalPass {
 }
 
 /// Counts comparisons, and remembers the answers to filters.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Visits {
     count: usize,
     matched: BTreeMap<String, bool>,
+    work: Work,
+}
+
+impl Visits {
+    /// Sessions are compared until this work is spent. The others do not count against a condition: the leader has compared
+    /// them all a moment before.
+    pub(crate) fn within(work: Work) -> Self {
+        Self { count: 0, matched: BTreeMap::new(), work }
+    }
+
+    /// Counts the comparison of a session; false if the work for it is lacking.
+    fn visit(&mut self, work: impl FnOnce() -> usize) -> bool {
+        /// Work of reading a session from memory.
+        const SESSION_WORK: usize = 200;
+        self.count += 1;
+        self.work.spend(|| work().saturating_add(SESSION_WORK))
+    }
 }
 
 /// The record of a topic that `session` adds with a policy. With an author, the policy removes other topics.
@@ -90,18 +108,21 @@ pub(crate) fn hold(
         ConditionKind::TimeAfter(time_ms) => facts.wall_time_ms > *time_ms,
         ConditionKind::SubscriptionsBelow(bound) => {
             let path = &topic.info().path;
-            let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
+            let sessions = facts.sessions.iter();
+            let sessions = sessions.take_while(|it| visits.visit(|| it.selections().work(path)));
             let is_subscribed = |session: &&Session| session.selections().matches(path);
             let bound = *bound as usize;
-            sessions.by_ref().filter(is_subscribed).take(bound).count() < bound
+            sessions.filter(is_subscribed).take(bound).count() < bound
         }
         ConditionKind::NoUpdates => topic.version() == record.version,
         ConditionKind::NoSession { text, filter } => {
             let known = visits.matched.get(text).copied();
             !known.unwrap_or_else(|| {
-                let mut sessions = facts.sessions.iter().inspect(|_| visits.count += 1);
+                let sessions =
+                    facts.sessions.iter().map(|it| FilteredSession::of(it, facts.members));
                 let matched = sessions
-                    .any(|session| filter.matches(&FilteredSession::of(session, facts.members)));
+                    .take_while(|session| visits.visit(|| filter.work(session)))
+                    .any(|session| filter.matches(&session));
                 visits.matched.insert(text.clone(), matched);
                 matched
             })
@@ -159,7 +180,7 @@ pub(crate) struct Inspected<'a> {
 impl Inspected<'_> {
     /// Compares topics with their policies, from the one after `after` on.
     pub(crate) fn pass(&self, after: Option<TopicId>, log_time_ms: u64) -> RemovalPass {
-        let (mut pass, mut visits) = (RemovalPass::default(), Visits::default());
+        let (mut pass, mut visits) = (RemovalPass::default(), Visits::within(Work::UNLIMITED));
         let mut rights = KnownRights::default();
         let mut policies: BTreeMap<&str, RemovalPolicy> = BTreeMap::new();
         for (id, record) in self.topics.removals().after(after) {

@@ -13,6 +13,7 @@ use super::Selector;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::limits;
 use crate::topic::path::TopicPath;
+use crate::work::Work;
 
 /// Estimated memory of a scope without its name and its entries, in bytes.
 const SCOPE_BYTES: usize = 160;
@@ -120,9 +121,21 @@ impl Selections {
         select: bool,
         selector: Selector,
     ) -> Result<Option<ScopeChange>, SelectionsError> {
+        self.change_within(scope, select, selector, &mut { Work::UNLIMITED })
+    }
+
+    /// As [`Self::change`]. An entry is kept if it takes more than `work` to find out whether it is superfluous, which does not
+    /// change what is selected.
+    pub(crate) fn change_within(
+        &mut self,
+        scope: &str,
+        select: bool,
+        selector: Selector,
+        work: &mut Work,
+    ) -> Result<Option<ScopeChange>, SelectionsError> {
         check_scope(scope)?;
         let before = self.entries(scope);
-        if is_superfluous(before, select, &selector) {
+        if is_superfluous(before, select, &selector, work) {
             return Ok(None);
         }
         let mut checks = limits::SELECTION_CHECKS_MAX;
@@ -130,7 +143,7 @@ impl Selections {
         let mut after: Vec<Selection> = Vec::with_capacity(before.len() + 1);
         for (place, entry) in (0..).zip(before) {
             let is_idle = after.is_empty() && !entry.select;
-            if is_idle || selector.covers_within(&entry.selector, &mut checks) {
+            if is_idle || selector.covers_within(&entry.selector, &mut checks, work) {
                 change.dropped.push((place, entry.clone()));
             } else {
                 after.push(entry.clone());
@@ -233,6 +246,12 @@ impl Selections {
                 scope.entries.iter().rev().find(|entry| entry.selector.matches_str(path));
             deciding.is_some_and(|entry| entry.select)
         })
+    }
+
+    /// The most work that [`Self::matches`] takes for this path.
+    pub(crate) fn work(&self, path: &TopicPath) -> usize {
+        let entries = self.scopes.values().flat_map(|scope| &scope.entries);
+        entries.map(|entry| entry.selector.work(path)).fold(0, usize::saturating_add)
     }
 
     /// Nothing is selected.
@@ -353,11 +372,17 @@ fn check_scope(scope: &str) -> Result<(), SelectionsError> {
 
 /// Whether the entry is redundant: one of the same sign covers it and none of the other sign
 /// follows, or there is nothing to subtract from.
-fn is_superfluous(entries: &[Selection], select: bool, selector: &Selector) -> bool {
+fn is_superfluous(
+    entries: &[Selection],
+    select: bool,
+    selector: &Selector,
+    work: &mut Work,
+) -> bool {
     let mut checks = limits::SELECTION_CHECKS_MAX;
     let mut same_sign = entries.iter().rev().take_while(|entry| entry.select == select);
     let nothing_selected = !select && entries.is_empty();
-    nothing_selected || same_sign.any(|entry| entry.selector.covers_within(selector, &mut checks))
+    nothing_selected
+        || same_sign.any(|entry| entry.selector.covers_within(selector, &mut checks, work))
 }
 
 #[cfg(test)]

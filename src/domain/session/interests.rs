@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::limits;
 use crate::selector::{ScopeChange, Selections, SelectionsError, Selector};
+use crate::work::Work;
 
 /// A session's selections and listeners. The digests are stored beside what they cover, so the cost
 /// of changing other fields of the session does not depend on them.
@@ -25,8 +26,10 @@ impl Interests {
         scope: &str,
         select: bool,
         selector: Selector,
+        work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        let change = Arc::make_mut(&mut self.selections).change(scope, select, selector)?;
+        let change =
+            Arc::make_mut(&mut self.selections).change_within(scope, select, selector, work)?;
         let part = || ChangedPart::Scope(scope.to_owned());
         Ok(change.map(|change| InterestChange::new(part(), change)))
     }
@@ -37,9 +40,10 @@ impl Interests {
         listener: u32,
         select: bool,
         selector: Selector,
+        work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
         let mut entries = self.listeners.get(&listener).map_or_else(Arc::default, Arc::clone);
-        let change = Arc::make_mut(&mut entries).change("", select, selector)?;
+        let change = Arc::make_mut(&mut entries).change_within("", select, selector, work)?;
         let Some(change) = change else { return Ok(None) };
         self.put_listener(listener, entries)?;
         Ok(Some(InterestChange::new(ChangedPart::Listener(listener), change)))

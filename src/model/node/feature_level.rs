@@ -29,7 +29,7 @@ impl FeatureLevel {
     /// Limits on the size of the state and on the work of one command.
     pub const BUDGETS: Self = Self(7);
     /// The newest that this version can read.
-    pub const NEWEST: Self = Self::CORRECTIONS;
+    pub const NEWEST: Self = Self::BUDGETS;
 }
 
 impl Default for FeatureLevel {

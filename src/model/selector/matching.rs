@@ -1,6 +1,8 @@
 //! Whether one selector that is not a set selects a path, and the range of paths that it can
 //! select.
 
+#[cfg(feature = "machine")]
+use super::pattern::COMPARISON_WORK;
 use super::pattern::Pattern;
 use crate::topic::path::{self, TopicPath};
 use crate::topic::path_range::PathRange;
@@ -57,6 +59,35 @@ impl Member {
                     || (*reach != Reach::Itself && matches_ancestor(path, pattern))
             }
         }
+    }
+
+    /// The most work that [`Self::matches`] takes for `path`.
+    #[cfg(feature = "machine")]
+    pub(super) fn work(&self, path: &str) -> usize {
+        let of_patterns = match &self.form {
+            Form::Path(_) | Form::Branch { .. } => 0,
+            Form::Split { lead, rest, .. } => path.strip_prefix(&**lead).map_or(0, |path| {
+                let pairs = rest.iter().zip(path.split('/'));
+                let works = pairs.map(|(pattern, segment)| pattern.work(1, segment.len()));
+                works.fold(path.len(), usize::saturating_add)
+            }),
+            Form::Full { pattern, reach: Reach::Itself } => {
+                match path.starts_with(pattern.beginning()) {
+                    true => pattern.work(1, path.len()),
+                    false => 0,
+                }
+            }
+            Form::Full { pattern, .. } => {
+                // The pattern is compared with every path above this one too.
+                let above = path.match_indices('/').map(|(at, _)| at);
+                let (count, bytes) = above.fold((1, path.len()), |sum, at| (sum.0 + 1, sum.1 + at));
+                match path.starts_with(pattern.beginning()) {
+                    true => pattern.work(count, bytes).saturating_add(path.len()),
+                    false => 2 * count * COMPARISON_WORK + bytes / 8,
+                }
+            }
+        };
+        of_patterns.saturating_add(COMPARISON_WORK + path.len() / 16)
     }
 
     /// The literal path that everything selected is at or below; none is the root.

@@ -40,11 +40,13 @@ pub use self::error::{SelectorError, SelectorProblem};
 use self::matching::{Form, Member};
 use self::parse::SEPARATOR;
 #[cfg(feature = "machine")]
-pub use self::pattern::whole_value;
+pub use self::pattern::{expression_work, whole_value};
 #[cfg(any(test, feature = "fuzzing"))]
 use super::limits;
 use super::topic::path::TopicPath;
 use super::topic::path_range::PathRange;
+#[cfg(feature = "machine")]
+use super::work::Work;
 
 /// The longest expression that is always cheap to compile and match, in bytes.
 const QUICK_BYTES_MAX: usize = 256;
@@ -169,6 +171,14 @@ impl Selector {
         self.0.members.iter().any(|member| member.matches(path))
     }
 
+    /// The most work that [`Self::matches`] takes for this path.
+    #[cfg(feature = "machine")]
+    #[must_use]
+    pub fn work(&self, path: &TopicPath) -> usize {
+        let works = self.0.members.iter().map(|member| member.work(path.as_str()));
+        works.fold(0, usize::saturating_add)
+    }
+
     /// The longest literal path at or below which all selected topics are; none is the root.
     #[must_use]
     pub fn prefix(&self) -> Option<&TopicPath> {
@@ -209,13 +219,14 @@ impl Selector {
     }
 
     /// As [`Self::covers`] within a budget of comparisons, from which it subtracts the number of
-    /// members of one times that of the other. If that exceeds the budget, the result is false.
+    /// members of one times that of the other. If that exceeds the budget, or the
+    /// comparison takes more work than is left, the result is false.
     #[cfg(feature = "machine")]
-    pub fn covers_within(&self, other: &Self, checks: &mut usize) -> bool {
+    pub fn covers_within(&self, other: &Self, checks: &mut usize, work: &mut Work) -> bool {
         let needed = self.0.members.len() * other.0.members.len();
         let Some(left) = checks.checked_sub(needed) else { return false };
         *checks = left;
-        self.covers(other)
+        work.spend(|| set::covering_work(&self.0.members, &other.0.members)) && self.covers(other)
     }
 
     /// Estimated memory of its compiled expressions, in bytes; at most

@@ -15,6 +15,14 @@ use crate::limits;
 /// form itself.
 const AUTOMATON_BYTES_MAX: usize = 64 * 1024;
 
+/// Bytes of a compiled expression that cost one unit of work for each byte of text. In the worst case the matcher visits every
+/// state at every byte.
+#[cfg(feature = "machine")]
+const COMPILED_BYTES_PER_WORK: usize = 32;
+/// Work of one comparison, however short the texts are.
+#[cfg(feature = "machine")]
+pub(super) const COMPARISON_WORK: usize = 10;
+
 /// What a pattern is matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
@@ -37,7 +45,13 @@ pub(super) enum Pattern {
     Gaps { head: Box<str>, middle: Box<[Box<str>]>, tail: Box<str> },
     /// Everything else. All that it matches begins with `beginning` and ends with `ending`, which may
     /// start within a character.
-    Expression { regex: Regex, beginning: Box<str>, ending: Box<[u8]> },
+    Expression {
+        regex: Regex,
+        beginning: Box<str>,
+        ending: Box<[u8]>,
+        #[cfg_attr(not(feature = "machine"), expect(dead_code, reason = "only nodes count work"))]
+        compiled_bytes: usize,
+    },
 }
 
 impl Pattern {
@@ -62,7 +76,10 @@ impl Pattern {
             beginning.truncate(slash);
         }
         let ending = ending(&expression.form).into();
-        Ok((Self::Expression { regex, beginning: beginning.into(), ending }, bytes))
+        Ok((
+            Self::Expression { regex, beginning: beginning.into(), ending, compiled_bytes: bytes },
+            bytes,
+        ))
     }
 
     /// It matches the whole of `text`.
@@ -79,12 +96,30 @@ impl Pattern {
                 }
                 rest.ends_with(&**tail)
             }
-            Self::Expression { regex, beginning, ending } => {
+            Self::Expression { regex, beginning, ending, .. } => {
                 text.starts_with(&**beginning)
                     && text.as_bytes().ends_with(ending)
                     && regex.is_match(text)
             }
         }
+    }
+
+    /// The most work that [`Self::matches`] takes for `count` texts with `bytes` in all.
+    #[cfg(feature = "machine")]
+    pub(super) fn work(&self, count: usize, bytes: usize) -> usize {
+        let of_texts = match self {
+            Self::Nothing | Self::Anything => 0,
+            Self::Literal(_) => bytes / 8,
+            Self::Gaps { middle, .. } if middle.is_empty() => bytes / 8,
+            // Each piece that is found has consumed a byte, and the search for it has a start-up cost.
+            Self::Gaps { middle, .. } => {
+                4 * bytes + 8 * COMPARISON_WORK * (count * middle.len()).min(count + bytes)
+            }
+            Self::Expression { compiled_bytes, .. } => {
+                expression_work(*compiled_bytes, count + bytes)
+            }
+        };
+        of_texts.saturating_add(count * COMPARISON_WORK)
     }
 
     /// The common prefix of everything that it matches.
@@ -114,6 +149,13 @@ impl Pattern {
 #[cfg(feature = "machine")]
 pub fn whole_value(text: &str) -> Result<(Regex, usize), SelectorProblem> {
     whole_text(&dialect::read(text).map_err(|error| error.problem)?)
+}
+
+/// The most work that an expression of this estimated size takes for so many bytes of text.
+#[cfg(feature = "machine")]
+#[must_use]
+pub fn expression_work(compiled_bytes: usize, text_bytes: usize) -> usize {
+    (1 + compiled_bytes / COMPILED_BYTES_PER_WORK).saturating_mul(text_bytes)
 }
 
 fn whole_text(expression: &Expression) -> Result<(Regex, usize), SelectorProblem> {

@@ -28,6 +28,24 @@ pub(super) fn cover(members: &[Member], others: &[Member]) -> bool {
     others.iter().all(|other| members.iter().any(|member| covers(member, other)))
 }
 
+/// The most work that [`cover`] takes.
+#[cfg(feature = "machine")]
+pub(super) fn covering_work(members: &[Member], others: &[Member]) -> usize {
+    /// Work for each byte of two selectors whose segments are copied.
+    const COPY_WORK: usize = 50;
+    let of_pair = |member: &Member, other: &Member| match (&member.form, &other.form) {
+        (_, Form::Path(path)) => member.work(path.as_str()),
+        (_, Form::Branch { root, reach: Reach::Itself }) => member.work(root),
+        (Form::Split { rest, .. }, _) => {
+            let works = rest.iter().map(|pattern| pattern.work(1, other.text.len()));
+            works.fold(COPY_WORK * (member.text.len() + other.text.len()), usize::saturating_add)
+        }
+        _ => other.text.len(),
+    };
+    let pairs = others.iter().flat_map(|other| members.iter().map(move |member| (member, other)));
+    pairs.map(|(member, other)| of_pair(member, other)).fold(0, usize::saturating_add)
+}
+
 /// `member` certainly selects all that `other` selects.
 fn covers(member: &Member, other: &Member) -> bool {
     if member.text == other.text {

@@ -23,7 +23,7 @@ use regex::Regex;
 
 use crate::limits;
 use crate::reader::{Reader, one_or};
-use crate::selector::whole_value;
+use crate::selector::{expression_work, whole_value};
 
 /// How deeply parentheses may be nested.
 const NESTING_MAX: usize = 32;
@@ -50,7 +50,8 @@ enum Condition {
     Has(String),
     HasRoles(Vec<String>),
     In(String, Vec<String>),
-    Matches(String, Regex),
+    /// With the estimated size of the compiled expression.
+    Matches(String, Regex, usize),
     Not(Box<Self>),
     Every(Vec<Self>),
     Any(Vec<Self>),
@@ -110,6 +111,12 @@ impl SessionFilter {
     #[must_use]
     pub fn matches(&self, session: &impl Filtered) -> bool {
         self.condition.holds(session)
+    }
+
+    /// The most work that [`Self::matches`] takes for a session.
+    #[must_use]
+    pub fn work(&self, session: &impl Filtered) -> usize {
+        self.condition.work(session)
     }
 }
 
@@ -173,7 +180,7 @@ impl Condition {
     fn add_keys<'a>(&'a self, keys: &mut BTreeSet<&'a str>) {
         match self {
             Self::All | Self::HasRoles(_) => {}
-            Self::Has(key) | Self::In(key, _) | Self::Matches(key, _) => {
+            Self::Has(key) | Self::In(key, _) | Self::Matches(key, ..) => {
                 keys.insert(key);
             }
             Self::Not(condition) => condition.add_keys(keys),
@@ -196,6 +203,27 @@ impl Condition {
         }
     }
 
+    fn work(&self, session: &impl Filtered) -> usize {
+        /// Work of finding a property.
+        const LOOKUP_WORK: usize = 100;
+        /// Work of comparing two short texts.
+        const TEXT_WORK: usize = 10;
+        match self {
+            Self::All => 1,
+            Self::Has(_) => LOOKUP_WORK,
+            Self::HasRoles(roles) => TEXT_WORK * roles.len() * (1 + session.roles().len()),
+            Self::In(_, values) => LOOKUP_WORK + TEXT_WORK * values.len(),
+            Self::Matches(key, _, compiled_bytes) => {
+                let bytes = session.property(key).map_or(0, |own| 1 + own.len());
+                expression_work(*compiled_bytes, bytes).saturating_add(2 * LOOKUP_WORK)
+            }
+            Self::Not(condition) => condition.work(session),
+            Self::Every(conditions) | Self::Any(conditions) => {
+                conditions.iter().map(|part| part.work(session)).fold(0, usize::saturating_add)
+            }
+        }
+    }
+
     fn holds(&self, session: &impl Filtered) -> bool {
         match self {
             Self::All => true,
@@ -204,7 +232,7 @@ impl Condition {
             Self::In(key, values) => {
                 session.property(key).is_some_and(|own| values.iter().any(|value| *value == own))
             }
-            Self::Matches(key, regex) => {
+            Self::Matches(key, regex, _) => {
                 session.property(key).is_some_and(|own| regex.is_match(&own))
             }
             Self::Not(condition) => !condition.holds(session),
@@ -355,7 +383,7 @@ impl Parser<'_> {
             return self.values().map(|values| Condition::In(key, values));
         }
         if self.reader.take("matches") {
-            return self.expression().map(|regex| Condition::Matches(key, regex));
+            return self.expression().map(|(regex, bytes)| Condition::Matches(key, regex, bytes));
         }
         let text = format!("expected is, eq, ne, in or matches after the property {key:?}");
         Err(self.problem(self.reader.at, text))
@@ -415,7 +443,7 @@ impl Parser<'_> {
         Err(self.problem(start, "the value has no closing quote"))
     }
 
-    fn expression(&mut self) -> Result<Regex, Skipped> {
+    fn expression(&mut self) -> Result<(Regex, usize), Skipped> {
         self.reader.rest();
         let start = self.reader.at;
         let value = self.value()?;
@@ -427,7 +455,7 @@ impl Parser<'_> {
             self.cut();
             return Err(self.problem(start, "the expressions are too large when compiled"));
         }
-        Ok(regex)
+        Ok((regex, bytes))
     }
 
     /// Ends the reading, since the rest has no meaning after this error.

@@ -50,6 +50,7 @@
 //! 37 named     session u64 · since u64 · renewed u64 · flags u8 (1 queued, 2 shared, 4 ended) · options u64 · text name · text selector
 //! 38 remainder since u64 · after (index u64 · ordinal u32) · options u64 · passes u32 · text name · text principal
 //! 39 added by  topic u64 · text principal of the message that has added it
+//! 40 capacity  node u64 · state bytes u64, from feature level 7 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -87,3 +88,4 @@ pub(super) const MESSAGING: u8 = 36;
 pub(super) const SUBSCRIPTION: u8 = 37;
 pub(super) const REMAINDER: u8 = 38;
 pub(super) const MESSAGE_TOPIC: u8 = 39;
+pub(super) const CAPACITY: u8 = 40;

@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn subscriptions_receipts_and_remainders_keep_their_bytes() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
         let subscribe = |name: &str| Subscribe { name: name.to_owned(), ..StoredCommand::sample() };
         let mut message: PublishMessage = StoredCommand::sample();
         message.options.transient = true;
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn topics_of_messages_and_wills_that_remove_them_keep_their_bytes() {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::of_level(FeatureLevel::MESSAGING);
         let mut will: SetWill = StoredCommand::sample();
         will.will.as_mut().unwrap().removes_topic = true;
         let mut subscribe: Subscribe = StoredCommand::sample();

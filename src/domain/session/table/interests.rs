@@ -5,6 +5,7 @@ use crate::id::SessionId;
 use crate::limits;
 use crate::selector::{SelectionsError, Selector};
 use crate::session::interests::{InterestChange, Interests};
+use crate::work::Work;
 
 impl SessionTable {
     /// Adds a selection to a session; none when it is redundant.
@@ -14,8 +15,9 @@ impl SessionTable {
         scope: &str,
         select: bool,
         selector: Selector,
+        work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        self.change_interests(id, |interests| interests.select(scope, select, selector))
+        self.change_interests(id, |interests| interests.select(scope, select, selector, work))
     }
 
     /// The same on behalf of another session, which is counted.
@@ -25,8 +27,9 @@ impl SessionTable {
         scope: &str,
         select: bool,
         selector: Selector,
+        work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        let change = self.select(id, scope, select, selector)?;
+        let change = self.select(id, scope, select, selector, work)?;
         if change.is_some() {
             self.change(id, |session| {
                 session.selected_by_others = session.selected_by_others.wrapping_add(1);
@@ -42,8 +45,9 @@ impl SessionTable {
         listener: u32,
         select: bool,
         selector: Selector,
+        work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        self.change_interests(id, |interests| interests.listen(listener, select, selector))
+        self.change_interests(id, |interests| interests.listen(listener, select, selector, work))
     }
 
     /// Removes a session's listener; none if there was none.

@@ -62,7 +62,9 @@ impl Derivation<'_, '_> {
             } else if kept.len() >= VIEW_EXPANDED_MAX {
                 // The others of this source are left out.
                 break;
-            } else if self.views.has_room(number) {
+            } else if self.views.has_room(number)
+                && self.views.state_has_room(self.topics.bytes(), || None, 0)
+            {
                 kept.push(mapped.path.clone());
                 self.claim(&claim, reading, mapped);
             } else {
@@ -149,7 +151,10 @@ impl Derivation<'_, '_> {
         value: Option<&Bytes>,
     ) -> bool {
         let bytes = value.map_or(0, Bytes::len);
-        if self.topics.reference_bytes() + bytes <= self.views.limits.reference_bytes {
+        let before = || self.topics.at(path).map(|topic| topic.value().map_or(0, Bytes::len));
+        let fits_state = self.views.state_has_room(self.topics.bytes(), before, bytes);
+        if fits_state && self.topics.reference_bytes() + bytes <= self.views.limits.reference_bytes
+        {
             // Beside the former value, too.
             return true;
         }
@@ -160,7 +165,8 @@ impl Derivation<'_, '_> {
         }
         let former = there.and_then(Topic::value).map_or(0, Bytes::len);
         let others = self.topics.reference_bytes().saturating_sub(former);
-        let has_room = bytes <= former || others + bytes <= self.views.limits.reference_bytes;
+        let has_room =
+            fits_state && (bytes <= former || others + bytes <= self.views.limits.reference_bytes);
         if !has_room {
             self.withdraw(path);
             self.views.set_full(number);

@@ -32,6 +32,7 @@ impl ViewTable {
         let has_room = self.references < self.limits.references / 10 * 9
             && view.references < self.limits.references_of_view / 10 * 9
             && self.reference_bytes < self.limits.reference_bytes / 10 * 9
+            && !self.room.is_crowded
             && !(has_delay && self.delayed_bytes > self.limits.waiting_bytes / 2);
         view.progress != Progress::Complete || view.is_full && has_room
     }

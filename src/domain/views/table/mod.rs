@@ -5,6 +5,7 @@ mod items;
 mod later;
 mod passing;
 mod restore;
+mod room;
 mod selectors;
 mod view_limits;
 
@@ -154,6 +155,7 @@ pub struct ViewTable {
     /// Of the values of all reference topics after the last command.
     reference_bytes: usize,
     bytes: usize,
+    room: room::Room,
     rights_version: u32,
     /// The newest entry of the log with commands of clients that have changed topics, and the work that they were.
     entry_work: (u64, usize),

@@ -194,7 +194,8 @@ async fn open_new(
     let is_identified = open.properties.contains_key(CLIENT_ID);
     let records_loss = open.properties.contains_key(by_client_id::MISSED);
     let mut proposed = propose(context, &command, deadline).await;
-    if let Err(OpenRefused { code: ErrorCode::TooManySessions, .. }) = &proposed
+    if let Err(OpenRefused { code: ErrorCode::TooManySessions | ErrorCode::StateLimit, .. }) =
+        &proposed
         && open.reconnect_timeout_ms > 0
     {
         // As many sessions as may wait for their clients do so; one that ends with its connection has room.

@@ -59,6 +59,16 @@ impl Reader {
         if is_double { Err(RestoreError::Double { kind: body.kind }) } else { Ok(()) }
     }
 
+    pub(super) fn capacity(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (node, bytes) = (NodeId(body.u64()?), body.u64()?);
+        let capacities = self.machine.configuration.capacities_mut();
+        if capacities.of(node).is_some() {
+            return Err(RestoreError::Double { kind: body.kind });
+        }
+        capacities.set(node, Some(bytes));
+        Ok(())
+    }
+
     pub(super) fn mapping(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let trees = self.machine.configuration.trees_mut();
         if self.after != kind::MAPPING {

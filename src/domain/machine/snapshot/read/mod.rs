@@ -93,6 +93,7 @@ impl Reader {
         machine.configuration.restore_security(self.security.finish()?);
         machine.views.restore_rights(machine.configuration.security());
         machine.views.set_reference_bytes(machine.topics.reference_bytes());
+        machine.note_room_for_views(machine.configuration.state_limit());
         let topics = machine.topics().len() as u64;
         let sessions = machine.sessions().len() as u64;
         for (what, expected, found) in [
@@ -145,6 +146,7 @@ impl Reader {
             kind::SUBSCRIPTION => self.subscription(body),
             kind::REMAINDER => self.remainder(body),
             kind::MESSAGE_TOPIC => self.message_topic(body),
+            kind::CAPACITY => self.capacity(body),
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
                 let (hash, applied) = (body.u64()?, body.u64()?);
@@ -193,6 +195,8 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE
         | kind::UNUSED..=kind::MESSAGE_TOPIC => (WITH_VIEWS, kind::HEAD..=kind),
+        // A local log has it at a lower feature level.
+        kind::CAPACITY => (WITH_CONTROL, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),
         kind::END => (VERSION_OLDEST, kind::HEAD..=u8::MAX),
         _ => return false,

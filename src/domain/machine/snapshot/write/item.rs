@@ -64,6 +64,7 @@ pub(super) enum Item<'a> {
     Subscription(SessionId, &'a str, &'a Subscription),
     Remainder(&'a Remainder),
     MessageTopic(TopicId, &'a str),
+    Capacity(NodeId, u64),
     End(&'a Machine),
 }
 
@@ -103,6 +104,7 @@ impl Item<'_> {
             Self::Subscription(..) => kind::SUBSCRIPTION,
             Self::Remainder(_) => kind::REMAINDER,
             Self::MessageTopic(..) => kind::MESSAGE_TOPIC,
+            Self::Capacity(..) => kind::CAPACITY,
             Self::End(_) => kind::END,
         }
     }
@@ -165,6 +167,10 @@ impl Item<'_> {
             Self::Remainder(remainder) => body::put_remainder(record, remainder),
             Self::MessageTopic(topic, principal) => {
                 body::put_message_topic(record, *topic, principal)
+            }
+            Self::Capacity(node, bytes) => {
+                record.put_u64_le(node.0);
+                record.put_u64_le(*bytes);
             }
             Self::End(machine) => body::put_end(record, machine),
         }

@@ -56,6 +56,9 @@ impl<'a> Records<'a> {
             .chain(messaging_items(machine))
             .chain(machine.sessions().remainders().iter().map(Item::Remainder))
             .chain(machine.topics().message_topics().map(|(id, by)| Item::MessageTopic(id, by)))
+            .chain(
+                configuration.capacities().iter().map(|(node, bytes)| Item::Capacity(node, bytes)),
+            )
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {

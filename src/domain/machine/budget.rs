@@ -1,0 +1,203 @@
+//! The limit of the state, and the limit of the work that a constraint may take.
+//!
+//! No command computes its own growth. Near the limit it is applied beside a clone of the state, which takes its place again if the
+//! command has enlarged the state beyond the limit. So every command is measured by the same count as the state itself.
+//!
+//! The cluster's own commands are never refused, nor are those with which a client finishes something. They add little, and the
+//! cluster could not recover without them.
+
+use super::Machine;
+use crate::command::target::{Access, Target};
+use crate::command::{AnyUpdate, Command, Parts, Update, UpdateWith};
+use crate::context::{Context, Decision, Effects};
+use crate::effect::{Effect, Event};
+use crate::id::{SessionId, TopicId};
+use crate::limits::{SMALL_SESSION_BYTES_MAX, SMALL_TOPIC_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::node::capacity::StateLimit;
+use crate::outcome::Rejection;
+use crate::session::record::Session;
+
+/// The most that a command adds to the state beside a multiple of its own length, such as by compiled expressions.
+const GROWTH_BYTES_MAX: u64 = 4 << 20;
+/// The most that a command adds to the state for each of its own bytes.
+const GROWTH_PER_BYTE_MAX: u64 = 4;
+
+/// The part of the state that a command may be refused for enlarging.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Claim {
+    /// Topics or views. A refusal ends the update stream of this topic, as every refusal of an update through it does.
+    Topics { stream_of: Option<TopicId> },
+    /// This session.
+    Session(SessionId),
+    /// Up to a page of sessions, each by as much as a command can add to one.
+    Sessions,
+}
+
+impl Claim {
+    fn of(command: &Command, sender: SessionId) -> Option<Self> {
+        match command {
+            Command::Update(Update { topic, stream, .. })
+            | Command::UpdateWith(UpdateWith {
+                update: AnyUpdate::ById(Update { topic, stream, .. }),
+                ..
+            }) => Some(Self::Topics { stream_of: stream.map(|_| *topic) }),
+            Command::PublishMessage(message) if message.is_will => None,
+            Command::UpdateWith(_)
+            | Command::SetByPath(_)
+            | Command::AddTopic(_)
+            | Command::SetTopic(_)
+            | Command::OpenStream(_)
+            | Command::AppendEvent(_)
+            | Command::EditEvent(_)
+            | Command::PublishMessage(_)
+            | Command::AddMessageTopic(_)
+            | Command::ApplyRemote(_)
+            | Command::PutView(_) => Some(Self::Topics { stream_of: None }),
+            Command::OpenSession(open) => Some(Self::Session(open.session)),
+            Command::Subscribe(subscribe) if subscribe.wanted.is_none() => None,
+            Command::Subscribe(_)
+            | Command::Select(_)
+            | Command::Listen(_)
+            | Command::AcquireLock(_)
+            | Command::SetWill(_)
+            | Command::RegisterHandler(_) => Some(Self::Session(sender)),
+            Command::ControlSessions(_) => Some(Self::Sessions),
+            // Every command is listed, so that a new one cannot be forgotten.
+            Command::Refused(_)
+            | Command::OpenTopic(_)
+            | Command::RemoveTopics(_)
+            | Command::MoveSession(_)
+            | Command::DetachSession(_)
+            | Command::CloseSession(_)
+            | Command::ExpireSessions(_)
+            | Command::NodeStarted(_)
+            | Command::NodeLost(_)
+            | Command::Unlisten(_)
+            | Command::BootstrapCluster(_)
+            | Command::SetPassword(_)
+            | Command::SetAnonymous(_)
+            | Command::BeginLineage(_)
+            | Command::AddMember(_)
+            | Command::SetMemberRole(_)
+            | Command::ReleaseLock(_)
+            | Command::NoteRemovals(_)
+            | Command::RemoveByPolicy(_)
+            | Command::PublishWill(_)
+            | Command::ChangeSecurity(_)
+            | Command::Reauthenticate(_)
+            | Command::RecordAudit(_)
+            | Command::UnregisterHandler(_)
+            | Command::RemoveView(_)
+            | Command::DeriveTopics(_)
+            | Command::PutCollector(_)
+            | Command::RemoveCollector(_)
+            | Command::PutBranchMapping(_)
+            | Command::PutRemote(_)
+            | Command::RemoveRemote(_)
+            | Command::ReleaseMessage(_)
+            | Command::RecordReceipts(_)
+            | Command::SetReconnectTimeout(_)
+            | Command::SettleRemainder(_)
+            | Command::SetCapacity(_) => None,
+        }
+    }
+}
+
+impl Machine {
+    /// Applies a command of `command_bytes`, unless it takes too much work or too much memory.
+    pub(super) fn apply_within_budget(
+        &mut self,
+        command: Command,
+        command_bytes: usize,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Decision {
+        self.check_constraint_work(&command, context)?;
+        let growth_max = GROWTH_BYTES_MAX + GROWTH_PER_BYTE_MAX * command_bytes as u64;
+        let trial = context.state_limit.zip(Claim::of(&command, context.origin.session));
+        let trial = trial.filter(|(limit, claim)| {
+            *claim == Claim::Sessions || self.state_bytes() + growth_max > limit.topics_bytes()
+        });
+        let Some((limit, claim)) = trial else {
+            return command.apply(self.parts(), context, effects);
+        };
+        let before = self.clone();
+        let outcome = command.apply(self.parts(), context, effects)?;
+        if self.fits(&before, limit, claim, effects.own()) {
+            return Ok(outcome);
+        }
+        *self = before;
+        effects.discard();
+        if let Claim::Topics { stream_of: Some(topic) } = claim {
+            self.topics.set_stream(topic, None);
+        }
+        Err(Rejection::StateLimit)
+    }
+
+    /// Gives the views the room that the sessions leave to topics and views.
+    pub(super) fn note_room_for_views(&mut self, limit: Option<StateLimit>) {
+        self.views.set_room(limit, self.sessions_bytes(), self.topics.bytes());
+    }
+
+    /// Estimated memory of the topics and views.
+    pub(super) fn topics_bytes(&self) -> u64 {
+        (self.topics.bytes() + self.views.bytes()) as u64
+    }
+
+    /// Estimated memory of the sessions.
+    pub(super) fn sessions_bytes(&self) -> u64 {
+        let usage = self.sessions.usage();
+        (usage.bytes + usage.answers_bytes) as u64
+    }
+
+    fn parts(&mut self) -> Parts<'_> {
+        let Self { topics, sessions, configuration, rights, views, clock: _ } = self;
+        Parts { topics, sessions, configuration, rights, views }
+    }
+
+    fn check_constraint_work(&self, command: &Command, context: &Context) -> Result<(), Rejection> {
+        let Target::Path(path, Access::Set { constraint: Some(constraint), .. }) = command.target()
+        else {
+            return Ok(());
+        };
+        // Most constraints cannot reach the limit with any value, which saves the search for the topic.
+        let value_bytes =
+            || self.topics.at(path).and_then(|it| it.value()).map_or(0, |it| it.len());
+        let is_affordable = |bytes| context.work().spend(|| constraint.work(bytes));
+        match is_affordable(VALUE_BYTES_MAX) || is_affordable(value_bytes()) {
+            true => Ok(()),
+            false => Err(Rejection::TooExpensive),
+        }
+    }
+
+    /// Whether a command with these events may lead from the state `before` to this one.
+    fn fits(&self, before: &Self, limit: StateLimit, claim: Claim, events: &[Event]) -> bool {
+        let bytes = self.state_bytes();
+        match claim {
+            Claim::Topics { .. } => {
+                // A price that gets one more digit is not refused because somebody else has filled the cluster.
+                let is_small = |event: &Event| match &event.effect {
+                    Effect::Value { topic, .. } => {
+                        self.topic(topic.id).is_some_and(|it| it.bytes() <= SMALL_TOPIC_BYTES_MAX)
+                    }
+                    _ => false,
+                };
+                let may_use_reserve = !events.is_empty() && events.iter().all(is_small);
+                self.topics_bytes() <= before.topics_bytes()
+                    || bytes <= if may_use_reserve { limit.bytes } else { limit.topics_bytes() }
+            }
+            // Such sessions are bounded by the connections of the nodes. An administrator needs one to remove topics.
+            Claim::Session(id) if self.session(id).is_some_and(is_small_and_transient) => true,
+            // Sessions have the reserve also if the topics alone are above the limit, as after an upgrade.
+            Claim::Session(_) | Claim::Sessions => {
+                let of_sessions = self.sessions_bytes();
+                of_sessions <= before.sessions_bytes().max(limit.reserve_bytes())
+                    || bytes <= limit.bytes
+            }
+        }
+    }
+}
+
+fn is_small_and_transient(session: &Session) -> bool {
+    session.reconnect_timeout_ms() == 0 && session.usage().bytes <= SMALL_SESSION_BYTES_MAX
+}
