@@ -11,9 +11,10 @@ from urllib.parse import urlsplit
 from websockets import ConnectionClosed, Subprotocol, WebSocketException
 from websockets.asyncio.client import ClientConnection, connect
 
+from ._sockets import connect_first, resolve
 from ._values import Json, QuorateError, error_of
 
-ATTEMPT_S = 5  # For a connection, and for the answer to a hello.
+ATTEMPT_S = 5  # For a connection after the look-up of its host name, and for the answer to a hello.
 RECEIVED_BYTES_MAX = 64 << 20
 BATCH_BYTES_MAX = 16 << 10  # A node answers whole messages, so on a slow network a long one looks like silence.
 STAGGER_S = 0.3
@@ -42,16 +43,23 @@ class Link:
 
     @classmethod
     async def dial(cls, url: str, tls: SSLContext | None) -> "Link":
-        socket = await connect(
-            url,
-            host=urlsplit(url).hostname,  # With this, no redirect takes the credentials to another server.
-            proxy=None,
-            ssl=(tls or True) if url.startswith("wss:") else None,
-            subprotocols=[Subprotocol("quorate.json.1")],
-            open_timeout=ATTEMPT_S,
-            ping_interval=None,
-            max_size=RECEIVED_BYTES_MAX,
-        )
+        parts, is_secure = urlsplit(url), url.startswith("wss:")
+        addresses = await resolve(parts.hostname or "", parts.port or (443 if is_secure else 80))
+        try:
+            async with asyncio.timeout(ATTEMPT_S):
+                socket = await connect(
+                    url,
+                    # With this, no redirect takes the credentials to another server.
+                    sock=await connect_first(addresses),
+                    proxy=None,
+                    ssl=(tls or True) if is_secure else None,
+                    subprotocols=[Subprotocol("quorate.json.1")],
+                    open_timeout=None,
+                    ping_interval=None,
+                    max_size=RECEIVED_BYTES_MAX,
+                )
+        except TimeoutError:
+            raise TimeoutError(f"no answer within {ATTEMPT_S} s") from None
         return cls(socket)
 
     async def receive(self, timeout: float) -> bool:
