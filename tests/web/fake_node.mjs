@@ -7,6 +7,20 @@ import { createServer } from 'node:http';
 /** How long a test waits for a step. */
 const STEP_MS = 8_000;
 
+/** What a node says to a new session. */
+export const WELCOME = {
+  session: '0000000000001122',
+  epoch: 1,
+  secret: '31'.repeat(32),
+  last_request: 0,
+  lineage: '9',
+  cluster: '1',
+  node: 'n1',
+  nodes: [],
+  limits: { in_flight_max: 1024, reads_max: 64, reconnect_timeout_ms: 60_000, beat_ms: 2_000 },
+  verdict: 'fresh',
+};
+
 /** Values that arrive one by one. */
 export class Arrivals {
   #values = [];
@@ -22,7 +36,7 @@ export class Arrivals {
     return this.#values.length;
   }
 
-  async next(what) {
+  async next(what, ms = STEP_MS) {
     if (this.#values.length > 0) return this.#values.shift();
     return new Promise((resolve, reject) => {
       const take = (value) => {
@@ -32,7 +46,7 @@ export class Arrivals {
       const timer = setTimeout(() => {
         this.#waiting.splice(this.#waiting.indexOf(take), 1);
         reject(new Error(`nothing has come: ${what}`));
-      }, STEP_MS);
+      }, ms);
       this.#waiting.push(take);
     });
   }
@@ -146,10 +160,7 @@ class FakeConnection {
   /** Answers the hello, and gives it. */
   async welcome(facts = {}) {
     const { hello } = await this.lines.next('a hello');
-    const limits = { in_flight_max: 1024, reads_max: 64, reconnect_timeout_ms: 60_000, beat_ms: 2_000 };
-    const session = { session: '0000000000001122', epoch: 1, secret: '31'.repeat(32), last_request: 0 };
-    const place = { lineage: '9', cluster: '1', node: 'n1', nodes: [], limits, verdict: 'fresh' };
-    this.send({ welcome: { ...session, ...place, ...facts } });
+    this.send({ welcome: { ...WELCOME, ...facts } });
     return hello;
   }
 }
