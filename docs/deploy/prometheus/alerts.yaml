@@ -68,6 +68,23 @@ groups:
           summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
           runbook_url: docs/monitoring.md#quoratecertificateexpires
 
+      # Only nodes that have a separate certificate for browsers report this metric.
+      - alert: QuorateWebCertificateExpires
+        expr: quorate_web_certificate_remaining_seconds < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: 'The web certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.'
+          runbook_url: docs/monitoring.md#quoratewebcertificateexpires
+
+      # A limit of 0 means that the cluster has none.
+      - alert: QuorateStateNearLimit
+        expr: max by (cluster) (quorate_state_bytes / (quorate_state_limit_bytes > 0)) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The cluster {{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its state limit.'
+          runbook_url: docs/monitoring.md#quoratestatenearlimit
+
       - alert: QuorateOverloaded
         expr: sum by (cluster, instance) (rate(quorate_requests_refused_total{code="502"}[2m])) > 0
         for: 5m

@@ -18,6 +18,12 @@ tests:
       - {series: 'quorate_disk_free_bytes{cluster="prod", instance="n1"}', values: '100e9-1e6x480'}
       - {series: 'quorate_quarantine_bytes{cluster="prod", instance="n1"}', values: '0x480'}
       - {series: 'quorate_certificate_remaining_seconds{cluster="prod", instance="n1"}', values: '7776000-15x480'}
+      - {series: 'quorate_web_certificate_remaining_seconds{cluster="prod", instance="n1"}', values: '7776000-15x480'}
+      - {series: 'quorate_state_bytes{cluster="prod", instance="n1"}', values: '790e6x480'}
+      - {series: 'quorate_state_limit_bytes{cluster="prod", instance="n1"}', values: '1000e6x480'}
+      # This cluster has no state limit.
+      - {series: 'quorate_state_bytes{cluster="lab", instance="n9"}', values: '790e6x480'}
+      - {series: 'quorate_state_limit_bytes{cluster="lab", instance="n9"}', values: '0x480'}
       - {series: 'quorate_requests_refused_total{cluster="prod", instance="n1", code="502"}', values: '0x100 7x380'}
       - {series: 'quorate_sessions_lagged_total{cluster="prod", instance="n1"}', values: '0x100 1x380'}
       - {series: 'process_start_time_seconds{cluster="prod", instance="n1", job="quorate"}', values: '1x100 2x380'}
@@ -149,6 +155,38 @@ tests:
             exp_annotations:
               summary: 'The certificate of n1 expires in 13d 23h 59m 0s.'
               runbook_url: docs/monitoring.md#quoratecertificateexpires
+
+  - name: the certificate for browsers expires long before the node's certificate
+    interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_remaining_seconds{cluster="prod", instance="n1"}', values: '3060000000-60x10'}
+      - {series: 'quorate_web_certificate_remaining_seconds{cluster="prod", instance="n1"}', values: '1209660-60x10'}
+    alert_rule_test:
+      - {alertname: QuorateWebCertificateExpires, eval_time: 1m}
+      - alertname: QuorateWebCertificateExpires
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: prod, instance: n1, severity: warning}
+            exp_annotations:
+              summary: 'The web certificate of n1 expires in 13d 23h 59m 0s.'
+              runbook_url: docs/monitoring.md#quoratewebcertificateexpires
+
+  - name: the state grows beyond 80 % of its limit
+    interval: 1m
+    input_series:
+      - {series: 'quorate_state_bytes{cluster="prod", instance="n1"}', values: '800e6x10 850e6x10'}
+      - {series: 'quorate_state_bytes{cluster="prod", instance="n2"}', values: '800e6x10 840e6x10'}
+      - {series: 'quorate_state_limit_bytes{cluster="prod", instance="n1"}', values: '1000e6x21'}
+      - {series: 'quorate_state_limit_bytes{cluster="prod", instance="n2"}', values: '1000e6x21'}
+    alert_rule_test:
+      - {alertname: QuorateStateNearLimit, eval_time: 14m}
+      - alertname: QuorateStateNearLimit
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The cluster prod uses 85% of its state limit.'
+              runbook_url: docs/monitoring.md#quoratestatenearlimit
 
   - name: requests are refused all the time
     interval: 1m

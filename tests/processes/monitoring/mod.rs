@@ -60,6 +60,10 @@ fn alerts_and_dashboard_name_metrics_that_a_node_has() {
     let http = ports["http"].as_str().unwrap();
     let mut expected = metrics_of(ALERTS);
     expected.extend(metrics_of(DASHBOARD));
+    // The web port of this cluster is not encrypted, so only the table of all metrics has this one.
+    let web_certificate = "quorate_web_certificate_remaining_seconds";
+    assert!(expected.remove(web_certificate));
+    assert!(GUIDE.contains(&format!("\n| `{web_certificate}` |")));
     // Whole lines: what one of three voters sees.
     expected.extend(["quorate_voters_recorded 3", "quorate_voters_connected 2"]);
     let mut missing = Vec::new();
