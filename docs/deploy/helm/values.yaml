@@ -1,6 +1,7 @@
 # Voters: 3 to 5. The first three are the seeds.
 replicas: 3
-# Nodes without data may create a cluster, until the first `helm upgrade`.
+# Nodes without data may create a cluster. `helm upgrade` ignores this value, but `helm template` does not: set it to false
+# once the cluster exists.
 bootstrap: true
 
 image:
@@ -12,19 +13,33 @@ image:
 # Has ca.pem, admin.password, and POD.pem and POD.key of each pod. Empty: the name of the release.
 secret: ""
 clusterDomain: cluster.local
-# Between two restarts of an update; at least as long as DNS answers are cached.
+# A pause between two restarts of an update. Some versions of Kubernetes ignore it, and so do evictions.
 minReadySeconds: 30
+# How long a pod that is deleted waits until the others have a quorum without it. Then it stops in any case. 0: no wait.
+waitSafeSeconds: 120
+# At least 20 more than waitSafeSeconds, because the node is drained and stopped after the wait.
+terminationGracePeriodSeconds: 150
+
+mqtt:
+  # MQTT over TLS on port 8883, and the Service RELEASE-mqtt.
+  enabled: false
+  # Also MQTT without encryption on port 1883.
+  plain: false
 
 storage:
   size: 10Gi
   # Empty: the default class.
   className: ""
 
+# Add `limits.memory`: the state limit follows from it (docs/deploy.md, "Memory"), or else from the memory of the machine.
 resources:
   requests:
+    # Without `limits.cpu`, a node has one worker for each requested core, rounded up.
     cpu: 500m
     memory: 1Gi
 
+# Never two pods on one machine, even if a pod then cannot be scheduled.
+antiAffinity: false
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}

@@ -93,7 +93,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 150
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -141,6 +141,8 @@ spec:
               value: "0.0.0.0:7402"
             - name: QUORATE_NAME
               value: "$(POD_NAME)"
+            - name: QUORATE_NODE_WORKERS
+              value: "1"
             - name: QUORATE_PEER_ADVERTISE
               value: "$(POD_NAME).quorate-peers.$(POD_NAMESPACE).svc.cluster.local:7401"
             - name: QUORATE_PEER_LISTEN
@@ -168,11 +170,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: { path: /live, port: http }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # The hook also runs after a failed probe. A node that hangs must not use up the pod's long grace period.
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2
@@ -181,7 +186,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [/usr/bin/quorate, node, drain, /var/lib/quorate/node]
+                command: [/usr/bin/quorate, node, drain, /var/lib/quorate/node, --wait-safe, 120s]
           resources:
             requests:
               cpu: 500m

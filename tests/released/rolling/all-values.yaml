@@ -5,8 +5,12 @@ image: { repository: registry.example/quorate, tag: "1.2", pullSecrets: [registr
 secret: keys
 clusterDomain: example.internal
 minReadySeconds: 0
+waitSafeSeconds: 45
+terminationGracePeriodSeconds: 600
+mqtt: { enabled: true, plain: true }
 storage: { size: 1Ti, className: fast }
 resources: { limits: { memory: 2Gi } }
+antiAffinity: true
 nodeSelector: { disk: ssd }
 tolerations: [{ key: dedicated, operator: Exists }]
 podAnnotations: { prometheus.io/port: "7402" }

@@ -8,7 +8,8 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 from chart_values import CHART, check_released_values
-from manifests import PLAIN, Manifests
+from kit import records
+from manifests import DOMAIN, PLAIN, Manifests
 
 # The oldest that the chart allows, and a recent one.
 KUBERNETES = ["1.26", "1.35"]
@@ -40,6 +41,51 @@ def check_settings(program: Path, text: str) -> None:
     assert found["limits"]["connections"] == 1_000_000
     assert found["web"]["advertise"] == "https://quorate-4.example"
     assert found["web"]["origins"] == ["https://a.example", "https://b.example"]
+    assert (found["mqtt"]["listen"], found["mqtt"]["tls_listen"]) == ("0.0.0.0:1883", "0.0.0.0:8883")
+    assert found["node"]["workers"] == 1
+
+
+def check_stop(plain: str, changed: str) -> None:
+    """The hook waits until it is safe to stop, within the grace period."""
+    drain = ["/usr/bin/quorate", "node", "drain", "/var/lib/quorate/node"]
+    for text, options, grace in [
+        (plain, ["--wait-safe", "120s"], 150),
+        (changed, ["--wait-safe", "45s"], 600),
+        (render("--set", "waitSafeSeconds=0,terminationGracePeriodSeconds=30"), [], 30),
+    ]:
+        manifests = Manifests(text)
+        assert manifests.container["lifecycle"]["preStop"]["exec"]["command"] == drain + options
+        assert manifests.pod["terminationGracePeriodSeconds"] == grace
+
+
+def check_mqtt(plain: str, changed: str) -> None:
+    service = f"quorate-mqtt.{DOMAIN}"
+    assert service not in Manifests(plain).host_names("quorate-0", is_ready=True)
+    assert service in Manifests(changed).host_names("quorate-0", is_ready=True)
+    encrypted = Manifests(render("--set", "mqtt.enabled=true"))
+    assert service in encrypted.host_names("quorate-0", is_ready=True)
+    assert "QUORATE_MQTT_LISTEN" not in encrypted.environment("quorate-0")
+
+
+def check_workers() -> None:
+    for value, workers in [
+        ("resources.requests.cpu=2500m", "3"),
+        ("resources.requests.cpu=1.5", "2"),
+        ("resources.requests.cpu=4", "4"),
+        ("resources.requests.cpu=0", None),
+        ("resources=null", None),
+        ("resources.limits.cpu=8", None),
+        (r"settings.node\.workers=6", "6"),
+    ]:
+        found = Manifests(render("--set", value)).environment("quorate-0").get("QUORATE_NODE_WORKERS")
+        assert found == workers, f"{value}: {found} workers"
+
+
+def check_reused_values(plain: str) -> None:
+    """`helm upgrade --reuse-values` leaves out the values that the installed release did not have."""
+    for path in records(Path(__file__).with_name("values"), "*.json"):
+        later = yaml.safe_load((CHART / "values.yaml").read_text()).keys() - json.loads(path.read_text())["values"]
+        assert render(*(f"--set={key}=null" for key in later)) == plain, path.stem
 
 
 def check_refusals(text: str) -> None:
@@ -49,7 +95,7 @@ def check_refusals(text: str) -> None:
         except kubernetes_validate.ValidationError:
             continue
         raise AssertionError(f"the schema accepts {wrong}")
-    for value in ["replicas=2", "replica=3", "settings.log.retain_age=1d"]:
+    for value in ["replicas=2", "replica=3", "settings.log.retain_age=1d", "waitSafeSeconds=140"]:
         try:
             render("--set", value)
         except subprocess.CalledProcessError:
@@ -66,7 +112,11 @@ def main(program: Path) -> None:
     assert render("--is-upgrade") == render("--set", "bootstrap=false") != plain
     count = validate(plain) + validate(changed)
     check_settings(program, changed)
+    check_stop(plain, changed)
+    check_mqtt(plain, changed)
+    check_workers()
     check_refusals(plain)
+    check_reused_values(plain)
     check_released_values()
     print(f"ok: {count} objects are valid for Kubernetes {' and '.join(KUBERNETES)}")
 

@@ -20,4 +20,17 @@ tls.key: /etc/quorate/$(POD_NAME).key
 {{- if and .Values.bootstrap .Release.IsInstall }}
 security.admin_password_file: /etc/quorate/admin.password
 {{- end }}
+{{- if (.Values.mqtt).enabled }}
+mqtt.tls_listen: 0.0.0.0:8883
+{{- if .Values.mqtt.plain }}
+mqtt.listen: 0.0.0.0:1883
+{{- end }}
+{{- end }}
+{{- /* A node follows a CPU limit by itself, but cannot see the request. */}}
+{{- if not ((.Values.resources).limits).cpu }}
+{{- $cpu := ((.Values.resources).requests).cpu | default 0 | toString }}
+{{- with divf (trimSuffix "m" $cpu) (hasSuffix "m" $cpu | ternary 1000 1) | ceil | int }}
+node.workers: {{ . }}
+{{- end }}
+{{- end }}
 {{- end }}

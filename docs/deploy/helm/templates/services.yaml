@@ -39,3 +39,20 @@ spec:
     {{- include "quorate.labels" . | nindent 4 }}
   ports:
     - { name: web, port: 7403, targetPort: web, protocol: TCP, appProtocol: https }
+{{- if (.Values.mqtt).enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-mqtt
+  labels:
+    {{- include "quorate.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "quorate.labels" . | nindent 4 }}
+  ports:
+    - { name: mqtt-tls, port: 8883, targetPort: mqtt-tls, protocol: TCP }
+    {{- if .Values.mqtt.plain }}
+    - { name: mqtt, port: 1883, targetPort: mqtt, protocol: TCP }
+    {{- end }}
+{{- end }}

@@ -1,4 +1,10 @@
 {{- $settings := mergeOverwrite (include "quorate.settings" . | fromYaml) .Values.settings -}}
+{{- /* `helm upgrade --reuse-values` omits the defaults of values that the installed chart did not have. */ -}}
+{{- $wait := dig "waitSafeSeconds" 120 .Values.AsMap | int -}}
+{{- $grace := dig "terminationGracePeriodSeconds" 150 .Values.AsMap | int -}}
+{{- if lt $grace (add $wait 20) -}}
+{{- fail (printf "terminationGracePeriodSeconds is %d: set it to at least %d, or lower waitSafeSeconds" $grace (add $wait 20)) -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,7 +30,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ $grace }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -43,6 +49,15 @@ spec:
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{ toJson . }}
+      {{- end }}
+      {{- if .Values.antiAffinity }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "quorate.labels" . | nindent 18 }}
       {{- end }}
       topologySpreadConstraints:
         {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
@@ -72,17 +87,26 @@ spec:
             - { name: peer, containerPort: 7401, protocol: UDP }
             - { name: http, containerPort: 7402, protocol: TCP }
             - { name: web, containerPort: 7403, protocol: TCP }
+            {{- if (.Values.mqtt).enabled }}
+            - { name: mqtt-tls, containerPort: {{ get $settings "mqtt.tls_listen" | splitList ":" | last }}, protocol: TCP }
+            {{- if .Values.mqtt.plain }}
+            - { name: mqtt, containerPort: {{ get $settings "mqtt.listen" | splitList ":" | last }}, protocol: TCP }
+            {{- end }}
+            {{- end }}
           # Not /ready: a node that waits for the others must not be restarted.
           startupProbe:
             httpGet: { path: /live, port: http }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: { path: /live, port: http }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # The hook also runs after a failed probe. A node that hangs must not use up the pod's long grace period.
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2
@@ -91,7 +115,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [/usr/bin/quorate, node, drain, {{ $settings.dir }}]
+                command: [/usr/bin/quorate, node, drain, {{ $settings.dir }}{{ with $wait }}, --wait-safe, {{ . }}s{{ end }}]
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
