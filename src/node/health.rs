@@ -81,7 +81,7 @@ pub(super) fn spawn_health(
             let of_local_log = replication.local_disk_trouble();
             log_stall(trouble.or(of_local_log), &mut stalled);
             let state = *replication.state().borrow();
-            let is_safe = replication.is_safe_to_stop();
+            let stop_obstacle = replication.stop_obstacle();
             let kept_out = kept_out();
             health.set(clock.now(), |facts| {
                 facts.state = replication.reported_state().as_str();
@@ -100,13 +100,7 @@ pub(super) fn spawn_health(
                         kept_out.or_else(|| local_log_fails(of_local_log)),
                     ),
                 };
-                facts.safe_to_stop = if is_safe {
-                    Verdict::Yes
-                } else {
-                    Verdict::no(
-                        "the other members that are connected and have caught up are no quorum",
-                    )
-                };
+                facts.safe_to_stop = stop_obstacle.map_or(Verdict::Yes, Verdict::no);
             });
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::background::cluster_duties::Progress;
 use super::background::quorum_watch::QuorumView;
 use super::background::remote_links::RemoteLinks;
+use super::background::voter_watch::VoterAnswers;
 use super::background::waiting::Waiting;
 use super::consensus::state_store::Raft;
 use super::handle::Member;
@@ -56,6 +57,9 @@ pub(super) struct Core {
     pub(super) is_new: bool,
     /// It serves no clients until its next start.
     pub(super) is_drained: AtomicBool,
+    /// Its state is outdated by many seconds, or may be because it has seen no quorum for that long.
+    pub(super) is_far_behind: AtomicBool,
+    pub(super) voter_answers: VoterAnswers,
     pub(super) switches: Switches,
     pub(super) remote_links: RemoteLinks,
 }

@@ -209,16 +209,24 @@ impl Replication {
         *self.core.state.borrow() == NodeState::Quarantined
     }
 
-    /// Whether the other members that are connected and have caught up form a quorum without this node.
+    /// Whether this node sees a quorum, but has not applied what was committed many seconds ago. Its security rules may
+    /// lack a revocation.
+    #[must_use]
+    pub fn is_far_behind(&self) -> bool {
+        self.core.is_far_behind.load(Ordering::Relaxed) && self.core.quorum.is_quorate()
+    }
+
+    /// Whether the other voters can acknowledge writes without this node; see [`stop_obstacle`](Self::stop_obstacle).
     #[must_use]
     pub fn is_safe_to_stop(&self) -> bool {
-        let voters = self.core.peers.roster().voters().count();
-        // A member publishes its address for clients when it has caught up after its start.
-        let has_started = |id: &NodeId| {
-            self.core.peers.hello(*id).is_some_and(|hello| hello.client_address.is_some())
-        };
-        let others = self.core.peers.connected_voters().into_iter().filter(has_started);
-        others.count() >= self.core.quorum_of(voters)
+        self.stop_obstacle().is_none()
+    }
+
+    /// Why the other voters are no quorum without this node, if that is so. A voter counts if it can flush its log, has
+    /// caught up, and is connected to the others that count.
+    #[must_use]
+    pub fn stop_obstacle(&self) -> Option<String> {
+        self.core.stop_obstacle()
     }
 
     /// Whether commands can be answered: this node sees a quorum, and is still connected to enough voters.

@@ -245,3 +245,37 @@ async fn leadership_is_not_transferred_to_a_member_until_it_has_caught_up() {
     drop(leader);
     scenario.cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_is_not_safe_while_another_voter_cannot_flush() {
+    let mut scenario = Scenario::set().await;
+    for running in scenario.cluster.up.values() {
+        running.node.show_addresses("127.0.0.1:7400".parse().ok(), None, None);
+    }
+    let (host, third) = (scenario.cluster.node(&scenario.host).clone(), scenario.third());
+    let says = |text: &str| host.stop_obstacle().is_some_and(|reason| reason.contains(text));
+    until("it is safe", || host.is_safe_to_stop()).await;
+    let disk = scenario.cluster.disks[&third].clone();
+    disk.set_full(true);
+    scenario.write(1..=1).await;
+    until("the full disk counts", || says(&format!("{third} is read-only"))).await;
+    disk.set_full(false);
+    until("it is safe again", || host.is_safe_to_stop()).await;
+    // The leader, because its state does not show it: the others acknowledge its entries.
+    let leader = scenario.cluster.node(&scenario.leader).clone();
+    let held = loop {
+        // This may hold the flush of another file than the log.
+        let held = scenario.cluster.disks[&scenario.leader].hold(DiskOperation::Sync);
+        let next = Some(leader.log().next_index());
+        scenario.writer.send(&update(scenario.topic, 2)).await;
+        let is_stalled = || leader.disk_trouble().is_some();
+        until("it flushes or stalls", || is_stalled() || leader.log().durable() >= next).await;
+        if is_stalled() {
+            break held;
+        }
+    };
+    until("the stalled flush counts", || says(&format!("; {} ", scenario.leader))).await;
+    drop(held);
+    until("it is safe at last", || host.is_safe_to_stop()).await;
+    scenario.cluster.stop_all().await;
+}

@@ -9,6 +9,7 @@
 //! records      ask 4 · see records  answer see records
 //! extent       ask 5 · –            answer see records
 //! hand over    ask 6 · node u64     answer node u64: who is to lead; in the request 0 for any
+//! fitness      ask 7 · –            answer state u8 · can flush u8 · committed u64 · applied u64
 //! ```
 //!
 //! A member that cannot answer ends the stream without one.
@@ -43,6 +44,8 @@ const HASH: u8 = 3;
 pub(crate) const RECORDS: u8 = 4;
 pub(crate) const EXTENT: u8 = 5;
 const HAND_OVER: u8 = 6;
+const FITNESS: u8 = 7;
+const FITNESS_BYTES: usize = 18;
 const REPORT_VERSION: u8 = 2;
 const REPORT_BYTES: usize = 59;
 /// Entries that a member may lack to become the leader on request. It receives them in a moment.
@@ -64,8 +67,20 @@ pub(crate) struct RpcServer {
     pub(crate) log: Log,
     pub(crate) catalogue: Arc<Catalogue>,
     pub(crate) supervisor: Supervisor,
+    /// The health of the replicated log.
+    pub(crate) health: LogHealth,
     /// The health of the node's local log, if it has one.
     pub(crate) local_log: Arc<OnceLock<LogHealth>>,
+}
+
+/// What decides whether a voter can acknowledge writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Fitness {
+    pub(crate) state: NodeState,
+    /// Its disk is not full, and no flush is stalled.
+    pub(crate) can_flush: bool,
+    pub(crate) committed: u64,
+    pub(crate) applied: u64,
 }
 
 impl RpcServer {
@@ -83,6 +98,7 @@ impl RpcServer {
     /// This node's report on itself.
     pub(crate) fn report(&self) -> NodeReport {
         let (machine, state) = (self.applied.view(), self.reported_state());
+        let committed_index = self.committed();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         NodeReport {
@@ -97,12 +113,7 @@ impl RpcServer {
                 }
             },
             last_index: metrics.last_log_index.unwrap_or(0),
-            // The commit index of the cluster is unknown for a moment after each election.
-            committed_index: metrics
-                .cluster_committed
-                .as_ref()
-                .max(metrics.local_committed.as_ref())
-                .map_or(0, |id| id.index()),
+            committed_index,
             applied_index: machine.applied(),
             topics: machine.topics().len() as u64,
             sessions: machine.sessions_hosted_by(self.own).count() as u64,
@@ -111,6 +122,21 @@ impl RpcServer {
                 file_bytes: receiving.file_bytes,
             }),
         }
+    }
+
+    /// The newest entry that this node knows to be committed.
+    pub(crate) fn committed(&self) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        // The commit index of the cluster is unknown for a moment after each election.
+        let committed = metrics.cluster_committed.as_ref().max(metrics.local_committed.as_ref());
+        committed.map_or(0, |id| id.index())
+    }
+
+    fn fitness(&self) -> Fitness {
+        let state = *self.state.borrow();
+        let (can_flush, committed) = (self.health.trouble().is_none(), self.committed());
+        Fitness { state, can_flush, committed, applied: self.applied.view().applied() }
     }
 
     /// Lets a voter lead in place of this node: `to`, or with 0 the one with the longest log. Returns
@@ -151,6 +177,7 @@ pub(crate) async fn answer(rpc_server: &RpcServer, ask: u8, mut question: Bytes)
     match ask {
         READ_INDEX => rpc_server.read_index().await.map(number),
         REPORT => Some(report_bytes(&rpc_server.report())),
+        FITNESS => Some(fitness_bytes(rpc_server.fitness())),
         HASH if question.len() == 8 => {
             rpc_server.applied.hash_at(question.get_u64_le()).map(number)
         }
@@ -193,6 +220,25 @@ pub(crate) async fn report(
 ) -> Result<NodeReport, PeerFault> {
     let answer = peers.call(member, Lane::Ask, Bytes::from_static(&[REPORT]), patience).await?;
     take_report(answer).map_err(|_| PeerFault::Closed)
+}
+
+/// Requests a member's fitness. An older version does not know the request, and its report is used instead. That shows a
+/// full disk as the state `read-only`, and a follower's stalled flush as `inquorate`.
+pub(crate) async fn fitness(
+    peers: &Peers,
+    member: u64,
+    patience: Duration,
+) -> Result<Fitness, PeerFault> {
+    match peers.call(member, Lane::Ask, Bytes::from_static(&[FITNESS]), patience).await {
+        Ok(answer) => take_fitness(answer).ok_or(PeerFault::Closed),
+        Err(PeerFault::Closed) => report(peers, member, patience).await.map(|report| Fitness {
+            state: report.state,
+            can_flush: true,
+            committed: report.committed_index,
+            applied: report.applied_index,
+        }),
+        Err(fault) => Err(fault),
+    }
 }
 
 /// Requests a member's state hash after `entry`.
@@ -241,6 +287,26 @@ const STATES: [NodeState; 12] = [
     NodeState::Drained,
 ];
 const ROLES: [Role; 4] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner];
+
+fn fitness_bytes(fitness: Fitness) -> Bytes {
+    let state = STATES.iter().position(|state| *state == fitness.state).unwrap_or(0);
+    let mut buffer = BytesMut::with_capacity(FITNESS_BYTES);
+    buffer.put_u8(state as u8);
+    buffer.put_u8(fitness.can_flush.into());
+    buffer.put_u64_le(fitness.committed);
+    buffer.put_u64_le(fitness.applied);
+    buffer.freeze()
+}
+
+fn take_fitness(mut buffer: Bytes) -> Option<Fitness> {
+    need(&buffer, FITNESS_BYTES, "fitness").ok()?;
+    Some(Fitness {
+        state: *STATES.get(usize::from(buffer.get_u8()))?,
+        can_flush: buffer.get_u8() != 0,
+        committed: buffer.get_u64_le(),
+        applied: buffer.get_u64_le(),
+    })
+}
 
 pub(crate) fn report_bytes(report: &NodeReport) -> Bytes {
     let state = STATES.iter().position(|state| *state == report.state).unwrap_or(0);
@@ -294,6 +360,17 @@ pub(crate) fn take_report(mut buffer: Bytes) -> Result<NodeReport, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fitness_has_fixed_bytes_and_cut_ones_are_refused() {
+        let fitness =
+            Fitness { state: NodeState::Ready, can_flush: true, committed: 3, applied: 2 };
+        let bytes = fitness_bytes(fitness);
+        assert_eq!(bytes[..], [4, 1, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(take_fitness(bytes.clone()), Some(fitness));
+        assert!((0..bytes.len()).all(|cut| take_fitness(bytes.slice(..cut)).is_none()));
+        assert_eq!(take_fitness(vec![99; FITNESS_BYTES].into()), None);
+    }
 
     #[test]
     fn reports_come_back_in_every_state_and_role() {

@@ -15,6 +15,7 @@ use super::Groups;
 use crate::background::cluster_duties::{ClusterDuties, Progress};
 use crate::background::quorum_watch::{LeaderContact, QuorumView};
 use crate::background::remote_links::RemoteLinks;
+use crate::background::voter_watch::VoterAnswers;
 use crate::background::waiting::Waiting;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::{Calls, Peers, Roster};
@@ -243,6 +244,7 @@ impl Assembly {
         let raft = voting.raft.clone();
         let Restored { log_state, history, index, .. } = restored;
         let quorum = QuorumView::new(self.clock);
+        let health = LogHealth::new(log_state.log.clone(), self.store.flushes.clone(), self.clock);
         let rpc_server = RpcServer {
             raft: raft.clone(),
             reads: voting.reads.clone(),
@@ -255,6 +257,7 @@ impl Assembly {
             log: log_state.log.clone(),
             catalogue: Arc::clone(&log_state.catalogue),
             supervisor: self.groups.consensus.clone(),
+            health: health.clone(),
             local_log: Arc::default(),
         };
         Core {
@@ -270,7 +273,7 @@ impl Assembly {
             lineage_seen: watch::Sender::new(self.member.lineage),
             rpc_server,
             progress,
-            health: LogHealth::new(log_state.log.clone(), self.store.flushes.clone(), self.clock),
+            health,
             waiting: self.waiting.clone(),
             clock: self.clock,
             index: index.clone(),
@@ -278,6 +281,8 @@ impl Assembly {
             client_reset_key: self.directory.reset_keys().1,
             is_new: self.store.is_empty,
             is_drained: AtomicBool::new(false),
+            is_far_behind: AtomicBool::new(false),
+            voter_answers: VoterAnswers::default(),
             switches: self.switches.clone(),
             remote_links: RemoteLinks::default(),
         }

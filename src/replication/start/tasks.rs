@@ -11,6 +11,7 @@ use crate::background::pace_keeper::PaceKeeper;
 use crate::background::quorum_watch::{LeaderContact, QuorumWatch};
 use crate::background::scrubber::Scrubber;
 use crate::background::snapshotter::Snapshotter;
+use crate::background::voter_watch;
 use crate::cluster::Lanes;
 use crate::consensus::pace::Pace;
 use crate::core::Core;
@@ -161,7 +162,7 @@ impl Assembly {
         group.spawn("scrubber", scrubber.run(group.stop_signal()));
     }
 
-    /// Starts what derives the node's state, and compares the replicated state with the peers'.
+    /// Starts what derives the node's state, compares the replicated state with the peers', and watches the other voters.
     pub(super) fn spawn_lifecycle(
         &self,
         core: &Arc<Core>,
@@ -200,6 +201,7 @@ impl Assembly {
             removed_at: std::sync::OnceLock::new(),
         };
         group.spawn("lifecycle", lifecycle.run(comparison, group.stop_signal()));
+        group.spawn_until_stop("voter watch", voter_watch::run(Arc::clone(core)));
     }
 
     /// Starts what the directory remembers over a restart.

@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{broadcast, watch};
 
 use crate::background::cluster_duties::Progress;
+use crate::background::lag::Lag;
 use crate::background::waiting::Waiting;
 use crate::consensus::pace::Pace;
 use crate::consensus::vote_gate::VoteGate;
@@ -31,6 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A node that another cluster has rejected, that has met no member of its cluster and has not
 /// been quorate, exits after this time.
 const WRONG_CLUSTER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The most that one interval between two checks adds to the node's lag. A process that was paused, or got no processor,
+/// has had no chance to apply anything.
+const LAG_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// A node that applies nothing for this long while it catches up logs it.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
@@ -73,7 +78,8 @@ struct Advance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Facts {
     quorum: Quorum,
-    started: bool,
+    /// Its own start is applied, and it is not far behind.
+    caught_up: bool,
     diverged: bool,
     drained: bool,
     log: LogFact,
@@ -95,8 +101,8 @@ fn state_of(facts: Facts) -> NodeState {
         Facts { log: LogFact::Full, .. } => NodeState::ReadOnly,
         Facts { quorum: Quorum::Lost, .. } => NodeState::Inquorate,
         Facts { quorum: Quorum::NotYet, .. } => NodeState::Joining,
-        Facts { started: false, .. } => NodeState::CatchingUp,
         Facts { drained: true, .. } => NodeState::Drained,
+        Facts { caught_up: false, .. } => NodeState::CatchingUp,
         Facts { .. } => NodeState::Ready,
     }
 }
@@ -133,12 +139,14 @@ impl NodeStateWatch {
         let mut handed_over = None;
         let mut advance = Advance { applied: 0, since: started };
         let mut notice = Notice { at: started, leads: false };
+        let (mut lag, mut lag_measured) = (Lag::zero(), started);
         self.admit_all();
         loop {
             tokio::select! {
                 () = stop.stopped() => return self.send_log_ends(),
                 _ = tick.tick() => {
                     self.share_log_ends(&mut notice, false);
+                    self.measure_lag(&mut lag, &mut lag_measured);
                     self.check(diverged);
                     let waits_for = match self.core.current_state() {
                         NodeState::Quarantined => Some(resync_waits_for(&obstacle)),
@@ -208,6 +216,26 @@ impl NodeStateWatch {
         }
     }
 
+    /// Updates whether this node is far behind. Time without a quorum counts, because the others may have had one.
+    fn measure_lag(&self, lag: &mut Lag, measured: &mut tokio::time::Instant) {
+        let interval = self.clock.since(std::mem::replace(measured, self.clock.now()));
+        let quorum = *self.core.quorum.subscribe().borrow();
+        let committed = self.core.raft.metrics().borrow_watched().cluster_committed;
+        let committed = match (quorum, committed) {
+            (Quorum::Quorate, Some(id)) => Some(id.index()),
+            (Quorum::Lost, _) => None,
+            // The node is starting, or a new leader has not committed anything yet.
+            (Quorum::NotYet | Quorum::Quorate, _) => return,
+        };
+        let applied = self.core.log_state.journal.applied_now();
+        lag.observe(interval.min(LAG_INTERVAL_MAX), committed, applied);
+        self.core.is_far_behind.store(lag.is_far_behind(), Ordering::Relaxed);
+    }
+
+    fn has_started(&self) -> bool {
+        *self.core.progress.borrow() != Progress::Waiting
+    }
+
     fn check(&self, diverged: bool) {
         // From here on the task that stops the node sets state and admission.
         if matches!(self.core.current_state(), NodeState::Draining | NodeState::Stopped) {
@@ -229,10 +257,10 @@ impl NodeStateWatch {
             None if self.core.health.lacks().is_some() => LogFact::Full,
             None => LogFact::Writable,
         };
-        let started = *self.core.progress.borrow() != Progress::Waiting;
+        let caught_up = self.has_started() && !self.core.is_far_behind.load(Ordering::Relaxed);
         let quorum = *self.core.quorum.subscribe().borrow();
         let drained = self.core.is_drained.load(Ordering::Relaxed);
-        let facts = Facts { quorum, started, diverged, drained, log };
+        let facts = Facts { quorum, caught_up, diverged, drained, log };
         self.core.log_state.pending.set_admission_state(admission_of(facts));
         let next = state_of(facts);
         self.core.state.send_if_modified(|state| {
@@ -308,6 +336,8 @@ impl NodeStateWatch {
                 let source = leader.map_or_else(|| "a leader".to_owned(), |name| name.to_string());
                 Some(if self.clock.since(advance.since) >= STUCK_AFTER {
                     format!("{source} has sent nothing that could be applied after entry {applied}")
+                } else if self.has_started() {
+                    format!("the log from {source}, which this node is far behind")
                 } else {
                     format!("the log from {source}, up to this node's own start")
                 })
@@ -380,17 +410,22 @@ mod tests {
         use NodeState::{CatchingUp, Inquorate, Joining, Poisoned, Quarantined, ReadOnly, Ready};
         let base = Facts {
             quorum: Quorum::Quorate,
-            started: true,
+            caught_up: true,
             diverged: false,
             drained: false,
             log: LogFact::Writable,
         };
         for (facts, state, admission_state) in [
             (base, Ready, AdmissionState::Open),
-            (Facts { started: false, ..base }, CatchingUp, AdmissionState::Open),
+            (Facts { caught_up: false, ..base }, CatchingUp, AdmissionState::Open),
+            (
+                Facts { caught_up: false, drained: true, ..base },
+                NodeState::Drained,
+                AdmissionState::Open,
+            ),
             (Facts { drained: true, ..base }, NodeState::Drained, AdmissionState::Open),
             (
-                Facts { quorum: Quorum::NotYet, started: false, ..base },
+                Facts { quorum: Quorum::NotYet, caught_up: false, ..base },
                 Joining,
                 AdmissionState::Open,
             ),
