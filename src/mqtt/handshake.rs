@@ -162,10 +162,9 @@ async fn accept(
     };
     let timeout_ms =
         asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
-    let refusal_log = RefusalLog::of(client);
-    let log = |text: &str| {
-        refusal_log.write(context, front, RefusedClient::ClientId(&connect.client_id), text)
-    };
+    let refusal_log = RefusalLog::of(client).after(&connect);
+    let log =
+        |text: &str| refusal_log.write(context, front, RefusedClient::Unverified(&connect), text);
     let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
@@ -179,8 +178,12 @@ async fn accept(
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
         match code {
-            BadCredentials => log(&format!("{code}: {text}")),
-            AnonymousRefused | ClientIdTaken => log(text),
+            // The text quotes the user name.
+            BadCredentials => log(&code.to_string()),
+            AnonymousRefused => log(text),
+            ClientIdTaken => {
+                refusal_log.write(context, front, RefusedClient::Authenticated(&connect), text);
+            }
             _ => {}
         }
     });

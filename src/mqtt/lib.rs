@@ -156,7 +156,7 @@ async fn connect(
         }
         Err(refusal) => refusal,
     };
-    tracing::debug!(%remote, code = %refusal.code, text = refusal.text, "no session was opened");
+    tracing::debug!(%remote, code = %refusal.code, "no session was opened");
     metrics::session_refused(refusal.code.number());
     context.credentials.count_refusal(
         &refusal,

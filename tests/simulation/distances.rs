@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use quorate::client::{Client, ClientConfig, Value};
+use quorate::client::{
+    Client, ClientConfig, ConnectFailed, ErrorCode, ScriptOptions, SessionlessReader, Value,
+};
 use quorate::config::settings::{ClusterSettings, NodeRole};
 use quorate::domain::node::members::MemberRole;
 use quorate::domain::node::name::NodeName;
 use quorate::domain::topic::specification::TopicType;
-use quorate::replication::Replication;
+use quorate::protocol::read::Fetch;
+use quorate::replication::{NodeState, Replication};
 
 use crate::history::{ClientId, Node};
 use crate::slowness::{shape, until};
@@ -179,4 +182,92 @@ fn leadership_is_transferred_to_a_distant_voter_by_one_election() {
         (is_done, far.is_leader(), near.consensus_status().term - term)
     };
     assert_eq!([150, 300, 600].map(|round_trip| run(round_trip, transfer)), [(true, true, 1); 3]);
+}
+
+/// Runs a client's program to its end.
+async fn result_of<T: Send + 'static>(
+    world: &mut World,
+    client: ClientId,
+    program: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let (done, result) = tokio::sync::oneshot::channel();
+    world.run_program(client, async { _ = done.send(program.await) });
+    tokio::time::timeout(2 * PATIENCE, result).await.unwrap().unwrap()
+}
+
+fn at_far_node() -> ClientConfig {
+    ClientConfig::new([client_address_of(FAR)], authority())
+}
+
+/// Whether the distant node answers a stale read, which needs no session.
+async fn reads_at_far_node() -> bool {
+    let reader = SessionlessReader::new(at_far_node().password("admin", ADMIN_PASSWORD)).unwrap();
+    reader.fetch(Fetch { selector: ">t".into(), ..Fetch::default() }).await.is_ok()
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
+fn a_node_that_is_far_behind_is_not_ready_and_accepts_no_login_until_it_has_caught_up() {
+    run(20, async |mut world| {
+        world.machines[4].configure = REPLICA;
+        let [_, far] = start(&mut world).await;
+        let state = || *far.state().borrow();
+        until(PATIENCE, || state() == NodeState::Ready).await.unwrap();
+        world.network.set_rate(address_of(FAR), 50_000);
+        world.run_program(ClientId(1), write(150, 20_000, Duration::ZERO));
+        let ready_for = until(PATIENCE, || state() != NodeState::Ready).await.unwrap();
+        assert!((10..15).contains(&ready_for.as_secs()), "{ready_for:?}");
+        assert_eq!(state(), NodeState::CatchingUp);
+        assert!(!result_of(&mut world, ClientId(2), reads_at_far_node()).await);
+        until(4 * PATIENCE, || state() == NodeState::Ready).await.expect("it recovers");
+        assert!(result_of(&mut world, ClientId(3), reads_at_far_node()).await);
+    });
+}
+
+#[test]
+fn a_distant_node_accepts_credentials_that_are_newer_than_its_rules() {
+    run(20, async |mut world| {
+        let [_, far] = start(&mut world).await;
+        until(PATIENCE, || *far.state().borrow() == NodeState::Ready).await.unwrap();
+        world.network.set_rate(address_of(FAR), 50_000);
+        let program = async {
+            // The rules reach the distant node after these values.
+            write(4, 20_000, Duration::ZERO).await;
+            let admin = connect(Node(1)).await;
+            let script = "add principal \"ann\" \"new\"";
+            admin.change_security(script, ScriptOptions::default()).await.unwrap();
+            let token = admin.add_token("ann", PATIENCE).await.unwrap().token;
+            let code = async |config| match Client::connect(config).await {
+                Ok(_) => None,
+                Err(ConnectFailed::Refused { code, .. }) => Some(code),
+                Err(other) => panic!("{other}"),
+            };
+            tokio::join!(
+                code(at_far_node().token(token)),
+                code(at_far_node().password("ann", "new")),
+                code(at_far_node().password("ann", "wrong")),
+            )
+        };
+        let codes = result_of(&mut world, ClientId(1), program).await;
+        assert_eq!(codes, (None, None, Some(ErrorCode::BadCredentials)));
+    });
+}
+
+#[test]
+fn a_stop_is_not_safe_while_the_other_voters_cannot_reach_each_other() {
+    turn(1, shape(Pace::fast()), async |mut world: World| {
+        world.start_all();
+        let all_serve = || world.machines.iter().all(|machine| machine.running().is_some());
+        until(PATIENCE, all_serve).await.unwrap();
+        let leader = world.machines[world.leader().unwrap()].node;
+        let others = [Node(1), Node(2), Node(3)].into_iter().filter(|node| *node != leader);
+        let others: Vec<_> = others.map(address_of).collect();
+        let leader = replication(&world, leader).unwrap();
+        until(PATIENCE, || leader.is_safe_to_stop()).await.expect("it is safe");
+        world.network.cut(others[0], others[1]);
+        world.network.cut(others[1], others[0]);
+        until(PATIENCE, || !leader.is_safe_to_stop()).await.expect("the cut counts");
+        world.network.restore();
+        until(PATIENCE, || leader.is_safe_to_stop()).await.expect("it is safe again");
+    });
 }

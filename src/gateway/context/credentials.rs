@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::session::credentials::barrier::SharedBarrier;
 use crate::session::credentials::password::Passwords;
 use crate::session::credentials::refusal_audit::Refusals;
 use crate::session::credentials::rights_cache::RightsCache;
@@ -21,6 +22,8 @@ pub struct Credentials {
     pub(crate) passwords: Arc<Passwords>,
     /// Refused credentials that wait to be recorded in the audit trail.
     pub(crate) refusals: Refusals,
+    /// Brings the rules up to date before credentials are refused.
+    pub(crate) barrier: SharedBarrier,
     pub rights: RightsCache,
     /// Attempts with expired credentials or sessions, by address.
     expired: Mutex<AddressRateLimiters>,
@@ -32,6 +35,7 @@ impl Credentials {
         Ok(Self {
             passwords: Arc::new(Passwords::new(clock)?),
             refusals: Refusals::default(),
+            barrier: SharedBarrier::new(clock),
             rights: RightsCache::default(),
             expired: Mutex::new(AddressRateLimiters::new(EXPIRED)),
             clock,

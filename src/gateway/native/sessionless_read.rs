@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tokio::sync::Semaphore;
 
 use crate::context::GatewayContext;
-use crate::session::credentials::authenticate::authenticate;
+use crate::session::credentials::authenticate::{authenticate_even_if_behind, check_rules};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
 use crate::session::request::reads::{self, Reader};
@@ -29,9 +29,10 @@ pub(crate) async fn answer(
     asked: &SessionlessRead,
 ) -> Result<(), OpenRefused> {
     let state = *context.replication.state().borrow();
-    let shows = match (&asked.read.query, asked.read.level) {
-        (Query::ClusterStatus | Query::Ping, _) => true,
-        (_, Level::Stale) => matches!(
+    let is_status = matches!(asked.read.query, Query::ClusterStatus | Query::Ping);
+    let shows = match asked.read.level {
+        _ if is_status => true,
+        Level::Stale => matches!(
             state,
             NodeState::Ready
                 | NodeState::ReadOnly
@@ -46,8 +47,12 @@ pub(crate) async fn answer(
         let code = refusal::state(state).unwrap_or(ErrorCode::NotReady);
         return Err(OpenRefused::new(code, format!("the node is {state}")));
     }
-    let seen = Some(context.replication.view().applied());
-    let mut shown = authenticate(context, client, &asked.credentials).await?;
+    // The monitoring port shows the status without any credentials.
+    if !is_status {
+        check_rules(context)?;
+    }
+    let mut shown = authenticate_even_if_behind(context, client, &asked.credentials).await?;
+    let seen = Some(shown.seen);
     let address = client.remote.ip().to_string();
     // A session would have it, and branch mappings may depend on it.
     shown.properties.insert(CLIENT_ADDRESS.to_owned(), address.clone());

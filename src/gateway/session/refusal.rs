@@ -19,7 +19,7 @@ pub(crate) const SUSPENDED_RETRY_MS: u32 = 200;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenRefused {
     pub code: ErrorCode,
-    /// For people.
+    /// For the client. It may quote what the client has sent, so it is not logged.
     pub text: String,
     /// When the client may try again, in milliseconds; none: not without a change.
     pub retry_ms: Option<u32>,

@@ -174,10 +174,15 @@ impl Requests {
             }
             answer = self.carry_out(&request) => answer,
         };
+        // An unknown name may be the password in the wrong place, and a refusal may quote it.
+        let store = self.replication.view().configuration().security().store().clone();
+        let is_known = store.principal(&request.principal).is_some();
+        let refusal = answer.as_ref().err().map(String::as_str);
         tracing::warn!(
             event = event::PASSWORD_REQUESTED,
-            principal = request.principal,
-            refusal = answer.as_ref().err(),
+            principal = is_known.then_some(request.principal.as_str()),
+            refusal =
+                refusal.map(|text| if is_known { text } else { "there is no such principal" }),
             "a new password was requested through the node's directory"
         );
         // The command reports a missing answer, and the line above has the result.

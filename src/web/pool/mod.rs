@@ -5,7 +5,7 @@
 //! numbers the commands and finds the request that waits for an answer.
 //!
 //! The pool knows credentials by a keyed hash. Whoever shows them again within a few minutes gets the same
-//! session, unless the rules about its principal have changed meanwhile.
+//! session, unless the rules about its principal have changed meanwhile, or the node is too far behind to know.
 
 mod accounts;
 mod commands;
@@ -26,6 +26,7 @@ use crate::pool::driver::{Asked, Start};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
 use quorate_domain::security::revisions::VersionedStore;
+use quorate_gateway::session::credentials::authenticate::check_rules;
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_gateway::session::open::ClientAddress;
 use quorate_protocol::ErrorCode;
@@ -119,6 +120,7 @@ impl SessionPool {
         client: &ClientAddress,
         credentials: &Credentials,
     ) -> Result<PooledSession, Problem> {
+        check_rules(&web.gateway)?;
         let (context, tag) = (&web.gateway, self.tag(client, credentials)?);
         let (view, now) = (context.replication.view(), context.clock.now());
         let security = view.configuration().security();
@@ -194,6 +196,8 @@ impl Pooled {
         let changes = security.version().checked_sub(self.version);
         let are_known = changes.is_some_and(|count| count <= security.revisions().count() as u64);
         let has_changed = match self.by_token {
+            // The token was newer than the rules, so it is not known whose changes concern it.
+            true if self.principal.is_empty() => true,
             true => security.has_changed_since(self.entry, &self.principal),
             false => security.has_changed_beyond_tokens_since(self.entry, &self.principal),
         };

@@ -22,7 +22,7 @@ use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Statement;
 use quorate_domain::security::store::SecurityStore;
-use quorate_gateway::session::credentials::authenticate::{Authenticated, authenticate};
+use quorate_gateway::session::credentials::authenticate::{Authenticated, authenticate, catch_up};
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::session::request::reads::{self, Reader};
@@ -94,9 +94,9 @@ pub(super) async fn log_in(
     let LogIn { principal, password } = serde_json::from_slice(&body).map_err(malformed)?;
     let client = context.client(remote);
     let credentials = Credentials::Password { principal, password };
-    // The token would outlive a password that is revoked while it is checked.
-    let seen = Some(gateway.replication.view().applied());
     let shown = check(&context, &client, &credentials, Taken::LogIn).await?;
+    // The token would outlive a password that is revoked while it is checked.
+    let seen = Some(shown.seen);
     if !is_known(gateway.replication.view().configuration().security().store(), &shown) {
         let text = "an authentication handler has decided on this client: a cookie is for principals of the cluster";
         return Err(Problem::new(ErrorCode::PermissionDenied, text));
@@ -131,13 +131,17 @@ pub(super) async fn log_out(
     let mut deleted = vec![cookie.delete()];
     for token in cookie.tokens(&headers) {
         let hash = Secret::read(token.text).map(|it| hexadecimal(&it.hash()));
-        let known = hash.and_then(|hash| {
+        let Some(hash) = hash else { continue };
+        let owner = || {
             let view = context.gateway.replication.view();
-            let token = view.configuration().security().store().token(&hash).cloned();
-            token.map(|token| (hash, token.principal))
-        });
+            view.configuration().security().store().token(&hash).map(|it| it.principal.clone())
+        };
+        if owner().is_none() {
+            // Another node may have made it a moment ago. The browser deletes the cookie in any case.
+            let _unconfirmed = Box::pin(catch_up(&context.gateway)).await;
+        }
         // It may be that of another cluster.
-        let Some((hash, principal)) = known else { continue };
+        let Some(principal) = owner() else { continue };
         deleted.extend(cookie.delete_former(token));
         let script = Statement::RemoveToken(hash).to_string();
         let (replaces, expected, check) = (false, None, false);
@@ -221,7 +225,7 @@ mod tests {
         let shown = |roles: Vec<String>, properties: &[(&str, &str)]| {
             let text = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
             let properties: BTreeMap<_, _> = properties.iter().map(text).collect();
-            Authenticated { principal: "ann".to_owned(), roles, properties }
+            Authenticated { principal: "ann".to_owned(), roles, properties, seen: 0 }
         };
         let own = store.roles_of("ann");
         assert!(is_known(&store, &shown(own.clone(), &[])));

@@ -229,12 +229,11 @@ class Refusals(Case):
         self.use_own_nodes(1)
         self.nodes.apply('add principal "d" "secret" ["CLIENT"]')
         self.open().connect("of-will", will=p.will(CLOSED))
-        self.open().connect("of-password", user="d", password="wrong")
         self.client("of-owner", user="admin", password=self.nodes.password())
         self.open().connect("of-owner", user="d", password="secret")
         self.client("of-filter").send(p.subscribe((CLOSED, 0)))
         self.client("of-violation", session_expiry=300).send(p.connect("again"))
-        expected = {"will", "password", "owner", "filter", "violation"}
+        expected = {"will", "owner", "filter", "violation"}
         log, deadline = self.nodes.directory / "n1" / "node.log", time.monotonic() + 10
         while (found := set(re.findall(r"Q-412.*client_id=\S+of-(\w+)", log.read_text()))) != expected:
             self.assertLess(time.monotonic(), deadline, found)

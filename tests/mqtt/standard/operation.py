@@ -73,10 +73,30 @@ class Refusals(Case):
             client.send(p.subscribe((f"{CLOSED}/filter{number}", 0)), p.publish(f"{CLOSED}/name{number}", "x", 1, 1))
             client.expect(p.PUBACK)
         client.send(p.connect())
-        lines = [line for line in self.logged("a second CONNECT") if self.name in line]
+        lines = self.logged("a second CONNECT")
+        self.assertEqual([self.name in line for line in lines], [False, False, True, True, True])
         for line, reason in zip(lines, ("password", "256 bytes", "filter1", "name1", "CONNECT"), strict=True):
             self.assertIn(reason, line)
             self.assertLess(len(line), 1000)
+
+    def test_a_secret_in_the_wrong_field_is_not_logged(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.apply('add principal "pump" "pw-of-pump" ["CLIENT"]')
+        token = self.nodes.run("security", "add-token", "pump").strip()
+        self.open().connect(self.name, user=token, password="")
+        self.open().connect(self.name, user="pw-of-pump", password="pump")
+        self.open().connect("pw-of-pump", user="pump", password="wrong")
+        self.open().connect(token, user="pump", password="wrong")
+        for client_id in (token, "pw-of-pump", "last-device"):
+            client = self.client(client_id, user="pump", password="pw-of-pump")
+            client.send(p.publish(CLOSED, "x", 1, 1))
+            client.expect(p.PUBACK)
+        lines = self.logged("last-device")
+        self.assertEqual(['principal="pump"' in line for line in lines], [False] * 2 + [True] * 5)
+        until(lambda: " pump from " in self.nodes.run("audit", "--act", "refusal"))
+        recorded = (self.nodes.directory / "n1" / "node.log").read_text() + self.nodes.run("audit")
+        self.assertNotIn(token, recorded)
+        self.assertNotIn("pw-of-pump", recorded)
 
     def test_a_connect_that_can_never_succeed_is_logged(self) -> None:
         self.use_own_nodes(1)
@@ -94,7 +114,7 @@ class Refusals(Case):
             client = self.open()
             client.send(packet)
             client.receive()
-        for line, (_, reason) in zip(self.logged(self.name), cases, strict=True):
+        for line, (_, reason) in zip(self.logged("password is wrong"), cases, strict=True):
             self.assertIn(reason, line)
             self.assertIn("remote=127.", line)
 
@@ -106,7 +126,7 @@ class Refusals(Case):
             self.assertEqual(client.connect(version=4, clean=False).reason, 2)
             client.drop()
         self.open().connect(self.name, user="admin", password="wrong")
-        self.assertIn(len(self.logged(self.name)), range(33, 100))
+        self.assertIn(len(self.logged("password is wrong")), range(33, 100))
 
     def test_refusals_in_sessions_count_towards_the_lines_of_their_address(self) -> None:
         self.use_own_nodes(1)
@@ -118,7 +138,7 @@ class Refusals(Case):
             client.expect(p.PUBACK)
             client.leave()
         self.open().connect(self.name, user="admin", password="wrong")
-        self.assertIn(len(self.logged(self.name)), range(33, 35 + int(time.monotonic() - begin)))
+        self.assertIn(len(self.logged("password is wrong")), range(33, 35 + int(time.monotonic() - begin)))
 
     def test_a_filter_that_is_too_long_is_refused_with_its_limit(self) -> None:
         client = self.client()

@@ -1,4 +1,7 @@
 //! Authenticates clients: asks the handlers of the security store in order, until one decides.
+//!
+//! The rules are those that this node has applied. Credentials that they accept cost no message to another node. Others
+//! may be newer than the rules, so the node catches up with the leader before it calls them wrong.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::GatewayContext;
-use crate::session::credentials::control_handler;
+use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
 use crate::session::credentials::password::Verdict;
 use crate::session::credentials::secret::{Secret, hexadecimal};
+use crate::session::credentials::{barrier, control_handler};
 use crate::session::open::ClientAddress;
-use crate::session::refusal::OpenRefused;
+use crate::session::refusal::{self, OpenRefused};
 use quorate_domain::security::script::AnonymousPolicy;
 use quorate_domain::security::store::{SYSTEM_HANDLER, SecurityStore};
 use quorate_domain::session::filter::{Filtered, roles_property};
@@ -18,10 +22,9 @@ use quorate_domain::session::profile::{EXPIRY_TIME, normalized};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
 use quorate_protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
+use quorate_replication::ReadError;
 use quorate_runtime::telemetry::{event, metrics};
 
-/// Shortest delay of the answer to a wrong password.
-const WRONG_CREDENTIALS_DELAY: Duration = Duration::from_millis(200);
 /// How long a handler that is a client may take. One that has not answered then abstains.
 const HANDLER_TIME: Duration = Duration::from_secs(2);
 /// How long all of them may take, in equal parts: clients expect an answer within 3 s.
@@ -36,6 +39,8 @@ pub struct Authenticated {
     pub roles: Vec<String>,
     /// Properties of its session, in place of those that the client has chosen.
     pub properties: BTreeMap<String, String>,
+    /// The newest entry of the log that the rules included by which it was accepted. The check may take seconds.
+    pub seen: u64,
 }
 
 /// As a session that it would open now, without properties of its choice.
@@ -53,90 +58,211 @@ impl Filtered for Authenticated {
     }
 }
 
+/// The security rules at one entry of the log, without the rest of the state, which would keep all that changes during a
+/// check in memory.
+struct Rules {
+    store: SecurityStore,
+    seen: u64,
+    /// The handlers that can be asked, in order.
+    served: Vec<String>,
+}
+
 /// A client that shows a password, or nothing.
 struct Attempt<'a> {
     context: &'a Arc<GatewayContext>,
     client: &'a ClientAddress,
-    store: SecurityStore,
+    rules: &'a Rules,
     /// Empty is anonymous.
     principal: &'a str,
     password: Option<&'a str>,
 }
 
-/// Who a client with these credentials is, as this node's own state and the handlers know it.
+/// Who a client with these credentials is, as the security rules and the handlers know it.
+///
+/// # Errors
+/// [`OpenRefused`]. It is transient if this node is far behind, or cannot confirm that the credentials are wrong.
 pub async fn authenticate(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     credentials: &Credentials,
 ) -> Result<Authenticated, OpenRefused> {
-    // The state would keep all that changes meanwhile in memory.
-    let store = context.replication.view().configuration().security().store().clone();
-    let (principal, password) = match credentials {
-        Credentials::Anonymous => ("", None),
-        Credentials::Password { principal, password } => (&**principal, Some(&**password)),
-        Credentials::Token(token) => return by_token(context, client, &store, token).await,
-        Credentials::Certificate => return by_certificate(context, client, &store),
-    };
-    let attempt = Attempt { context, client, store, principal, password };
-    if principal.is_empty() && password.is_some() {
-        // A directory may accept a password of nobody.
-        return attempt.refuse(None).await;
+    check_rules(context)?;
+    authenticate_even_if_behind(context, client, credentials).await
+}
+
+/// Whether this node's rules are recent enough to accept credentials.
+///
+/// # Errors
+/// [`OpenRefused`], which sends the client to another node.
+pub fn check_rules(context: &GatewayContext) -> Result<(), OpenRefused> {
+    if context.replication.is_far_behind() {
+        let text = "the node is far behind the cluster, and its security rules may be outdated";
+        return Err(OpenRefused::new(ErrorCode::NotReady, text));
     }
-    attempt.decide().await
+    Ok(())
 }
 
-fn by_certificate(
-    context: &GatewayContext,
+/// As [`authenticate`], for questions that an operator needs answered by a node that is far behind.
+pub(crate) async fn authenticate_even_if_behind(
+    context: &Arc<GatewayContext>,
     client: &ClientAddress,
-    store: &SecurityStore,
+    credentials: &Credentials,
 ) -> Result<Authenticated, OpenRefused> {
-    let text = match &client.certificate {
-        Some(principal) if store.principal(principal).is_some() => {
-            return Ok(known(store, principal));
+    let rules = Rules::of(context);
+    match rules.decide(context, client, credentials).await {
+        Ok(authenticated) => Ok(authenticated),
+        Err(NotAuthenticated::Undecided(refusal)) => Err(refusal),
+        Err(NotAuthenticated::Denied(denial)) => {
+            Box::pin(reconsider(context, client, credentials, rules, denial)).await
         }
-        // So that a certificate ends with its principal.
-        Some(principal) => format!("there is no principal {principal:?}, whose certificate came"),
-        None => "no client certificate came, or the node's client.certificates is false".to_owned(),
+    }
+}
+
+/// Waits until this node has every change of the rules that was acknowledged before the call. Concurrent calls share one
+/// request to the leader.
+///
+/// # Errors
+/// [`OpenRefused`], which is transient.
+pub async fn catch_up(context: &GatewayContext) -> Result<(), OpenRefused> {
+    let barrier = context.replication.read_index(barrier::PATIENCE);
+    // Without a quorum the barrier fails at once, and attempts need not wait for their turn.
+    let is_quorate = context.replication.quorum().borrow().is_quorate();
+    let passed = match is_quorate {
+        true => context.credentials.barrier.pass(barrier).await,
+        false => Err(ReadError::Inquorate),
     };
-    let principal = client.certificate.as_deref().unwrap_or_default();
-    log_refusal(context, "certificate", client, principal, SYSTEM_HANDLER, None);
-    Err(OpenRefused::new(ErrorCode::BadCredentials, text))
+    passed.map_err(|error| {
+        let (code, retry_ms) = refusal::read_error(error);
+        let text =
+            format!("the credentials are wrong, or newer than the rules of this node: {error}");
+        OpenRefused::passing(code, text, retry_ms)
+    })
 }
 
-async fn by_token(
-    context: &GatewayContext,
+/// Catches up after a denial by the `former` rules, and decides again if the newest ones may decide otherwise.
+async fn reconsider(
+    context: &Arc<GatewayContext>,
     client: &ClientAddress,
-    store: &SecurityStore,
-    token: &str,
+    credentials: &Credentials,
+    former: Rules,
+    mut denial: Box<Denial>,
 ) -> Result<Authenticated, OpenRefused> {
-    let hash = Secret::read(token).map(|secret| hexadecimal(&secret.hash()));
-    let found = hash.and_then(|hash| store.token(&hash));
-    // Log time does not advance while the whole cluster is down, and a token is valid by the calendar.
-    let now_ms = context.replication.view().wall_time_ms().max(context.clock.wall_ms());
-    match found.filter(|token| token.until_ms > now_ms) {
-        Some(token) => {
-            let expiry = (EXPIRY_TIME.to_owned(), token.until_ms.to_string());
-            Ok(Authenticated { properties: [expiry].into(), ..known(store, &token.principal) })
+    let answer_at = context.clock.now() + denial.delay();
+    let caught_up = catch_up(context).await;
+    let rules = Rules::of(context);
+    if rules.may_decide_otherwise(&former, credentials) {
+        denial = match rules.decide(context, client, credentials).await {
+            Ok(authenticated) => return Ok(authenticated),
+            Err(NotAuthenticated::Undecided(refusal)) => return Err(refusal),
+            Err(NotAuthenticated::Denied(denial)) => denial,
+        };
+    }
+    // Also if it is not confirmed: guesses are recorded, delayed and limited during an outage too.
+    denial.record(context, client);
+    tokio::time::sleep_until(answer_at).await;
+    Err(match caught_up {
+        Ok(()) => denial.refusal,
+        Err(unconfirmed) => OpenRefused { is_guess: denial.refusal.is_guess, ..unconfirmed },
+    })
+}
+
+impl Rules {
+    fn of(context: &GatewayContext) -> Self {
+        let view = context.replication.view();
+        let store = view.configuration().security().store().clone();
+        let is_served = |handler: &&str| {
+            *handler == SYSTEM_HANDLER || control_handler::is_served(context, handler)
+        };
+        let served = store.handlers().into_iter().filter(is_served).map(str::to_owned).collect();
+        Self { store, seen: view.applied(), served }
+    }
+
+    /// Whether credentials that the `former` rules have denied are worth a second check. For a password that takes
+    /// another hash and counts as another guess, so changes that concern others must not cause it.
+    fn may_decide_otherwise(&self, former: &Self, credentials: &Credentials) -> bool {
+        let have_handlers_changed = self.served != former.served;
+        match credentials {
+            Credentials::Anonymous => {
+                have_handlers_changed || self.store.anonymous() != former.store.anonymous()
+            }
+            Credentials::Password { principal, .. } => {
+                have_handlers_changed || self.hash_of(principal) != former.hash_of(principal)
+            }
+            Credentials::Token(_) | Credentials::Certificate => true,
         }
-        None => {
-            log_refusal(context, "token", client, "", SYSTEM_HANDLER, None);
-            tokio::time::sleep(WRONG_CREDENTIALS_DELAY).await;
+    }
+
+    fn hash_of(&self, principal: &str) -> Option<&str> {
+        self.store.principal(principal).map(|principal| &*principal.password)
+    }
+
+    async fn decide(
+        &self,
+        context: &Arc<GatewayContext>,
+        client: &ClientAddress,
+        credentials: &Credentials,
+    ) -> Result<Authenticated, NotAuthenticated> {
+        let (principal, password) = match credentials {
+            Credentials::Anonymous => ("", None),
+            Credentials::Password { principal, password } => (&**principal, Some(&**password)),
+            Credentials::Token(token) => return self.by_token(context, token),
+            Credentials::Certificate => return self.by_certificate(client),
+        };
+        let attempt = Attempt { context, client, rules: self, principal, password };
+        if principal.is_empty() && password.is_some() {
+            // A directory may accept a password of nobody.
+            return Err(attempt.refuse(None).await);
+        }
+        attempt.decide().await
+    }
+
+    fn by_certificate(&self, client: &ClientAddress) -> Result<Authenticated, NotAuthenticated> {
+        let text = match &client.certificate {
+            Some(principal) if self.store.principal(principal).is_some() => {
+                return Ok(self.known(principal));
+            }
+            // So that a certificate ends with its principal.
+            Some(principal) => {
+                format!("there is no principal {principal:?}, whose certificate came")
+            }
+            None => {
+                "no client certificate came, or the node's client.certificates is false".to_owned()
+            }
+        };
+        let principal = client.certificate.clone().unwrap_or_default();
+        let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
+        Err(Denial { principal, ..Denial::new(Shown::Certificate, refusal) }.into())
+    }
+
+    fn by_token(
+        &self,
+        context: &GatewayContext,
+        token: &str,
+    ) -> Result<Authenticated, NotAuthenticated> {
+        let hash = Secret::read(token).map(|secret| hexadecimal(&secret.hash()));
+        let found = hash.and_then(|hash| self.store.token(&hash));
+        // Log time does not advance while the whole cluster is down, and a token is valid by the calendar.
+        let now_ms = context.replication.view().wall_time_ms().max(context.clock.wall_ms());
+        let Some(token) = found.filter(|token| token.until_ms > now_ms) else {
             let text = "the token is not known, or no longer valid";
-            Err(OpenRefused::new(ErrorCode::BadCredentials, text))
-        }
+            let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
+            return Err(Denial::new(Shown::Token, refusal).into());
+        };
+        let expiry = (EXPIRY_TIME.to_owned(), token.until_ms.to_string());
+        Ok(Authenticated { properties: [expiry].into(), ..self.known(&token.principal) })
     }
-}
 
-/// Whom the store knows.
-fn known(store: &SecurityStore, principal: &str) -> Authenticated {
-    let (principal, roles) = (principal.to_owned(), store.roles_of(principal));
-    Authenticated { principal, roles, properties: BTreeMap::new() }
+    /// Whom the store knows.
+    fn known(&self, principal: &str) -> Authenticated {
+        let (principal, roles) = (principal.to_owned(), self.store.roles_of(principal));
+        Authenticated { principal, roles, properties: BTreeMap::new(), seen: self.seen }
+    }
 }
 
 impl Attempt<'_> {
     /// The first handler that does not abstain decides.
-    async fn decide(&self) -> Result<Authenticated, OpenRefused> {
-        let handlers = self.store.handlers();
+    async fn decide(&self) -> Result<Authenticated, NotAuthenticated> {
+        let handlers = self.rules.store.handlers();
         let clients = handlers.iter().filter(|handler| **handler != SYSTEM_HANDLER).count();
         let time = HANDLER_TIME.min(HANDLERS_TIME / u32::try_from(clients.max(1)).unwrap_or(1));
         let mut silent = None;
@@ -155,7 +281,7 @@ impl Attempt<'_> {
                 Some(CredentialsVerdict::Abstain) => {}
                 Some(CredentialsVerdict::Allow(allowance)) => return Ok(self.allowed(allowance)),
                 Some(CredentialsVerdict::Deny(reason)) => {
-                    return self.refuse(Some((handler, &reason))).await;
+                    return Err(self.refuse(Some((handler, &reason))).await);
                 }
                 None => {
                     metrics::authentication_handler_silent();
@@ -172,26 +298,26 @@ impl Attempt<'_> {
             // It may have allowed the client, which can try again.
             Some(handler) => {
                 let text = format!("the authentication handler {handler} has not answered");
-                Err(OpenRefused::new(ErrorCode::Deadline, text))
+                Err(OpenRefused::new(ErrorCode::Deadline, text).into())
             }
             // Whether one has denied it or none knows it must not be seen.
-            None => self.refuse(None).await,
+            None => Err(self.refuse(None).await),
         }
     }
 
     /// Asks the system handler; none: it abstains.
-    async fn ask_store(&self) -> Result<Option<Authenticated>, OpenRefused> {
+    async fn ask_store(&self) -> Result<Option<Authenticated>, NotAuthenticated> {
         let Some(password) = self.password else {
-            return match self.store.anonymous() {
-                AnonymousPolicy::Allow => Ok(Some(known(&self.store, ""))),
-                AnonymousPolicy::Deny => self.refuse(None).await.map(Some),
+            return match self.rules.store.anonymous() {
+                AnonymousPolicy::Allow => Ok(Some(self.rules.known(""))),
+                AnonymousPolicy::Deny => Err(self.refuse(None).await),
                 AnonymousPolicy::Abstain => Ok(None),
             };
         };
-        let Some(principal) = self.store.principal(self.principal) else { return Ok(None) };
-        match self.check(Some(&principal.password), password).await {
-            Verdict::Right => Ok(Some(known(&self.store, self.principal))),
-            verdict => Err(self.refusal_of(verdict, SYSTEM_HANDLER, None).await),
+        let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
+        match self.check(Some(hash), password).await {
+            Verdict::Right => Ok(Some(self.rules.known(self.principal))),
+            verdict => Err(self.refusal_of(verdict, None)),
         }
     }
 
@@ -222,28 +348,28 @@ impl Attempt<'_> {
         let expiry = until_ms.map(|until_ms| (EXPIRY_TIME.to_owned(), until_ms.to_string()));
         Authenticated {
             principal: self.principal.to_owned(),
-            roles: self.store.roles_with(self.principal, &roles),
+            roles: self.rules.store.roles_with(self.principal, &roles),
             properties: properties.chain(expiry).collect(),
+            seen: self.rules.seen,
         }
     }
 
     /// Refuses the client, on behalf of the handler that has decided. That takes as long as to find that a password is
     /// wrong, and counts as much.
-    async fn refuse(&self, by: Option<(&str, &str)>) -> Result<Authenticated, OpenRefused> {
-        let (handler, reason) = by.unzip();
-        let handler = handler.unwrap_or(SYSTEM_HANDLER);
+    async fn refuse(&self, by: Option<(&str, &str)>) -> NotAuthenticated {
         let Some(password) = self.password else {
-            log_refusal(self.context, "anonymous", self.client, "", handler, reason);
             let text = "give a principal and its password";
-            return Err(OpenRefused::new(ErrorCode::AnonymousRefused, text));
+            let refusal = OpenRefused::new(ErrorCode::AnonymousRefused, text);
+            return self.denial(Shown::Nothing, refusal, by).into();
         };
         let verdict = self.check(None, password).await;
-        let has_handlers = self.store.handlers().iter().any(|handler| *handler != SYSTEM_HANDLER);
+        let has_handlers =
+            self.rules.store.handlers().iter().any(|handler| *handler != SYSTEM_HANDLER);
         if verdict != Verdict::Wrong && has_handlers {
             // They have tried it, however many came at once.
             self.context.credentials.passwords.throttle.count_wrong(self.client.network);
         }
-        Err(self.refusal_of(verdict, handler, reason).await)
+        self.refusal_of(verdict, by)
     }
 
     /// Checks the password against a stored one; none: it is wrong.
@@ -257,21 +383,33 @@ impl Attempt<'_> {
     }
 
     /// The answer to a password that was not found right.
-    async fn refusal_of(
-        &self,
-        verdict: Verdict,
-        handler: &str,
-        reason: Option<&str>,
-    ) -> OpenRefused {
+    fn refusal_of(&self, verdict: Verdict, by: Option<(&str, &str)>) -> NotAuthenticated {
         match verdict {
-            Verdict::Busy => OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check"),
-            Verdict::TooOften(wait) => too_often(wait),
+            Verdict::Busy => {
+                OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check").into()
+            }
+            Verdict::TooOften(wait) => too_often(wait).into(),
             Verdict::Wrong | Verdict::Right => {
                 let principal: String = self.principal.chars().take(64).collect();
-                log_refusal(self.context, "password", self.client, &principal, handler, reason);
-                tokio::time::sleep(WRONG_CREDENTIALS_DELAY).await;
-                OpenRefused::wrong_password(&principal)
+                self.denial(Shown::Password, OpenRefused::wrong_password(&principal), by).into()
             }
+        }
+    }
+
+    /// A denial by a handler with its reason, or else by the store.
+    fn denial(&self, shown: Shown, refusal: OpenRefused, by: Option<(&str, &str)>) -> Denial {
+        let (verified, unverified) = match self.rules.store.principal(self.principal) {
+            Some(_) => (self.principal, ""),
+            None => ("", self.principal),
+        };
+        let (handler, reason) = by.unzip();
+        let unverified = [unverified, self.password.unwrap_or_default()];
+        Denial {
+            shown,
+            principal: verified.chars().take(64).collect(),
+            handler: handler.unwrap_or(SYSTEM_HANDLER).to_owned(),
+            reason: reason.and_then(|reason| loggable_reason(reason, unverified)),
+            refusal,
         }
     }
 }
@@ -280,25 +418,4 @@ fn too_often(wait: Duration) -> OpenRefused {
     metrics::authentication_failed("unchecked");
     let text = "too many wrong passwords came from this address";
     OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
-}
-
-fn log_refusal(
-    context: &GatewayContext,
-    kind: &'static str,
-    client: &ClientAddress,
-    principal: &str,
-    handler: &str,
-    reason: Option<&str>,
-) {
-    context.credentials.refusals.count(kind, principal, &client.remote.ip().to_string());
-    metrics::authentication_failed(kind);
-    let reason: Option<String> = reason.map(|reason| reason.chars().take(256).collect());
-    tracing::warn!(
-        event = event::AUTHENTICATION_FAILED,
-        principal,
-        remote = %client.remote,
-        handler,
-        reason,
-        "credentials were refused"
-    );
 }

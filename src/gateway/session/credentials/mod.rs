@@ -1,7 +1,9 @@
 //! Who a client is: passwords, authentication handlers, and the secrets that resume sessions.
 
 pub mod authenticate;
+pub(crate) mod barrier;
 pub(crate) mod control_handler;
+mod denial;
 pub(crate) mod password;
 pub(crate) mod refusal_audit;
 pub mod rights_cache;

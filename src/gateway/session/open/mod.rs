@@ -135,7 +135,7 @@ struct Admitted {
     roles: Vec<String>,
     /// The properties that its credentials or its front give it.
     given: BTreeMap<String, String>,
-    /// The newest entry that had been applied before the check, which may take seconds.
+    /// See [`Authenticated::seen`].
     seen: u64,
 }
 
@@ -144,8 +144,7 @@ async fn admit(
     client: &ClientAddress,
     hello: &Hello,
 ) -> Result<Admitted, OpenRefused> {
-    let seen = context.replication.view().applied();
-    let Authenticated { principal, roles, properties: given } =
+    let Authenticated { principal, roles, properties: given, seen } =
         authenticate(context, client, &hello.credentials).await?;
     let cluster = context.replication.view().configuration().feature_level();
     let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };

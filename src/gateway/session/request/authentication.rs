@@ -66,14 +66,11 @@ pub(super) async fn reauthenticate(
     credentials: &Credentials,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let (epoch, seen) = {
-        let view = context.replication.view();
-        (view.session(reader.session).map(Session::epoch), view.applied())
-    };
+    let epoch = context.replication.view().session(reader.session).map(Session::epoch);
     let text = "the read needs a session";
     let epoch = epoch.ok_or_else(|| refused(ErrorCode::NoSuchSession, text, None))?;
     let shown = Box::pin(authenticate(context, &reader.client, credentials)).await;
-    let Authenticated { principal, roles, properties } =
+    let Authenticated { principal, roles, properties, seen } =
         shown.map_err(|OpenRefused { code, text, retry_ms, .. }| refused(code, &text, retry_ms))?;
     let cluster = context.replication.view().configuration().feature_level();
     let properties =

@@ -54,7 +54,7 @@ impl Session {
                     event = event::CLIENT_REFUSED,
                     %session,
                     %code,
-                    text,
+                    text = before_quotation(&text),
                     "a client broke the protocol"
                 );
                 detach::close(context, session, CloseReason::ProtocolError);
@@ -69,5 +69,27 @@ impl Session {
         };
         metrics::connection_closed(closing.code.number());
         Some(closing)
+    }
+}
+
+/// The part of a text before its first quotation. A parser's error quotes the input, which may be a token or a password
+/// in the wrong field.
+fn before_quotation(text: &str) -> &str {
+    text.split(['"', '`']).next().unwrap_or_default().trim_end()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_an_error_quotes_is_not_logged() {
+        for (text, logged) in [
+            ("unknown variant `hunter2`, expected `token`", "unknown variant"),
+            ("invalid type: string \"hunter2\", expected a map", "invalid type: string"),
+            ("a frame without a kind", "a frame without a kind"),
+        ] {
+            assert_eq!(before_quotation(text), logged);
+        }
     }
 }
