@@ -1,6 +1,6 @@
 //! Changes of parts of a JSON value. Needs the feature `json`.
 
-use json_patch::Patch;
+use json_patch::{Patch, PatchOperation};
 use serde_json::Value as Json;
 
 use super::json::JsonError;
@@ -9,12 +9,16 @@ use crate::error::RequestError;
 use crate::value::{Value, arguments};
 use crate::{Client, ConstraintNode, SetTopic, TopicPath};
 use quorate_model::id::Index;
+use quorate_model::limits::{JSON_DEPTH_MAX, VALUE_BYTES_MAX};
 use quorate_model::topic::specification::TopicType;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{Fetch, Level};
 
 /// Attempts to change a value that other clients change too.
 const ATTEMPTS_MAX: u32 = 100;
+/// The size to which copies may grow a value. It is above the limit of the result, so that a patch can copy a part and then
+/// remove the original.
+const COPIED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 impl Client {
     /// Applies a JSON patch (RFC 6902) to a topic's value. The patch is atomic: if one operation fails, none is
@@ -33,7 +37,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Returns [`RequestError::Json`] if the patch is malformed, an operation fails, or the topic has no JSON value.
+    /// Returns [`RequestError::Json`] if the patch is malformed, an operation fails or makes the value too large or too
+    /// deep, or the topic has no JSON value.
     /// The call can also fail for the same reasons as [`set_topic`](Self::set_topic). The error code is
     /// `UnsatisfiedConstraint` (306) if other clients changed the value first in each of 100 attempts.
     pub async fn patch_json(
@@ -48,8 +53,8 @@ impl Client {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (version, mut value) = self.json_value(&path).await?;
-            json_patch::patch(&mut value, &patch)
+            let (version, value) = self.json_value(&path).await?;
+            let value = patched(value, &patch)
                 .map_err(|error| fault(format!("{error}; nothing was changed")))?;
             let text = serde_json::to_vec(&value).map_err(|error| fault(error.to_string()))?;
             let set = SetTopic {
@@ -88,6 +93,58 @@ impl Client {
         let value = serde_json::from_slice(text).map_err(|error| fault(error.to_string()))?;
         Ok((version, value))
     }
+}
+
+/// Applies the operations one by one. Each is checked before: a copy can double the size and the depth of a value.
+fn patched(mut value: Json, patch: &[PatchOperation]) -> Result<Json, String> {
+    // Never less than the size of the value. Measuring that for every operation would be slow.
+    let mut bytes = bytes_of(&value);
+    for (number, operation) in patch.iter().enumerate() {
+        let placed = match operation {
+            PatchOperation::Add(add) => Some(&add.value),
+            PatchOperation::Replace(replace) => Some(&replace.value),
+            PatchOperation::Move(moved) => value.pointer(moved.from.as_str()),
+            PatchOperation::Copy(copy) => value.pointer(copy.from.as_str()),
+            PatchOperation::Remove(_) | PatchOperation::Test(_) => None,
+        };
+        if let Some(placed) = placed {
+            let path = operation.path();
+            let refused =
+                |reason| Err(format!("operation '/{number}' failed at path '{path}': {reason}"));
+            if path.count() + levels_of(placed) > JSON_DEPTH_MAX {
+                return refused(format!("the value would have more than {JSON_DEPTH_MAX} levels"));
+            }
+            let added = bytes_of(placed) + path.as_str().len();
+            bytes += added;
+            if bytes > COPIED_BYTES_MAX && matches!(operation, PatchOperation::Copy(_)) {
+                bytes = bytes_of(&value) + added;
+                if bytes > COPIED_BYTES_MAX {
+                    return refused(format!(
+                        "the value would be over the limit of {VALUE_BYTES_MAX} bytes"
+                    ));
+                }
+            }
+        }
+        json_patch::patch(&mut value, std::slice::from_ref(operation)).map_err(|mut error| {
+            error.operation = number;
+            error.to_string()
+        })?;
+    }
+    Ok(value)
+}
+
+fn bytes_of(value: &Json) -> usize {
+    value.to_string().len()
+}
+
+/// The levels of arrays and objects.
+fn levels_of(value: &Json) -> usize {
+    let below = match value {
+        Json::Array(items) => items.iter().map(levels_of).max(),
+        Json::Object(members) => members.values().map(levels_of).max(),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => return 0,
+    };
+    1 + below.unwrap_or(0)
 }
 
 /// The first number of a JSON text that has another value once it has been read and written.
@@ -136,7 +193,41 @@ fn is_kept(number: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::lossy_number;
+    use serde_json::json;
+
+    use super::*;
+
+    fn apply(value: Json, operations: impl IntoIterator<Item = Json>) -> Result<Json, String> {
+        patched(value, &serde_json::from_value::<Patch>(operations.into_iter().collect()).unwrap())
+    }
+
+    fn copy(from: &str, path: &str) -> Json {
+        json!({ "op": "copy", "from": from, "path": path })
+    }
+
+    #[test]
+    fn copies_of_copies_are_refused_before_they_are_made() {
+        let wide = (0..40).map(|number| copy("", &format!("/{number}")));
+        let refused = apply(json!({ "a": "x".repeat(1_000) }), wide).unwrap_err();
+        assert!(refused.starts_with("operation '/11' ") && refused.contains("bytes"), "{refused}");
+        let deep = (0..16).map(|number| copy("", &"/a".repeat(1 << number)));
+        let refused = apply(json!({}), deep).unwrap_err();
+        assert!(refused.starts_with("operation '/7' ") && refused.contains("levels"), "{refused}");
+    }
+
+    #[test]
+    fn a_large_part_can_be_copied_if_the_original_is_removed() {
+        let value = json!({ "a": "x".repeat(VALUE_BYTES_MAX - 100) });
+        let remove = |path: &str| json!({ "op": "remove", "path": path });
+        let operations = [copy("/a", "/b"), remove("/a"), copy("/b", "/a"), remove("/b")];
+        assert_eq!(apply(value.clone(), operations), Ok(value));
+    }
+
+    #[test]
+    fn an_error_names_its_operation() {
+        let refused = apply(json!({ "a": 1 }), [copy("/a", "/b"), copy("/c", "/d")]).unwrap_err();
+        assert!(refused.starts_with("operation '/1' failed at path '/d'"), "{refused}");
+    }
 
     #[test]
     fn numbers_with_too_many_digits_are_found() {
