@@ -13,7 +13,8 @@ pub(super) fn parse_bytes(text: &str) -> Option<u64> {
 }
 
 /// The duration in `50ms`, `2s`, `5m`, `24h` or `7d`.
-pub(super) fn parse_duration(text: &str) -> Option<Duration> {
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
     parse(text, &DURATIONS_MS).map(Duration::from_millis)
 }
 

@@ -1,5 +1,7 @@
 //! `quorate node`: commands for a node that runs on this machine.
 
+mod safe_stop;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,11 +11,13 @@ use clap::Subcommand;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+use self::safe_stop::{Waited, status_of};
 use crate::{Holder, PasswordRequestError, request_password};
 use quorate_cli::failure::Failure;
 use quorate_cli::security::admin::new_password;
 use quorate_cli::{output, runtime};
 use quorate_runtime::clock::Clock;
+use quorate_runtime::config::parse_duration;
 use quorate_runtime::supervisor::ExitCode;
 
 use quorate_cli::nodes::local_cluster::page_of;
@@ -38,6 +42,10 @@ enum Subcommands {
         /// Even if no other node serves clients.
         #[arg(long)]
         force: bool,
+        /// First wait up to this long, such as 120s, until the cluster keeps its quorum without the node. When the
+        /// time is over, drain it with a warning.
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        wait_safe: Option<Duration>,
     },
     /// Let a node read its certificate, its key and the authorities again now. Without this it does so
     /// within ten seconds.
@@ -61,9 +69,14 @@ enum Subcommands {
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     match &arguments.command {
-        Subcommands::Drain { dir, force } => {
+        Subcommands::Drain { dir, force, wait_safe } => {
             // Before its start has ended it has no clients to move, and would ignore them for ever.
             let http = http_of(dir)?;
+            if let Some(patience) = *wait_safe {
+                let is_running = || Holder::of(dir).is_some();
+                let waited = runtime::block_on(safe_stop::wait(http, patience, is_running))?;
+                anyhow::ensure!(waited != Waited::Stopped, not_running(dir));
+            }
             if !force && !runtime::block_on(others_serve(http))? {
                 let text = "no other node serves clients; --force drains this one all the same";
                 return Err(Failure::with(ExitCode::FAILED, text.to_owned()));
@@ -92,12 +105,19 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::DONE)
 }
 
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).ok_or("give a number and a unit, such as 120s or 2m")
+}
+
+fn not_running(dir: &Path) -> String {
+    format!("{} is not the directory of a running node", dir.display())
+}
+
 /// Sends a signal to the process that runs on a directory.
 fn signal(dir: &Path, signal: Signal) -> anyhow::Result<()> {
     let process = Holder::of(dir).and_then(|holder| holder.process);
     let pid = process.and_then(|id| Pid::from_raw(id.cast_signed()));
-    let pid =
-        pid.with_context(|| format!("{} is not the directory of a running node", dir.display()))?;
+    let pid = pid.with_context(|| not_running(dir))?;
     kill_process(pid, signal).with_context(|| format!("cannot send a signal to process {pid}"))
 }
 
@@ -106,7 +126,7 @@ fn http_of(dir: &Path) -> anyhow::Result<SocketAddr> {
     let path = dir.join("ports.json");
     let ports = std::fs::read(&path).with_context(|| match Holder::of(dir) {
         Some(_) => format!("the node is starting, or has no space: cannot read {}", path.display()),
-        None => format!("{} is not the directory of a running node", dir.display()),
+        None => not_running(dir),
     })?;
     let ports: Value = serde_json::from_slice(&ports).context("ports.json is not readable")?;
     let http = ports.get("http").and_then(Value::as_str).unwrap_or_default();
@@ -115,9 +135,7 @@ fn http_of(dir: &Path) -> anyhow::Result<SocketAddr> {
 
 /// Whether another node than this one is ready, as far as this one knows.
 async fn others_serve(http: SocketAddr) -> bool {
-    let page = page_of(http, "/status").await.unwrap_or_default();
-    let body = page.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    let status: Value = serde_json::from_str(body).unwrap_or_default();
+    let status = status_of(http).await;
     let nodes = status.get("nodes").and_then(Value::as_array).into_iter().flatten();
     let own = http.to_string();
     nodes
