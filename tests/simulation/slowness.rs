@@ -94,6 +94,40 @@ fn a_cluster_on_slow_links_and_disks_has_a_leader_and_keeps_it() {
 }
 
 #[test]
+fn an_idle_cluster_keeps_its_leader_after_a_slow_period_and_then_replaces_it_quickly() {
+    let failover = async |mut world: World| {
+        world.start_all();
+        until(BOOTSTRAP, || world.machines.iter().all(|machine| machine.running().is_some())).await;
+        let set_flush = |world: &World, flush: Duration| {
+            for host in world.machines.iter().filter_map(|machine| machine.host()) {
+                host.set_step_time(flush, flush);
+            }
+        };
+        let config = ClientConfig::new(world.listen_addresses(), authority())
+            .password("admin", ADMIN_PASSWORD);
+        set_flush(&world, Duration::from_millis(900));
+        world.run_program(ClientId(1), async move {
+            let client = Client::connect(config).await.unwrap();
+            client.add_topic("t", TopicType::Int64).await.unwrap();
+            for number in 0..10 {
+                client.set("t", Value::Int64(number)).await.unwrap();
+            }
+            std::future::pending().await
+        });
+        tokio::time::sleep(STEADY).await;
+        set_flush(&world, Duration::from_millis(2));
+        let first = leader(&world).unwrap();
+        assert_eq!(until(STEADY, || leader(&world) != Some(first)).await, None);
+        world.machines[first.0].kill();
+        until(ELECTION, || leader(&world).is_some_and(|(_, term)| term > first.1)).await
+    };
+    for seed in 1..=2 {
+        let took = turn(seed, shape(Pace::of(2, 2)), failover);
+        assert!(took.is_some_and(|took| took < Duration::from_secs(1)), "{took:?}");
+    }
+}
+
+#[test]
 fn short_deadlines_for_votes_and_heartbeats_are_found() {
     let slowness = Slowness { round_trip: 70, flush: 60, are_deadlines_short: true };
     assert_eq!(faults(slowness).len() as u64, SEEDS);

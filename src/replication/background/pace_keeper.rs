@@ -48,6 +48,8 @@ impl PaceKeeper {
         let mut tick = tokio::time::interval(self.heartbeat);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut led = Led::default();
+        // The library's own heartbeat may be this late: its timer keeps the pace at which it was set.
+        let mut late_until = None;
         loop {
             let now = tokio::select! {
                 () = stop.stopped() => return,
@@ -55,8 +57,11 @@ impl PaceKeeper {
             };
             let term = self.term();
             let round_trip = self.round_trip(term.leader).max(self.pace.successor_way(now));
-            self.pace.adapt(round_trip, led.failures(term));
-            if term.is_led_here && self.pace.is_slow() {
+            if self.pace.is_slow() {
+                late_until = late_until.max(Some(now + self.pace.stretched(self.heartbeat)));
+            }
+            self.pace.adapt(round_trip, led.failures(term), now);
+            if term.is_led_here && (self.pace.is_slow() || Some(now) < late_until) {
                 // Followers may be nearer to each other and have quicker disks: they expect heartbeats as often as the
                 // settings say. An engine that has ended needs none.
                 let _ended = self.raft.trigger().heartbeat().await;

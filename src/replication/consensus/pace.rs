@@ -31,6 +31,8 @@ const SLOWEST: u32 = 40 * ONE;
 const FAILURES_COUNTED: u32 = 8;
 /// Flushes whose median counts. A single long one, as when a file is created, changes nothing.
 const FLUSHES_KEPT: usize = 9;
+/// A slow flush counts for this long after its end. An idle node has no newer flushes that would replace it.
+const FLUSH_MEMORY: Duration = Duration::from_secs(10);
 /// A flush that takes longer is a stall of the disk, as when it is full: all that wait for it count as one.
 const STALL: Duration = Duration::from_secs(1);
 /// Upper bound that the library itself gets for a call to a peer; [`Pace`] has the deadlines.
@@ -51,7 +53,8 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Measured {
-    flushes: VecDeque<Duration>,
+    /// The end and the duration of the last flushes.
+    flushes: VecDeque<(Instant, Duration)>,
     /// When the newest stall ended.
     stalled_until: Option<Instant>,
     /// The newest vote of another node that arrived.
@@ -59,6 +62,17 @@ struct Measured {
     delays: Delays,
     /// While leadership is transferred: how long the successor may take to ask for votes, and until when that counts.
     successor: Option<(Duration, Instant)>,
+}
+
+impl Measured {
+    /// How long a flush takes at present: the median of the last ones, but no more than the longest recent one.
+    fn flush(&self, now: Instant) -> Duration {
+        let mut flushes: Vec<Duration> = self.flushes.iter().map(|(_, took)| *took).collect();
+        flushes.sort_unstable();
+        let median = flushes.get(flushes.len() / 2).copied().unwrap_or_default();
+        let recent = self.flushes.iter().filter(|(ended, _)| now < *ended + FLUSH_MEMORY);
+        median.min(recent.map(|(_, took)| *took).max().unwrap_or_default())
+    }
 }
 
 /// What an election waits for at present.
@@ -171,13 +185,21 @@ impl Pace {
         if measured.stalled_until.is_some_and(|until| given < until) {
             return;
         }
+        let ended = given + took;
         if took > STALL {
-            measured.stalled_until = Some(given + took);
+            measured.stalled_until = Some(ended);
         }
+        let was_idle =
+            measured.flushes.back().is_some_and(|(last, _)| ended >= *last + FLUSH_MEMORY);
         if measured.flushes.len() == FLUSHES_KEPT {
             measured.flushes.pop_front();
         }
-        measured.flushes.push_back(took);
+        measured.flushes.push_back((ended, took));
+        if was_idle {
+            // This may be the flush of a vote. The library checks its election timeout right after it.
+            measured.delays.flush = measured.flush(ended);
+            self.set_factor(measured.delays);
+        }
     }
 
     /// Records how long another node's vote took.
@@ -200,15 +222,15 @@ impl Pace {
     }
 
     /// Adapts the clock to the network and the disk as they are now.
-    pub(crate) fn adapt(&self, round_trip: Duration, failures: u32) {
+    pub(crate) fn adapt(&self, round_trip: Duration, failures: u32, now: Instant) {
         let mut measured = self.measured();
-        let mut flushes: Vec<Duration> = measured.flushes.iter().copied().collect();
-        flushes.sort_unstable();
-        let flush = flushes.get(flushes.len() / 2).copied().unwrap_or_default();
-        measured.delays = Delays { round_trip, flush, failures };
+        measured.delays = Delays { round_trip, flush: measured.flush(now), failures };
+        self.set_factor(measured.delays);
+    }
+
+    fn set_factor(&self, delays: Delays) {
         if !self.inner.timing.are_deadlines_short {
-            let factor = measured.delays.factor(&self.inner.timing);
-            self.inner.factor.store(factor, Ordering::Relaxed);
+            self.inner.factor.store(delays.factor(&self.inner.timing), Ordering::Relaxed);
         }
     }
 
@@ -306,13 +328,13 @@ mod tests {
         for took in [900, 1, 1, 2, 1] {
             pace.flushed(Clock::system().now(), ms(took));
         }
-        pace.adapt(ms(1), 0);
+        pace.adapt(ms(1), 0, Clock::system().now());
         assert!(!pace.is_slow());
         assert_eq!(pace.obstacle(), None);
         for _ in 0..FLUSHES_KEPT {
             pace.flushed(Clock::system().now(), ms(240));
         }
-        pace.adapt(ms(10), 0);
+        pace.adapt(ms(10), 0, Clock::system().now());
         assert_eq!(pace.stretched(ms(150)).as_millis(), 309);
         let said = pace.obstacle().unwrap();
         assert!(said.contains("votes take 250 ms (round trip 10 ms, flush 240 ms)"), "{said}");
@@ -328,13 +350,54 @@ mod tests {
         for given in (0..2_500).step_by(100) {
             pace.flushed(start + ms(given), ms(2_500 - given));
         }
-        pace.adapt(ms(1), 0);
+        pace.adapt(ms(1), 0, Clock::system().now());
         assert!(!pace.is_slow());
         for given in 25..150 {
             pace.flushed(start + ms(100 * given), ms(2_000));
         }
-        pace.adapt(ms(1), 0);
+        pace.adapt(ms(1), 0, Clock::system().now());
         assert!(pace.election_min() > ms(2_000));
+    }
+
+    /// A pace after nine flushes of 2.5 s, and the end of the last one.
+    fn after_slow_flushes() -> (Pace, Instant) {
+        let (pace, mut now) = (Pace::new(Timing::default()), Clock::system().now());
+        for _ in 0..FLUSHES_KEPT {
+            pace.flushed(now, ms(2_500));
+            now += ms(2_500);
+        }
+        (pace, now)
+    }
+
+    #[test]
+    fn an_idle_node_forgets_slow_flushes() {
+        let (pace, end) = after_slow_flushes();
+        pace.adapt(ms(0), 0, end + ms(9_000));
+        assert_eq!(pace.election_min().as_millis(), 3_124);
+        pace.adapt(ms(0), 0, end + ms(10_000));
+        assert_eq!(pace.election_min(), ms(150));
+        pace.flushed(end + ms(20_000), ms(2));
+        pace.adapt(ms(0), 0, end + ms(20_050));
+        assert_eq!(pace.election_min(), ms(150), "a fast flush does not bring them back");
+    }
+
+    #[test]
+    fn the_first_flush_after_an_idle_time_shows_that_the_disk_is_still_slow() {
+        let (pace, end) = after_slow_flushes();
+        pace.adapt(ms(0), 0, end + ms(60_000));
+        pace.flushed(end + ms(60_000), ms(2_500));
+        assert_eq!(pace.election_min().as_millis(), 3_124);
+    }
+
+    #[test]
+    fn one_slow_flush_of_an_idle_node_with_a_fast_disk_changes_nothing() {
+        let (pace, start) = (Pace::new(Timing::default()), Clock::system().now());
+        for _ in 0..FLUSHES_KEPT {
+            pace.flushed(start, ms(1));
+        }
+        pace.flushed(start + ms(60_000), ms(2_500));
+        pace.adapt(ms(0), 0, start + ms(62_500));
+        assert_eq!(pace.election_min(), ms(150));
     }
 
     #[test]
@@ -343,7 +406,7 @@ mod tests {
         for _ in 0..FLUSHES_KEPT {
             pace.flushed(Clock::system().now(), ms(400));
         }
-        pace.adapt(ms(250), 0);
+        pace.adapt(ms(250), 0, Clock::system().now());
         assert!(pace.heartbeat_patience(ms(250)) > ms(300));
         // The log may have been flushing something else when the vote arrived.
         assert!(pace.vote_patience(ms(250)) > ms(250 + 2 * 400));
@@ -352,7 +415,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_librarys_tasks_have_its_clock() {
         let pace = Pace::new(Timing::default());
-        pace.adapt(ms(1), 2);
+        pace.adapt(ms(1), 2, Clock::system().now());
         let inside = pace.scope(async {
             let task = Pace::inherited(async { real(ms(100)) });
             (real(ms(100)), felt(ms(225)), call_limit(ms(10)), task.await)
