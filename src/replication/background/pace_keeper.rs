@@ -57,10 +57,15 @@ impl PaceKeeper {
             };
             let term = self.term();
             let round_trip = self.round_trip(term.leader).max(self.pace.successor_way(now));
+            let former_interval = self.pace.stretched(self.heartbeat);
             if self.pace.is_slow() {
-                late_until = late_until.max(Some(now + self.pace.stretched(self.heartbeat)));
+                late_until = late_until.max(Some(now + former_interval));
             }
             self.pace.adapt(round_trip, led.failures(term), now);
+            if self.pace.stretched(self.heartbeat) < former_interval {
+                // Without a leader nothing else wakes the engine, which would sleep until the former election deadline.
+                let _ended = self.raft.trigger().tick().await;
+            }
             if term.is_led_here && (self.pace.is_slow() || Some(now) < late_until) {
                 // Followers may be nearer to each other and have quicker disks: they expect heartbeats as often as the
                 // settings say. An engine that has ended needs none.

@@ -19,14 +19,14 @@ use std::collections::VecDeque;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use crate::consensus::raft_codec::{
     CodecError, need, put_log_id, put_vote, take_flag, take_log_id, take_vote,
 };
-use crate::consensus::raft_types::{Entry, Kind, LogId, Payload, Types, log_id};
+use crate::consensus::raft_types::{Entry, Kind, LogId, Payload, Types, Vote, log_id};
 
 /// Entries in one append request.
 pub(crate) const APPEND_ENTRIES_MAX: usize = 4_096;
@@ -111,18 +111,18 @@ impl AppendHead {
     }
 }
 
-pub(crate) fn accepted_bytes(result: &StreamAppendResult<Types>) -> Bytes {
+pub(crate) fn accepted_bytes(result: &AppendResult<Types>) -> Bytes {
     let mut buffer = BytesMut::with_capacity(24);
     match result {
         Ok(id) => {
             buffer.put_u8(0);
             put_log_id(&mut buffer, id.as_ref());
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id: id, hint: _ }) => {
             buffer.put_u8(1);
             put_log_id(&mut buffer, Some(id));
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             buffer.put_u8(2);
             put_vote(&mut buffer, vote);
         }
@@ -130,33 +130,60 @@ pub(crate) fn accepted_bytes(result: &StreamAppendResult<Types>) -> Bytes {
     buffer.freeze()
 }
 
-pub(crate) fn take_accepted(mut buffer: Bytes) -> Result<StreamAppendResult<Types>, CodecError> {
+pub(crate) fn take_accepted(mut buffer: Bytes) -> Result<AppendResult<Types>, CodecError> {
     const WHAT: &str = "append result";
     need(&buffer, 1, WHAT)?;
     match buffer.get_u8() {
         0 => Ok(Ok(take_log_id(&mut buffer)?)),
         1 => {
             let id = take_log_id(&mut buffer)?.ok_or(CodecError::Short { what: WHAT })?;
-            Ok(Err(StreamAppendError::Conflict(id)))
+            Ok(Err(AppendError::Conflict { log_id: id, hint: None }))
         }
-        2 => Ok(Err(StreamAppendError::HigherVote(take_vote(&mut buffer)?))),
+        2 => Ok(Err(AppendError::HigherVote(take_vote(&mut buffer)?))),
         other => Err(CodecError::Illegal { what: WHAT, value: u64::from(other) }),
     }
 }
 
-pub(crate) fn ballot_bytes(request: &VoteRequest<Types>) -> Bytes {
+/// A request for a vote, as it is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ballot {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// The leader of the term before has asked the candidate to take over.
+    pub(crate) is_transfer: bool,
+}
+
+impl From<&VoteRequest<Types>> for Ballot {
+    fn from(request: &VoteRequest<Types>) -> Self {
+        let is_transfer = request.leadership_transfer_from.is_some();
+        Self { vote: request.vote, last_log_id: request.last_log_id, is_transfer }
+    }
+}
+
+impl Ballot {
+    /// The request for the library of a node whose vote is `own`. The library wants to know which leader has asked for
+    /// a transfer. A term has one leader, so a node that follows a leader in the term before the candidate's follows that one.
+    pub(crate) fn request(self, own: Option<Vote>) -> VoteRequest<Types> {
+        let term_before = self.vote.leader_id.term.checked_sub(1);
+        let has_asked = |own: &Vote| own.committed && Some(own.leader_id.term) == term_before;
+        let leadership_transfer_from = own.filter(|own| self.is_transfer && has_asked(own));
+        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
+    }
+}
+
+pub(crate) fn ballot_bytes(ballot: &Ballot) -> Bytes {
     let mut buffer = BytesMut::with_capacity(40);
-    put_vote(&mut buffer, &request.vote);
-    put_log_id(&mut buffer, request.last_log_id.as_ref());
-    buffer.put_u8(u8::from(request.leadership_transfer));
+    put_vote(&mut buffer, &ballot.vote);
+    put_log_id(&mut buffer, ballot.last_log_id.as_ref());
+    buffer.put_u8(u8::from(ballot.is_transfer));
     buffer.freeze()
 }
 
-pub(crate) fn take_ballot(mut buffer: Bytes) -> Result<VoteRequest<Types>, CodecError> {
+pub(crate) fn take_ballot(mut buffer: Bytes) -> Result<Ballot, CodecError> {
     let vote = take_vote(&mut buffer)?;
     let last_log_id = take_log_id(&mut buffer)?;
-    let leadership_transfer = take_flag(&mut buffer, "transfer flag")?;
-    Ok(VoteRequest { vote, last_log_id, leadership_transfer })
+    let is_transfer = take_flag(&mut buffer, "transfer flag")?;
+    Ok(Ballot { vote, last_log_id, is_transfer })
 }
 
 pub(crate) fn answer_bytes(answer: &VoteResponse<Types>) -> Bytes {
@@ -246,7 +273,7 @@ fn kind_of(byte: u8) -> Result<Kind, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::raft_types::{Commands, Leader, Vote, parts};
+    use crate::consensus::raft_types::{Commands, Leader, parts};
     use openraft::entry::RaftPayload;
 
     fn vote() -> Vote {
@@ -298,21 +325,40 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_of_the_term_before() {
+        let candidate = Vote { leader_id: Leader { term: 5, voted_for: 3 }, committed: false };
+        let sent = VoteRequest::<Types> {
+            leadership_transfer_from: Some(vote()),
+            ..VoteRequest::new(candidate, Some(log_id(4, 5)))
+        };
+        let ballot = take_ballot(ballot_bytes(&Ballot::from(&sent))).unwrap();
+        assert_eq!(ballot.request(Some(vote())), sent);
+        let from = |ballot: Ballot, term, committed| {
+            let own = Vote { leader_id: Leader { term, voted_for: 2 }, committed };
+            ballot.request(Some(own)).leadership_transfer_from
+        };
+        assert_eq!(from(ballot, 5, true), None, "a later leader");
+        assert_eq!(from(ballot, 3, true), None, "an earlier leader");
+        assert_eq!(from(ballot, 4, false), None, "no leader");
+        assert_eq!(from(Ballot { is_transfer: false, ..ballot }, 4, true), None);
+    }
+
+    #[test]
     fn golden_bytes_of_the_small_messages() {
         let hex = |bytes: Bytes| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
         let vote_hex = "010400000000000000020000000000000001";
         let id_hex = "0103000000000000000500000000000000";
-        let accepted: StreamAppendResult<Types> = Ok(Some(log_id(3, 5)));
+        let accepted: AppendResult<Types> = Ok(Some(log_id(3, 5)));
         assert_eq!(hex(accepted_bytes(&accepted)), format!("00{id_hex}"));
         assert_eq!(take_accepted(accepted_bytes(&accepted)), Ok(accepted));
-        for refused in
-            [StreamAppendError::Conflict(log_id(3, 5)), StreamAppendError::HigherVote(vote())]
-        {
-            let refused: StreamAppendResult<Types> = Err(refused);
+        for refused in [
+            AppendError::Conflict { log_id: log_id(3, 5), hint: None },
+            AppendError::HigherVote(vote()),
+        ] {
+            let refused: AppendResult<Types> = Err(refused);
             assert_eq!(take_accepted(accepted_bytes(&refused)), Ok(refused));
         }
-        let mut ballot = VoteRequest::new(vote(), Some(log_id(3, 5)));
-        ballot.leadership_transfer = true;
+        let ballot = Ballot { vote: vote(), last_log_id: Some(log_id(3, 5)), is_transfer: true };
         assert_eq!(hex(ballot_bytes(&ballot)), format!("{vote_hex}{id_hex}01"));
         assert_eq!(take_ballot(ballot_bytes(&ballot)), Ok(ballot));
         let answer = VoteResponse::new(vote(), Some(log_id(3, 5)), true);

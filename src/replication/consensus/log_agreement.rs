@@ -1,11 +1,14 @@
 //! How far a follower's log agrees with the log of a new leader.
 //!
-//! The library finds it by halving: one request after the other, a dozen for a long log, and nothing is
-//! committed until the last is answered. But a follower nearly always holds everything from before the
-//! leader's term, or lacks only what was on its way. So the leader asks for that first, as in the Raft paper (Ongaro and
-//! Ousterhout, §5.3), and answers the library's next requests itself.
+//! The library first probes whether the follower holds everything from before the leader's term. If not, it searches by
+//! halving: one request after the other, a dozen for a long log, and nothing is committed until the last is answered. But a
+//! follower nearly always lacks only what was on its way. So questions for the entries shortly before are sent together with
+//! the probe, and their answers give the library a hint where to continue.
+//!
+//! A follower that was away during the probe gets the search by halving. Then the leader asks for the end of the log first, as
+//! in the Raft paper (Ongaro and Ousterhout, §5.3), and answers the library's next requests itself.
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
 use quorate_storage::Log;
 
 use crate::consensus::raft_types::{LogId, Types, log_id};
@@ -15,6 +18,38 @@ const EMPTY_REQUESTS_MAX: u32 = 8;
 /// How many entries before the leader's term each question ends. All are sent at once, the oldest first: a follower ends the
 /// lane with its first negative answer.
 const LAGS: [u64; 6] = [4_096, 1_024, 256, 64, 16, 0];
+/// How many entries before the library's probe the first question ends. The distance halves with each further question, so
+/// that fewer entries are sent needlessly than the follower lacks.
+const PROBE_LAG_MAX: u64 = 4_096;
+
+/// The library's first probe of a term, and the answers to the questions before it.
+#[derive(Debug)]
+pub(super) struct TailProbe {
+    /// The entry that the probe follows.
+    previous: LogId,
+    unanswered_questions: usize,
+    /// The entry of the newest positive answer.
+    held: Option<LogId>,
+}
+
+impl TailProbe {
+    /// Takes the follower's next answer; gives the answer to the probe once that is known.
+    pub(super) fn answered(&mut self, answer: AppendResult<Types>) -> Option<AppendResult<Types>> {
+        match answer {
+            Ok(held) if self.unanswered_questions > 0 => {
+                self.unanswered_questions -= 1;
+                self.held = held;
+                None
+            }
+            // A log that lacks an earlier entry lacks the probe's too.
+            Err(AppendError::Conflict { .. }) => {
+                let hint = self.held.map(|held| ConflictHint::new(vec![held]));
+                Some(Err(AppendError::Conflict { log_id: self.previous, hint }))
+            }
+            Ok(_) | Err(AppendError::HigherVote(_)) => Some(answer),
+        }
+    }
+}
 
 /// What one follower is known to hold.
 #[derive(Debug)]
@@ -47,44 +82,73 @@ impl LogAgreement {
         self.empty_requests == EMPTY_REQUESTS_MAX
     }
 
+    /// If `request` is the first of its term and follows all entries of earlier terms: the questions to send right before it.
+    pub(super) fn tail_probe(
+        &mut self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Option<(Vec<AppendEntriesRequest<Types>>, TailProbe)> {
+        let term = request.vote.leader_id.term;
+        let previous = request.prev_log_id?;
+        if term <= self.asked_in || request.entries.first()?.term() != term {
+            return None;
+        }
+        self.begin(term);
+        let lags = (0..=PROBE_LAG_MAX.ilog2()).map(|halvings| PROBE_LAG_MAX >> halvings);
+        let indices = lags.filter_map(|lag| previous.index().checked_sub(lag));
+        let questions: Vec<_> = indices.filter_map(|index| self.question(request, index)).collect();
+        let probe = TailProbe { previous, unanswered_questions: questions.len(), held: None };
+        Some((questions, probe))
+    }
+
+    fn begin(&mut self, term: u64) {
+        self.asked_in = term;
+        self.confirmed_by = None;
+        self.answered_to = 0;
+    }
+
+    /// Asks the follower whether it holds this entry.
+    fn question(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+        index: u64,
+    ) -> Option<AppendEntriesRequest<Types>> {
+        Some(AppendEntriesRequest {
+            vote: request.vote,
+            prev_log_id: Some(log_id(self.log.term_at(index)?, index)),
+            entries: Vec::new(),
+            leader_commit: request.leader_commit,
+        })
+    }
+
     /// The questions to send before `request`, once in each term.
     pub(super) fn questions(
         &mut self,
         request: &AppendEntriesRequest<Types>,
     ) -> Vec<AppendEntriesRequest<Types>> {
         let term = request.vote.leader_id.term;
-        if term <= self.asked_in {
+        if term <= self.asked_in || request.entries.is_empty() {
             return Vec::new();
         }
-        self.asked_in = term;
-        self.confirmed_by = None;
-        self.answered_to = 0;
+        self.begin(term);
         let Some((last, last_sent)) = self.last_before(term).zip(request.entries.last()) else {
             return Vec::new();
         };
         let question = |lag| {
             let index =
                 last.index().checked_sub(lag).filter(|index| *index > last_sent.id().index())?;
-            Some(AppendEntriesRequest {
-                vote: request.vote,
-                prev_log_id: Some(log_id(self.log.term_at(index)?, index)),
-                entries: Vec::new(),
-                leader_commit: request.leader_commit,
-            })
+            self.question(request, index)
         };
         LAGS.into_iter().filter_map(question).collect()
     }
 
     /// Takes the answer to a question from the follower's run `run`; none: the run is not known.
-    pub(super) fn answered(&mut self, answer: &StreamAppendResult<Types>, run: Option<u64>) {
+    pub(super) fn answered(&mut self, answer: &AppendResult<Types>, run: Option<u64>) {
         if let Ok(held) = answer {
             (self.last, self.confirmed_by) = (*held, run);
         }
     }
 
-    /// The answer to a request whose entries the follower's run `run` holds already: the entry before them. To
-    /// the library an answer that contains entries is also a sign that the follower follows this leader now,
-    /// which nobody has asked it.
+    /// The answer to a request whose entries the follower's run `run` holds already: the entry before them.
     pub(super) fn answer(
         &mut self,
         request: &AppendEntriesRequest<Types>,
@@ -124,7 +188,6 @@ mod tests {
     use std::sync::Arc;
 
     use openraft::entry::RaftEntry;
-    use openraft::raft::StreamAppendError;
     use quorate_storage::disk::SimulatedDisk;
     use quorate_storage::{LogOptions, Record, RecordKind};
 
@@ -159,6 +222,38 @@ mod tests {
     }
 
     #[test]
+    fn the_questions_before_the_first_probe_show_where_the_followers_log_ends() {
+        let disk = Arc::new(SimulatedDisk::new());
+        let (log, _writer, _) = Log::open(disk, Path::new("log"), LogOptions::new(1, 2)).unwrap();
+        let payload = bytes::Bytes::new;
+        let record = |index| Record { kind: RecordKind::Blank, index, term: 1, payload: payload() };
+        log.append((0..100).map(record).collect(), Box::new(|_| {})).unwrap();
+        let entries = vec![Entry::new_blank(log_id(2, 100))];
+        let first = AppendEntriesRequest { entries, ..request(2, 100) };
+        // The answer that the library gets from a follower whose log ends there.
+        let answer = |end: u64| {
+            let mut agreement = LogAgreement::new(log.clone());
+            assert!(agreement.tail_probe(&request(2, 50)).is_none(), "a search by halving");
+            let (questions, mut probe) = agreement.tail_probe(&first).unwrap();
+            assert!(agreement.tail_probe(&first).is_none(), "once in each term");
+            questions.iter().chain([&first]).find_map(|request| {
+                probe.answered(match request.prev_log_id.unwrap() {
+                    previous if previous.index() <= end => Ok(request.last_log_id()),
+                    log_id => Err(AppendError::Conflict { log_id, hint: None }),
+                })
+            })
+        };
+        let conflict = |held: Option<u64>| {
+            let hint = held.map(|index| ConflictHint::new(vec![log_id(1, index)]));
+            Some(Err(AppendError::Conflict { log_id: log_id(1, 99), hint }))
+        };
+        assert_eq!(answer(99), Some(Ok(Some(log_id(2, 100)))));
+        assert_eq!(answer(98), conflict(Some(98)));
+        assert_eq!(answer(90), conflict(Some(83)));
+        assert_eq!(answer(20), conflict(None));
+    }
+
+    #[test]
     fn a_follower_is_asked_once_in_each_term_and_believed_for_its_run() {
         let disk = Arc::new(SimulatedDisk::new());
         let (log, _writer, _) = Log::open(disk, Path::new("log"), LogOptions::new(1, 2)).unwrap();
@@ -190,7 +285,8 @@ mod tests {
         agreement.questions(&request(4, 10));
         assert_eq!(agreement.answer(&request(4, 10), Some(7)), None);
         agreement.answered(&Ok(Some(log_id(1, 35))), Some(7));
-        agreement.answered(&Err(StreamAppendError::Conflict(log_id(2, 83))), Some(7));
+        agreement
+            .answered(&Err(AppendError::Conflict { log_id: log_id(2, 83), hint: None }), Some(7));
         assert_eq!(agreement.answer(&request(4, 35), Some(7)), Some(log_id(1, 34)));
         assert_eq!(agreement.answer(&request(4, 36), Some(7)), None);
         // The request asks for the end itself.

@@ -4,9 +4,10 @@
 //! writer's completion. Votes go through the same ordered queue as entries, so a vote can never be
 //! durable after an entry that was written later.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -56,13 +57,49 @@ pub(crate) struct LogStore {
     pace: Option<Pace>,
     /// Held by a purge in the background; has the error of the last one. `None`: the library waits for each purge.
     purging: Option<Arc<tokio::sync::Mutex<Option<io::Error>>>>,
+    /// This node's id and the terms that it has led in this run, if apply reads the entries of all other terms itself.
+    led: Option<(u64, Arc<Mutex<BTreeSet<u64>>>)>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: Log, catalogue: Arc<Catalogue>, supervisor: Supervisor) -> Self {
-        let unpurged = Arc::default();
+        let (unpurged, led) = (Arc::default(), None);
         let (log_repairer, committed, pace, purging) = (None, None, None, None);
-        Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace, purging }
+        Self { log, catalogue, supervisor, log_repairer, committed, unpurged, pace, purging, led }
+    }
+
+    /// Gives the library placeholders for the entries that are to be applied, see
+    /// [`StateStore::with_log`](super::state_store::StateStore::with_log). The library holds all of them in memory before it
+    /// applies the first, and at a start that is the whole log after the snapshot. The exception are the entries that `own`
+    /// has proposed in this run: the library answers each of them, and only a few are under way at a time.
+    pub(crate) fn with_placeholders(self, own: u64) -> Self {
+        Self { led: Some((own, Arc::default())), ..self }
+    }
+
+    /// The placeholder for the entries of one term at the start of `range`, unless they have to be read.
+    fn placeholder(&self, range: &Range<u64>) -> Option<Entry> {
+        let (_, led) = self.led.as_ref()?;
+        let term = self.log.term_at(range.start)?;
+        if led.lock().unwrap_or_else(PoisonError::into_inner).contains(&term) {
+            return None;
+        }
+        let (mut last, mut end) = (range.start, range.end);
+        while end - last > 1 {
+            let middle = last + (end - last) / 2;
+            match self.log.term_at(middle) == Some(term) {
+                true => last = middle,
+                false => end = middle,
+            }
+        }
+        Some(Entry::placeholder(range.start, log_id(term, last)))
+    }
+
+    /// The next entries of `unread` that the log holds, which it removes from that range; none at its end.
+    pub(super) async fn next_page(&self, unread: &mut Range<u64>) -> io::Result<Vec<Entry>> {
+        let held = self.held(&*unread);
+        let page = self.read(held.clone(), PAGE_BYTES).await?;
+        unread.start = held.start + page.len() as u64;
+        Ok(page)
     }
 
     /// Does not let the library wait for purges. It sends and answers no heartbeat meanwhile, and on a slow disk the flushes
@@ -97,7 +134,7 @@ impl LogStore {
     }
 
     /// The part of `range` that the log holds.
-    fn held(&self, range: &impl RangeBounds<u64>) -> std::ops::Range<u64> {
+    fn held(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
         let start = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -111,7 +148,7 @@ impl LogStore {
         start.max(self.log.first_index())..end.min(self.log.next_index())
     }
 
-    async fn read(&self, range: std::ops::Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut tries = 0;
         loop {
             match (self.log.read(range.clone(), bytes_max), &self.log_repairer) {
@@ -185,8 +222,8 @@ impl RaftLogReader<Types> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
         match self.read(start..end, REQUEST_BYTES).await {
-            // Purged entries are wanted by a task whose leadership has ended, or after a purge for lack of space. To the
-            // library this is an empty request, see `LogAgreement::is_stuck`; an error would end the node.
+            // A purge for lack of space does not wait for the library, which may still want those entries. To the library
+            // this is an empty request, see `LogAgreement::is_stuck`; an error would end the node.
             Err(_) if start < self.log.first_index() => Ok(Vec::new()),
             read => read,
         }
@@ -199,18 +236,18 @@ impl RaftLogReader<Types> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
-        // A start after a full stop applies the whole log through one stream, page by page.
         let store = self.clone();
         let held = store.held(&range);
         futures::stream::unfold((store, held), |(store, mut held)| async move {
             if held.start >= held.end {
                 return None;
             }
-            let page = store.read(held.clone(), PAGE_BYTES).await;
-            match &page {
-                Ok(entries) => held.start += entries.len() as u64,
-                Err(_) => held.start = held.end,
-            }
+            let page = match store.placeholder(&held) {
+                Some(placeholder) => Ok(vec![placeholder]),
+                None => store.read(held.clone(), PAGE_BYTES).await,
+            };
+            let last = page.as_ref().ok().and_then(|entries| entries.last());
+            held.start = last.map_or(held.end, |last| last.id().index() + 1);
             Some((page, (store, held)))
         })
         .map(|page| match page {
@@ -242,6 +279,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        if let Some((own, led)) = &self.led
+            && vote.committed
+            && vote.leader_id.voted_for == *own
+        {
+            led.lock().unwrap_or_else(PoisonError::into_inner).insert(vote.leader_id.term);
+        }
         let bytes = vote_bytes(vote);
         let given = Clock::system().now();
         durably(|done| self.log.save_hard_state(bytes.clone(), done)).await?;
@@ -424,7 +467,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_has_ended_may_still_want_purged_entries() {
+    async fn entries_that_were_purged_without_the_library_are_an_empty_request() {
         let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::new());
         let options = LogOptions::new(1, 2);
         let (log, mut writer, _) = Log::open(Arc::clone(&disk), Path::new("log"), options).unwrap();

@@ -35,8 +35,6 @@ const FLUSHES_KEPT: usize = 9;
 const FLUSH_MEMORY: Duration = Duration::from_secs(10);
 /// A flush that takes longer is a stall of the disk, as when it is full: all that wait for it count as one.
 const STALL: Duration = Duration::from_secs(1);
-/// Upper bound that the library itself gets for a call to a peer; [`Pace`] has the deadlines.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// The pace of one node; clones share it.
 #[derive(Debug, Clone)]
@@ -60,8 +58,18 @@ struct Measured {
     /// The newest vote of another node that arrived.
     vote: Option<Duration>,
     delays: Delays,
-    /// While leadership is transferred: how long the successor may take to ask for votes, and until when that counts.
-    successor: Option<(Duration, Instant)>,
+    successor: Option<Successor>,
+}
+
+/// The member that leadership is transferred to.
+#[derive(Debug, Clone, Copy)]
+struct Successor {
+    /// How long it may take to ask for votes.
+    way: Duration,
+    /// Until when the timers allow for that.
+    until: Instant,
+    /// When its request for votes is overdue. A repetition of the transfer does not move this.
+    due: Instant,
 }
 
 impl Measured {
@@ -210,15 +218,25 @@ impl Pace {
     /// Leadership is transferred to a member at this distance. Closer ones must not campaign while it receives the rest of
     /// the log, asks for votes, and sends its first heartbeat.
     pub(crate) fn await_successor(&self, round_trip: Duration, now: Instant) {
-        self.measured().successor = Some((round_trip * 2, now + round_trip * 5));
+        let mut measured = self.measured();
+        let repeated = measured.successor.filter(|successor| now < successor.until);
+        let due = repeated.map_or(now + round_trip * 3, |successor| successor.due);
+        let (way, until) = (round_trip * 2, now + round_trip * 5);
+        measured.successor = Some(Successor { way, until, due });
+    }
+
+    /// Whether the successor's request for votes may still be on its way. The library's leader gives a transfer one election
+    /// timeout, at the pace from before the transfer, and then campaigns itself.
+    pub(super) fn expects_successor(&self, now: Instant) -> bool {
+        self.measured().successor.is_some_and(|successor| now < successor.due)
     }
 
     /// The round trip that a transfer of leadership needs now; zero without one.
     pub(crate) fn successor_way(&self, now: Instant) -> Duration {
         self.measured()
             .successor
-            .filter(|(_, until)| now < *until)
-            .map_or(Duration::ZERO, |(way, _)| way)
+            .filter(|successor| now < successor.until)
+            .map_or(Duration::ZERO, |successor| successor.way)
     }
 
     /// Adapts the clock to the network and the disk as they are now.
@@ -268,18 +286,6 @@ pub(super) fn felt(real: Duration) -> Duration {
     match Pace::current_factor() {
         ONE => real,
         factor => real.saturating_mul(ONE) / factor,
-    }
-}
-
-/// The time limit for a call of the library to a peer. The network has the real deadlines: an answer that comes late
-/// for the library's own timer still counts.
-pub(super) fn call_limit(timer: Duration) -> Duration {
-    let are_deadlines_short = |pace: &Option<Pace>| {
-        pace.as_ref().is_none_or(|pace| pace.inner.timing.are_deadlines_short)
-    };
-    match PACE.try_with(are_deadlines_short) {
-        Ok(false) => timer.max(CALL_LIMIT),
-        Ok(true) | Err(_) => timer,
     }
 }
 
@@ -412,15 +418,27 @@ mod tests {
         assert!(pace.vote_patience(ms(250)) > ms(250 + 2 * 400));
     }
 
+    #[test]
+    fn a_successor_is_expected_for_three_round_trips_however_often_it_is_asked() {
+        let (pace, start) = (Pace::new(Timing::default()), Clock::system().now());
+        assert!(!pace.expects_successor(start));
+        pace.await_successor(ms(100), start);
+        pace.await_successor(ms(100), start + ms(200));
+        assert!(pace.expects_successor(start + ms(299)));
+        assert!(!pace.expects_successor(start + ms(300)));
+        pace.await_successor(ms(100), start + ms(5_000));
+        assert!(pace.expects_successor(start + ms(5_299)), "another transfer");
+    }
+
     #[tokio::test]
     async fn only_the_librarys_tasks_have_its_clock() {
         let pace = Pace::new(Timing::default());
         pace.adapt(ms(1), 2, Clock::system().now());
         let inside = pace.scope(async {
             let task = Pace::inherited(async { real(ms(100)) });
-            (real(ms(100)), felt(ms(225)), call_limit(ms(10)), task.await)
+            (real(ms(100)), felt(ms(225)), task.await)
         });
-        assert_eq!(inside.await, (ms(225), ms(100), CALL_LIMIT, ms(225)));
-        assert_eq!((real(ms(100)), felt(ms(225)), call_limit(ms(10))), (ms(100), ms(225), ms(10)));
+        assert_eq!(inside.await, (ms(225), ms(100), ms(225)));
+        assert_eq!((real(ms(100)), felt(ms(225))), (ms(100), ms(225)));
     }
 }

@@ -5,6 +5,7 @@
 //! never used.
 
 use std::fmt;
+use std::ops::Range;
 
 use bytes::Bytes;
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
@@ -43,6 +44,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = Leader;
     type Vote = openraft::Vote<Leader>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, ()>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -124,8 +127,7 @@ impl fmt::Display for Payload {
 
 impl RaftPayload for Payload {
     type D = Commands;
-    type NodeId = u64;
-    type Node = ();
+    type Membership = Membership;
 
     fn blank() -> Self {
         Self { kind: Kind::Blank, bytes: Bytes::new() }
@@ -153,9 +155,21 @@ impl RaftPayload for Payload {
 pub(crate) struct Entry {
     id: LogId,
     payload: Payload,
+    /// In a placeholder: the index of the first entry that it replaces.
+    unread_from: Option<u64>,
 }
 
 impl Entry {
+    /// Replaces the entries from `first` up to and including `last` on their way to apply, which reads them itself.
+    pub(super) fn placeholder(first: u64, last: LogId) -> Self {
+        Self { id: last, payload: Payload::blank(), unread_from: Some(first) }
+    }
+
+    /// The indices that a placeholder replaces; `None` for a real entry.
+    pub(super) fn unread(&self) -> Option<Range<u64>> {
+        self.unread_from.map(|first| first..self.id.index() + 1)
+    }
+
     pub(crate) fn payload(&self) -> &Payload {
         &self.payload
     }
@@ -186,15 +200,11 @@ impl RaftEntry for Entry {
     type Payload = Payload;
 
     fn new(id: LogId, payload: Payload) -> Self {
-        Self { id, payload }
+        Self { id, payload, unread_from: None }
     }
 
     fn log_id_parts(&self) -> (&CommittedLeaderId<u64>, u64) {
         (self.id.committed_leader_id(), self.id.index())
-    }
-
-    fn set_log_id(&mut self, id: LogId) {
-        self.id = id;
     }
 
     fn get_membership(&self) -> Option<Membership> {

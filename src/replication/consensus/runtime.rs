@@ -20,16 +20,24 @@ use quorate_runtime::clock::Clock;
 use quorate_runtime::entropy;
 use quorate_runtime::simulated_host::{self, Host};
 
-/// Upper bound for the time between two ticks of the library, which are shorter than an election timeout.
-const TICK_MAX: Duration = Duration::from_secs(1);
-
 /// A point in real time. Only the durations between two of them are the library's: they depend on its [`Pace`].
+///
+/// So a deadline keeps the pace at which it was computed. The library computes the deadline of an election anew whenever
+/// it wakes; [`PaceKeeper`](crate::background::pace_keeper::PaceKeeper) wakes it when the clock becomes faster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(tokio::time::Instant);
 
 impl openraft_rt::Instant for Instant {
     fn now() -> Self {
         Self(Clock::system().now())
+    }
+
+    fn checked_add(&self, timer: Duration) -> Option<Self> {
+        self.0.checked_add(pace::real(timer)).map(Self)
+    }
+
+    fn checked_sub(&self, timer: Duration) -> Option<Self> {
+        self.0.checked_sub(pace::real(timer)).map(Self)
     }
 }
 
@@ -108,17 +116,14 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        // The deadline was computed from differences of times, between which the pace may have changed: after weeks
-        // that can be hours. The library only waits for its next tick here, and an early one does no harm.
-        let latest = Clock::system().now() + pace::real(TICK_MAX);
-        tokio::time::sleep_until(deadline.0.min(latest))
+        tokio::time::sleep_until(deadline.0)
     }
 
     fn timeout<R, F>(duration: Duration, future: F) -> Self::Timeout<R, F>
     where
         F: Future<Output = R> + OptionalSend,
     {
-        TokioRuntime::timeout(pace::call_limit(duration), future)
+        TokioRuntime::timeout(pace::real(duration), future)
     }
 
     fn timeout_at<R, F>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F>

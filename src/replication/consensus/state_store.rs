@@ -1,6 +1,7 @@
 //! The Raft library's state machine, over a [`AppliedLog`].
 
 use std::io;
+use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, TryStreamExt};
@@ -8,6 +9,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_storage::snapshot::Kept;
 
+use crate::consensus::log_store::LogStore;
 use crate::consensus::raft_codec::{
     CodecError, put_log_id, put_membership, take_log_id, take_membership,
 };
@@ -29,6 +31,8 @@ const APPLIED_PER_TURN: usize = 1_024;
 #[derive(Debug, Clone)]
 pub(crate) struct StateStore {
     pub(crate) log_state: AppliedLog,
+    /// Where the entries behind placeholders are read.
+    log: Option<LogStore>,
 }
 
 impl StateStore {
@@ -40,7 +44,36 @@ impl StateStore {
                 state.meta = membership_bytes(&StoredMembership::default());
             }
         }
-        Self { log_state }
+        Self { log_state, log: None }
+    }
+
+    /// Reads the entries for which `log` gives [placeholders](LogStore::with_placeholders), one page at a time.
+    pub(crate) fn with_log(self, log: LogStore) -> Self {
+        Self { log: Some(log), ..self }
+    }
+
+    /// Applies an entry; `held` counts the work since the thread last yielded.
+    async fn apply_entry(&self, entry: &Entry, held: &mut usize) -> io::Result<()> {
+        *held += self.log_state.apply(ordered(entry))?;
+        if *held >= APPLIED_PER_TURN {
+            *held = 0;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    async fn apply_unread(&self, mut unread: Range<u64>, held: &mut usize) -> io::Result<()> {
+        let log = self.log.as_ref().ok_or_else(|| io::Error::other("apply has no log to read"))?;
+        while !unread.is_empty() {
+            let page = log.next_page(&mut unread).await?;
+            if page.is_empty() {
+                break;
+            }
+            for entry in page {
+                self.apply_entry(&entry, held).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -76,10 +109,9 @@ impl RaftStateMachine<Types> for StateStore {
     {
         let mut held = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
-            held += self.log_state.apply(ordered(&entry))?;
-            if held >= APPLIED_PER_TURN {
-                held = 0;
-                tokio::task::yield_now().await;
+            match entry.unread() {
+                Some(unread) => self.apply_unread(unread, &mut held).await?,
+                None => self.apply_entry(&entry, &mut held).await?,
             }
             if let Some(responder) = responder {
                 responder.send(());

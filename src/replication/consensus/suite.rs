@@ -248,11 +248,26 @@ impl RaftStateMachine<Types> for SuiteState {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<SnapshotFile>>, io::Error> {
-        self.store.get_current_snapshot().await
+        match self.snapshot_of_purged().await? {
+            Some(snapshot) => Ok(Some(snapshot)),
+            None => self.store.get_current_snapshot().await,
+        }
     }
 }
 
 impl SuiteState {
+    /// A snapshot without a file, if the suite has purged past the state. A real one needs the log's chain at its entry.
+    async fn snapshot_of_purged(&mut self) -> io::Result<Option<Snapshot<SnapshotFile>>> {
+        let (last_log_id, last_membership) = self.store.applied_state().await?;
+        let is_purged = |last: &LogId| last.index() + 1 < self.log.log.first_index();
+        Ok(last_log_id.filter(is_purged).map(|last| {
+            let (term, index) = parts(&last);
+            let id = SnapshotId { index, term, content_hash: 0 };
+            let meta = SnapshotMeta { last_log_id, last_membership };
+            Snapshot { meta, snapshot: SnapshotFile { id, file_bytes: 0 } }
+        }))
+    }
+
     /// Replaces the transfer between nodes: copies the file into this store's catalogue.
     fn fetch(&self, snapshot: &SnapshotFile) {
         let catalogues = self.catalogues.lock().unwrap();
@@ -279,6 +294,9 @@ impl RaftSnapshotBuilder<Types> for SuiteState {
             let meta = SnapshotMeta::default();
             return Ok(Snapshot { meta, snapshot: SnapshotFile { id, file_bytes: 0 } });
         };
+        if let Some(snapshot) = self.snapshot_of_purged().await? {
+            return Ok(snapshot);
+        }
         self.log.fill(last.index + 1, last.term).await?;
         self.store.build_snapshot().await
     }
@@ -333,6 +351,39 @@ async fn a_snapshot_past_uncommitted_entries_replaces_them() {
     // What the library requests afterwards changes nothing.
     log.inner.purge(log_id(2, 40)).await.unwrap();
     assert_eq!(log.log.first_index()..log.log.next_index(), 41..41);
+}
+
+/// The library collects what it gets from the log before it applies any of it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_this_nodes_own_proposals_are_read_before_they_are_applied() {
+    use futures::TryStreamExt;
+
+    use crate::consensus::raft_types::{Leader, Vote};
+
+    let (disk, dir) = (Arc::new(SimulatedDisk::new()), "placeholders".into());
+    let builder = Builder { disk, dir, made: AtomicU64::new(0), catalogues: Arc::default() };
+    let (_guard, log, state) = builder.build().await.unwrap();
+    let mut log = log.inner.with_placeholders(7);
+    let mut state = state.store.with_log(log.clone());
+    for (term, voted_for, range) in [(1, 8, 0..300), (2, 9, 300..301), (3, 7, 301..303)] {
+        let vote = Vote { leader_id: Leader { term, voted_for }, committed: true };
+        log.save_vote(&vote).await.unwrap();
+        let entry = |index| {
+            let session = SessionId(index + 1);
+            let open = Command::OpenSession(OpenSession::plain(session, NodeId(1), 1));
+            let proposals = vec![Proposal { origin: Origin::default(), command: open.encode() }];
+            let payload = Payload { proposals, ..Payload::default() };
+            Entry::new_normal(log_id(term, index), Commands(payload.encode()))
+        };
+        log.append(range.map(entry).collect::<Vec<_>>(), IOFlushed::noop()).await.unwrap();
+    }
+    let entries: Vec<Entry> = log.entries_stream(1..303).await.try_collect().await.unwrap();
+    let unread: Vec<_> = entries.iter().map(Entry::unread).collect();
+    assert_eq!(unread, [Some(1..300), Some(300..301), None, None]);
+    let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+    state.apply(futures::stream::iter(entries)).await.unwrap();
+    assert_eq!(state.log_state.journal.applied_now(), 302);
+    assert_eq!(state.log_state.state.view().sessions_hosted_by(NodeId(1)).count(), 302);
 }
 
 /// A few commands may have thousands of events.

@@ -4,15 +4,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::oneshot;
 
 use crate::background::quorum_watch::LeaderContact;
 use crate::cluster::{Lane, Lanes};
 use crate::consensus::append_frame::{
-    AppendHead, accepted_bytes, answer_bytes, take_ballot, take_transfer, verdict_bytes,
+    AppendHead, Ballot, accepted_bytes, answer_bytes, take_ballot, take_transfer, verdict_bytes,
 };
 use crate::consensus::campaign::{Campaign, Rival};
 use crate::consensus::network::commit_notice::NoticeReceiver;
@@ -143,7 +141,11 @@ impl ConsensusLanes {
                 if !self.gate.may_vote_for(ballot.last_log_id.as_ref()) {
                     return Some(answer_bytes(&self.gate.refuse(&self.raft)));
                 }
-                self.raft.vote(ballot).await.ok().as_ref().map(answer_bytes)
+                let own = match ballot.is_transfer {
+                    true => Some(self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?),
+                    false => None,
+                };
+                self.raft.vote(ballot.request(own)).await.ok().as_ref().map(answer_bytes)
             }
             CALL_PRE_VOTE => {
                 let ballot = take_ballot(request).ok()?;
@@ -151,7 +153,7 @@ impl ConsensusLanes {
                 {
                     return Some(answer_bytes(&self.gate.refuse(&self.raft)));
                 }
-                self.raft.pre_vote(ballot).await.ok().as_ref().map(answer_bytes)
+                self.raft.pre_vote(ballot.request(None)).await.ok().as_ref().map(answer_bytes)
             }
             CALL_TRANSFER if !self.gate.is_closed() => {
                 let request = take_transfer(request).ok()?;
@@ -165,13 +167,16 @@ impl ConsensusLanes {
         }
     }
 
-    /// Passes a heartbeat to the engine, which answers once everything before it is flushed. On a slow disk that can
-    /// take longer than the leader's lease, and a heartbeat only asks whether this node follows the leader. A node whose
-    /// log cannot be written at all does not count for the leader's quorum, so its answer waits.
+    /// Passes a heartbeat to the engine, which answers once the leader's vote and the entry that it names are flushed. On a
+    /// slow disk that can take longer than the leader's lease, and a heartbeat only asks whether this node follows the
+    /// leader. A node whose log cannot be written at all does not count for the leader's quorum, so it does not confirm that.
     async fn answer_beat(&self, beat: AppendEntriesRequest<Types>) -> Option<BeatAnswer> {
         let (vote, previous) = (beat.vote, beat.prev_log_id);
-        let result = |answer: AppendEntriesResponse<Types>| {
-            BeatAnswer::Flushed(answer.into_stream_result(previous, previous))
+        let result = |answer: AppendResult<Types>| {
+            let log = &self.log_state.log;
+            let has_unflushed = || log.durable() < log.last().map(|(index, _)| index);
+            let is_withheld = answer.is_ok() && self.health.trouble().is_some() && has_unflushed();
+            (!is_withheld).then_some(BeatAnswer::Flushed(answer))
         };
         let mut answer = std::pin::pin!(self.raft.append_entries(beat));
         // The engine takes this question after the heartbeat, and refuses a heartbeat at once.
@@ -183,16 +188,16 @@ impl ConsensusLanes {
         let follows = async { asking.await.is_ok() && follows.await == Ok(true) };
         tokio::select! {
             biased;
-            answer = &mut answer => return answer.ok().map(result),
+            answer = &mut answer => return answer.ok().and_then(result),
             follows = follows => if follows && self.health.trouble().is_none() {
                 return Some(BeatAnswer::Unflushed(Ok(previous)));
             },
         }
-        answer.await.ok().map(result)
+        answer.await.ok().and_then(result)
     }
 
     /// Whether this node campaigns too, and should be elected rather than the candidate.
-    fn goes_before(&self, ballot: &VoteRequest<Types>) -> bool {
+    fn goes_before(&self, ballot: &Ballot) -> bool {
         let last = ballot.last_log_id.as_ref().map(parts);
         let rival = Rival { id: ballot.vote.leader_id.voted_for, last };
         let own = self.log_state.log.last().map(|(index, term)| (term, index));
@@ -256,14 +261,14 @@ impl ConsensusLanes {
 /// The engine's answer to a heartbeat.
 enum BeatAnswer {
     /// What this node holds is flushed.
-    Flushed(StreamAppendResult<Types>),
+    Flushed(AppendResult<Types>),
     /// It follows the leader, and has not flushed everything yet.
-    Unflushed(StreamAppendResult<Types>),
+    Unflushed(AppendResult<Types>),
 }
 
 /// Whether the answer shows that the request came from a leader that this node follows.
-fn accepted(result: &StreamAppendResult<Types>) -> bool {
-    !matches!(result, Err(StreamAppendError::HigherVote(_)))
+fn accepted(result: &AppendResult<Types>) -> bool {
+    !matches!(result, Err(AppendError::HigherVote(_)))
 }
 
 /// The next append request, and whether it is a commit notice; `None` at the end of the lane or when it is malformed.

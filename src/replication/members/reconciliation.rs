@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::core::Core;
+use crate::log_state::state::EntryId;
 use crate::members::contacts;
 use quorate_domain::command::{Command, NodeStarted, SetMemberRole};
 use quorate_domain::id::NodeId;
@@ -116,6 +117,12 @@ fn step_of(id: NodeId, role: MemberRole, consensus: &Consensus) -> Option<Step> 
     }
 }
 
+/// Whether a leader of `term` may change the members. The library only waits until an entry of that term is committed. Until
+/// it is applied too, the members of the state may be older than the members of consensus, and a step would undo a change.
+fn has_applied_own_term(applied: Option<EntryId>, term: u64) -> bool {
+    applied.is_some_and(|last| last.term >= term)
+}
+
 impl Core {
     /// Takes the next step, if there is one and this node leads. What fails is tried again at the
     /// next check.
@@ -140,7 +147,7 @@ impl Core {
         let applied = self.log_state.state.last();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        if applied.is_none_or(|last| last.term < metrics.current_term) {
+        if !has_applied_own_term(applied, metrics.current_term) {
             return None;
         }
         let membership = metrics.membership_config.membership();
@@ -231,6 +238,13 @@ mod tests {
             (voters.iter().copied().collect(), lacking.iter().copied().collect());
         let live: BTreeSet<u64> = [1, 2].into();
         Consensus { own: 1, voters, nodes, lacking, live, is_interrupted: false }
+    }
+
+    #[test]
+    fn a_leader_takes_no_step_before_it_has_applied_an_entry_of_its_term() {
+        assert!(!has_applied_own_term(None, 1));
+        assert!(!has_applied_own_term(Some(EntryId { term: 4, index: 900 }), 5));
+        assert!(has_applied_own_term(Some(EntryId { term: 5, index: 901 }), 5));
     }
 
     #[test]

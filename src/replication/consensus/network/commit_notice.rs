@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::StreamAppendResult;
+use openraft::raft::AppendResult;
 use tokio::time::Instant;
 
 use crate::consensus::raft_types::Types;
@@ -89,7 +89,7 @@ impl NoticeReceiver {
     }
 
     /// Takes the library's next answer; true if the leader needs it.
-    pub(crate) fn is_needed(&self, answer: &StreamAppendResult<Types>) -> bool {
+    pub(crate) fn is_needed(&self, answer: &AppendResult<Types>) -> bool {
         let is_notice = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         is_notice != Some(true) || answer.is_err()
     }
@@ -97,7 +97,7 @@ impl NoticeReceiver {
 
 #[cfg(test)]
 mod tests {
-    use openraft::raft::StreamAppendError;
+    use openraft::raft::AppendError;
 
     use super::*;
     use crate::consensus::raft_types::{Leader, Vote};
@@ -109,7 +109,7 @@ mod tests {
             receiver.received(is_notice);
         }
         let vote = Vote { leader_id: Leader { term: 2, voted_for: 2 }, committed: true };
-        let higher = Err(StreamAppendError::HigherVote(vote));
+        let higher = Err(AppendError::HigherVote(vote));
         let answers = [Ok(None), Ok(None), Ok(None), higher];
         assert_eq!(answers.map(|answer| receiver.is_needed(&answer)), [true, false, true, true]);
     }

@@ -19,8 +19,8 @@ use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
@@ -29,7 +29,8 @@ use tokio::sync::watch;
 use self::unanswered::WaitingReads;
 use crate::cluster::{Lane, PeerFault, Peers};
 use crate::consensus::append_frame::{
-    append_head_bytes, ballot_bytes, take_accepted, take_answer, take_verdict, transfer_bytes,
+    Ballot, append_head_bytes, ballot_bytes, take_accepted, take_answer, take_verdict,
+    transfer_bytes,
 };
 use crate::consensus::campaign::Campaign;
 use crate::consensus::log_agreement::LogAgreement;
@@ -59,7 +60,7 @@ pub(crate) const CALL_VOTE: u8 = 2;
 pub(crate) const CALL_PRE_VOTE: u8 = 3;
 pub(crate) const CALL_TRANSFER: u8 = 4;
 
-type AppendAnswer = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type AppendAnswer = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Creates clients for the Raft library.
 #[derive(Debug, Clone)]
@@ -138,12 +139,9 @@ impl RaftNetworkV2<Types> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> AppendAnswer {
         let mut answers = self.stream_append(futures::stream::iter([rpc]), option).await?;
-        match answers.next().await {
-            Some(answer) => Ok(AppendEntriesResponse::from(answer?)),
-            None => Err(unreachable(PeerFault::Closed)),
-        }
+        answers.next().await.unwrap_or_else(|| Err(unreachable(PeerFault::Closed)))
     }
 
     fn stream_append<'s, S>(
@@ -173,7 +171,7 @@ impl RaftNetworkV2<Types> for PeerClient {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let asked = self.clock.now();
         let patience = self.vote_patience();
-        let answer = self.control(CALL_VOTE, &ballot_bytes(&rpc), patience).await?;
+        let answer = self.control(CALL_VOTE, &ballot_bytes(&Ballot::from(&rpc)), patience).await?;
         self.pace.voted(self.clock.since(asked));
         take_answer(answer).map_err(garbled)
     }
@@ -183,9 +181,14 @@ impl RaftNetworkV2<Types> for PeerClient {
         rpc: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        if self.pace.expects_successor(self.clock.now()) {
+            // The library asks again after an election timeout.
+            return Err(unreachable(PeerFault::Deadline));
+        }
         self.campaign.begin();
         let patience = self.vote_patience();
-        let answer = self.control(CALL_PRE_VOTE, &ballot_bytes(&rpc), patience).await?;
+        let answer =
+            self.control(CALL_PRE_VOTE, &ballot_bytes(&Ballot::from(&rpc)), patience).await?;
         take_answer(answer).map_err(garbled)
     }
 
@@ -235,7 +238,7 @@ impl PeerClient {
     async fn heartbeat(
         &self,
         beat: &AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let patience = self.pace.heartbeat_patience(self.peers.round_trip(self.target));
         let answer = self.control(CALL_HEARTBEAT, &append_head_bytes(beat), patience).await?;
         take_accepted(answer).map_err(garbled)

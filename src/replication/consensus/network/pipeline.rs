@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::commit_notice::NoticeSender;
 use super::unanswered::{Form, Unanswered};
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::cluster::{Lane, PeerFault};
 use crate::consensus::append_frame::{append_head_bytes, take_accepted};
-use crate::consensus::log_agreement::LogAgreement;
+use crate::consensus::log_agreement::{LogAgreement, TailProbe};
 use crate::consensus::raft_types::Types;
 use crate::members::feed::leader::without_fed_entries;
 use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
@@ -72,6 +72,7 @@ impl PeerClient {
             agreement: &mut self.agreement,
             run,
             held: None,
+            probe: None,
             is_used: false,
         };
         let pause = futures::stream::unfold((), async |()| {
@@ -96,6 +97,8 @@ struct Pipeline<'s> {
     run: Option<u64>,
     /// Waits for the answers to the questions of the agreement.
     held: Option<AppendEntriesRequest<Types>>,
+    /// The request that was sent right behind questions, until it is answered.
+    probe: Option<TailProbe>,
     /// Something was sent to the follower.
     is_used: bool,
 }
@@ -132,6 +135,11 @@ impl Pipeline<'_> {
                             Err(error) => break garbled(error),
                         };
                         let is_passed = self.unanswered.answered(&answer);
+                        if let Some(probe) = &mut self.probe {
+                            let Some(answer) = probe.answered(answer) else { continue };
+                            self.probe = None;
+                            return Some((Ok(answer), self));
+                        }
                         let Some(request) = self.held.take() else {
                             if !is_passed {
                                 continue;
@@ -200,11 +208,11 @@ impl Pipeline<'_> {
     /// Takes the answer to a question before `request`; gives the answer for the library, if that is known now.
     fn question_answered(
         &mut self,
-        answer: StreamAppendResult<Types>,
+        answer: AppendResult<Types>,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<Option<StreamAppendResult<Types>>, PeerFault> {
+    ) -> Result<Option<AppendResult<Types>>, PeerFault> {
         self.agreement.answered(&answer, self.run);
-        if matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+        if matches!(answer, Err(AppendError::HigherVote(_))) {
             return Ok(Some(answer));
         }
         if answer.is_ok() && self.unanswered.count() > 0 {
@@ -225,10 +233,19 @@ impl Pipeline<'_> {
     fn send(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<Option<StreamAppendResult<Types>>, crate::peer::SendError> {
+    ) -> Result<Option<AppendResult<Types>>, crate::peer::SendError> {
         if self.unanswered.count() == 0 {
-            if let Some(last) = self.agreement.answer(&request, self.run) {
+            // The library takes any answer for a sign that the follower follows this leader now, and would confirm a
+            // waiting read by it. The answers to the questions may be older than that read.
+            if !self.unanswered.is_read_waiting()
+                && let Some(last) = self.agreement.answer(&request, self.run)
+            {
                 return Ok(Some(Ok(Some(last))));
+            }
+            if let Some((questions, probe)) = self.agreement.tail_probe(&request) {
+                self.probe = Some(probe);
+                questions.iter().try_for_each(|question| self.queue(question))?;
+                return self.queue(&request).map(|()| None);
             }
             let questions = self.agreement.questions(&request);
             if !questions.is_empty() {

@@ -1,15 +1,15 @@
 //! The append requests of one lane that the follower has not answered.
 //!
-//! The Raft library takes an answer for one to every request that ends with the same entry, also to later ones without
-//! entries. It concludes that the follower followed this leader when the latest of them was sent, and confirms
-//! linearizable reads from before that time. The answer may be older than such a read, and another leader elected since.
-//! So while a read waits, the library gets only the answer to the latest of these requests.
+//! The Raft library matches answers by the last entry of a request. It concludes that the follower followed this leader when
+//! that request was sent, and confirms linearizable reads from before that time. Several requests can end with the same entry,
+//! and the answer to the first may be older than such a read, with another leader elected since. So while a read waits, the
+//! library gets only the answer to the latest of these requests, whichever of them it would choose.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use super::commit_notice;
 use crate::consensus::raft_types::{LogId, Types};
@@ -78,6 +78,10 @@ impl Unanswered {
         self.requests.len()
     }
 
+    pub(super) fn is_read_waiting(&self) -> bool {
+        !self.reads.is_empty()
+    }
+
     /// Of their entries.
     pub(super) fn bytes(&self) -> usize {
         self.requests.iter().map(|request| request.bytes).sum()
@@ -116,7 +120,7 @@ impl Unanswered {
     }
 
     /// Takes the follower's next answer; true if the library may have it.
-    pub(super) fn answered(&mut self, answer: &StreamAppendResult<Types>) -> bool {
+    pub(super) fn answered(&mut self, answer: &AppendResult<Types>) -> bool {
         let request = self.requests.pop_front();
         answer.is_err() || request.is_none_or(|request| !request.is_withheld)
     }
