@@ -222,15 +222,14 @@ impl Assembly {
         let (pace, campaign) =
             (Pace::new(self.timing), Campaign::new(self.member.id.0, self.clock));
         let reads = WaitingReads::default();
-        let raft = self.engine(restored, &gate, &pace, &campaign, &reads).await?;
+        // A sole voter campaigns as soon as its engine runs.
+        let may_campaign = !gate.is_closed() && !self.is_outgrown() && !is_diverged;
+        let raft = self.engine(restored, may_campaign, &pace, &campaign, &reads).await?;
         engine.get_or_init(|| raft.clone());
-        if self.is_outgrown() && !gate.is_closed() {
+        if self.is_outgrown() && !gate.is_closed() && !is_diverged {
             let log_has_others =
                 raft.metrics().borrow_watched().membership_config.voter_ids().count() > 1;
             raft.runtime_config().elect(log_has_others);
-        }
-        if is_diverged {
-            raft.runtime_config().elect(false);
         }
         Ok(Voting { raft, gate, log_ends, pace, campaign, reads })
     }
@@ -381,7 +380,7 @@ impl Assembly {
     async fn engine(
         &self,
         restored: &Restored,
-        gate: &VoteGate,
+        may_campaign: bool,
         pace: &Pace,
         campaign: &Campaign,
         reads: &WaitingReads,
@@ -401,7 +400,7 @@ impl Assembly {
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             enable_pre_vote: Some(true),
-            enable_elect: !gate.is_closed() && !self.is_outgrown(),
+            enable_elect: may_campaign,
             // The state is rebuilt from the log; a restarted leader must be elected again.
             enable_leader_restore: Some(false),
             quorum_loss_probe_interval: Some(election_max * 2),
@@ -414,6 +413,7 @@ impl Assembly {
             self.groups.consensus.clone(),
         )
         .purging_in_background()
+        .with_placeholders(self.member.id.0)
         .with_repairer(log_repairer.clone())
         .with_committed(log_state.state.clone(), *known)
         .with_pace(pace.clone());
@@ -428,8 +428,8 @@ impl Assembly {
             campaign: campaign.clone(),
             reads: reads.clone(),
         };
-        let (id, state_store) = (self.member.id.0, StateStore::new(log_state.clone()));
-        let raft = Raft::new(id, Arc::new(config), network, log_store, state_store);
+        let state_store = StateStore::new(log_state.clone()).with_log(log_store.clone());
+        let raft = Raft::new(self.member.id.0, Arc::new(config), network, log_store, state_store);
         Box::pin(pace.scope(raft)).await.map_err(|error| refused(&error))
     }
 
