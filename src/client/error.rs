@@ -86,6 +86,12 @@ pub enum AttemptFailed {
         /// The node's cluster and lineage, if it sent them.
         origin: Option<(ClusterId, Lineage)>,
     },
+    /// The name servers have not answered yet. The look-up continues, and a later attempt uses its answer.
+    #[error("{address}: the look-up of the host name has not finished")]
+    LookUpPending {
+        /// The address.
+        address: String,
+    },
 }
 
 /// The most recent failure for each address.
@@ -102,6 +108,13 @@ impl Failures {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether a search for a node that has taken `elapsed` continues beyond its time limit, for a name that is still
+    /// being looked up.
+    pub(super) fn await_look_up(&self, elapsed: std::time::Duration) -> bool {
+        let is_pending = |one: &AttemptFailed| matches!(one, AttemptFailed::LookUpPending { .. });
+        elapsed < quorate_runtime::resolver::LOOK_UP_TIME_MAX && self.0.iter().any(is_pending)
     }
 
     pub(super) fn note(&mut self, failure: AttemptFailed) {
@@ -135,6 +148,7 @@ impl AttemptFailed {
     pub fn address(&self) -> &str {
         match self {
             Self::NoSuchHost { address }
+            | Self::LookUpPending { address }
             | Self::NoConnection { address, .. }
             | Self::NoWelcome { address }
             | Self::Refused { address, .. } => address,
@@ -152,7 +166,7 @@ impl AttemptFailed {
 
     pub(super) fn is_final(&self) -> bool {
         match self {
-            Self::NoSuchHost { .. } | Self::NoWelcome { .. } => false,
+            Self::NoSuchHost { .. } | Self::LookUpPending { .. } | Self::NoWelcome { .. } => false,
             Self::NoConnection { is_final, .. } => *is_final,
             Self::Refused { code, .. } => !code.is_transient(),
         }

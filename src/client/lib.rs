@@ -392,7 +392,8 @@ impl Client {
 /// Tries all addresses repeatedly until one opens a session.
 async fn open(dialer: &Dialer, config: &ClientConfig) -> Result<Accepted, ConnectFailed> {
     let clock = quorate_runtime::clock::Clock::system();
-    let deadline = clock.now() + config.patience.connect;
+    let began = clock.now();
+    let deadline = began + config.patience.connect;
     let mut backoff = Backoff::default();
     loop {
         let tried = round(dialer, config, &Purpose::Open, &config.addresses).await;
@@ -412,12 +413,12 @@ async fn open(dialer: &Dialer, config: &ClientConfig) -> Result<Accepted, Connec
             return Err(ConnectFailed::Refused { address, code: *code, text });
         }
         let hopeless = failures.iter().all(AttemptFailed::is_final);
-        let failures = failures.into_iter().collect();
+        let failures: Failures = failures.into_iter().collect();
         if hopeless {
             return Err(ConnectFailed::Unreachable { failures });
         }
         let pause = backoff.next();
-        if clock.now() + pause >= deadline {
+        if clock.now() + pause >= deadline && !failures.await_look_up(clock.since(began)) {
             return Err(ConnectFailed::TimedOut { failures });
         }
         tokio::time::sleep(pause).await;

@@ -1,4 +1,4 @@
-//! The services of a process: clock, randomness, supervised tasks, settings, logs and metrics.
+//! The services of a process: clock, randomness, name look-ups, supervised tasks, settings, logs and metrics.
 //!
 //! The crate does not know messages, connections or the state of a cluster. With the feature `simulation`, its clock,
 //! randomness and tasks belong to a simulated host.
@@ -12,6 +12,7 @@ pub mod exit_code;
 pub mod memory;
 #[cfg(feature = "server")]
 pub mod rate_limit;
+pub mod resolver;
 #[doc(hidden)]
 pub mod simulated_host;
 pub mod supervisor;

@@ -73,7 +73,8 @@ pub struct ClientConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     /// How long the client tries to open its session. The default is 10 s. Attempts that are in progress are allowed to
-    /// finish, so connecting may take up to [`attempt`](Self::attempt) longer.
+    /// finish, so connecting may take up to [`attempt`](Self::attempt) longer. While the name servers have not answered
+    /// for a host name, the client keeps trying for up to 30 s.
     pub connect: Duration,
     /// How long the client tries to resume its session after losing the connection, and how long the cluster keeps the
     /// session without a connection. The default is 60 s.

@@ -15,6 +15,7 @@ use quorate_protocol::handshake::{
 };
 use quorate_protocol::read::ReadReply;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
+use quorate_runtime::resolver::{Resolved, Resolver};
 use quorate_transport::profile::EndpointRole;
 use quorate_transport::tls::ClientTls;
 #[cfg(feature = "websocket")]
@@ -51,6 +52,7 @@ pub(crate) struct Reached {
 pub(crate) struct Dialer {
     endpoint: Endpoint,
     tls: ClientTls,
+    pub(crate) resolver: Resolver,
     #[cfg(feature = "websocket")]
     web_socket: WebSocketDialer,
 }
@@ -112,6 +114,7 @@ impl Dialer {
         Ok(Self {
             endpoint: endpoint.endpoint,
             tls,
+            resolver: Resolver::system(),
             #[cfg(feature = "websocket")]
             web_socket: WebSocketDialer::new(&config.authority, config.patience.silence)?,
         })
@@ -123,18 +126,37 @@ impl Dialer {
         address: &str,
         config: &ClientConfig,
     ) -> Result<Reached, AttemptFailed> {
-        let node = host_and_port(address);
-        let found = match node.parse() {
-            Ok(resolved) => vec![resolved],
-            Err(_) => {
-                let lookup = tokio::net::lookup_host(node);
-                match tokio::time::timeout(config.patience.attempt, lookup).await {
-                    Ok(Ok(found)) => found.take(ADDRESSES_PER_NAME_MAX).collect(),
-                    Ok(Err(_)) | Err(_) => Vec::new(),
-                }
+        let resolved = self.resolve(address, config.patience.attempt).await;
+        let is_current = match resolved {
+            Resolved::Current(_) | Resolved::Failed => true,
+            Resolved::Earlier(_) => false,
+            Resolved::Pending => {
+                return Err(AttemptFailed::LookUpPending { address: address.to_owned() });
             }
         };
-        self.reach_any(address, found, config).await
+        let mut found = resolved.into_addresses();
+        found.truncate(ADDRESSES_PER_NAME_MAX);
+        let mut reached = self.reach_any(address, found, config).await;
+        if let Err(AttemptFailed::NoConnection { is_final, .. }) = &mut reached {
+            // An outdated address may belong to another server by now.
+            *is_final &= is_current;
+        }
+        reached
+    }
+
+    /// A look-up that takes longer than `patience` continues, so that it delays no attempt at another address.
+    async fn resolve(&self, address: &str, patience: Duration) -> Resolved {
+        let node = host_and_port(address);
+        if let Ok(socket) = node.parse() {
+            return Resolved::Current(vec![socket]);
+        }
+        let parts = node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let Some((host, port)) = parts else { return Resolved::Failed };
+        // Without TLS nothing proves who has an outdated address, and the credentials would be sent there.
+        match address.starts_with("ws://") {
+            true => self.resolver.look_up(host, port, patience).await,
+            false => self.resolver.resolve(host, port, patience).await,
+        }
     }
 
     /// As [`reach`](Self::reach), after the name in `address` has been resolved to these: `localhost`

@@ -6,7 +6,7 @@ use super::attempts::Backoff;
 use super::dial::{ClientEndpoint, Dialer};
 use super::stagger::first_of;
 use crate::config::ClientConfig;
-use crate::error::{AttemptFailed, ConnectFailed, RequestError};
+use crate::error::{AttemptFailed, ConnectFailed, Failures, RequestError};
 use crate::outbox::read_refusal;
 use crate::reading::metrics::nodes;
 use crate::reading::{Fetched, fetched};
@@ -104,7 +104,8 @@ impl SessionlessReader {
     async fn read(&self, query: Query) -> Result<ReadReply, SessionlessReadError> {
         let clock = Clock::system();
         let patience = self.config.patience.connect;
-        let deadline = clock.now() + patience;
+        let began = clock.now();
+        let deadline = began + patience;
         let deadline_ms = u32::try_from(self.config.patience.attempt.as_millis() / 2).ok();
         let read = Read { level: Level::Stale, at_least: None, deadline_ms, query };
         let mut backoff = Backoff::default();
@@ -128,12 +129,12 @@ impl SessionlessReader {
                 return Err(ConnectFailed::Refused { address, code, text }.into());
             }
             let hopeless = failures.iter().all(AttemptFailed::is_final);
-            let failures = failures.into_iter().collect();
+            let failures: Failures = failures.into_iter().collect();
             if hopeless {
                 return Err(ConnectFailed::Unreachable { failures }.into());
             }
             let pause = backoff.next();
-            if clock.now() + pause >= deadline {
+            if clock.now() + pause >= deadline && !failures.await_look_up(clock.since(began)) {
                 return Err(ConnectFailed::TimedOut { failures }.into());
             }
             tokio::time::sleep(pause).await;

@@ -1,6 +1,9 @@
 //! The search for a node that gives a session.
 
+use futures::FutureExt as _;
+
 use super::*;
+use quorate_runtime::resolver::Resolver;
 
 #[tokio::test]
 async fn wrong_credentials_and_unknown_authorities_fail_at_once() {
@@ -75,4 +78,34 @@ async fn a_waiting_client_reports_its_search() {
     let _visit = node.host().await;
     soon(search.wait_for(|search| *search == Search::default())).await.unwrap();
     drop(client);
+}
+
+#[tokio::test]
+async fn a_slow_look_up_is_awaited_and_its_answer_outlives_the_name_servers() {
+    let certificates = TestCertificates::new();
+    let node = certificates.node("n1");
+    let live = node.endpoint.local_address();
+    let attempt = Duration::from_secs(1);
+    let mut config = certificates.config(&[&node]);
+    config.addresses = vec![format!("localhost:{}", live.port())];
+    config.patience = Patience { connect: Duration::ZERO, attempt, ..patient() };
+    let mut dialer = Dialer::new(ClientEndpoint::bind_to(live.ip()).unwrap(), &config).unwrap();
+    let (answer, answered) = watch::channel(false);
+    dialer.resolver = Resolver::new(move |_| {
+        let mut answered = answered.clone();
+        if *answered.borrow() {
+            return std::future::pending().boxed();
+        }
+        async move { answered.changed().await.map(|()| vec![live]).unwrap() }.boxed()
+    });
+    let waiting = tokio::time::timeout(attempt * 2, open(&dialer, &config)).await;
+    assert!(waiting.is_err(), "the search continues: {waiting:?}");
+    answer.send_replace(true);
+    // The late answer is used, and no later look-up ever ends.
+    config.patience = patient();
+    let (opened, _served) = tokio::join!(soon(open(&dialer, &config)), node.host());
+    assert!(opened.is_ok(), "{opened:?}");
+    let plain =
+        dialer.reach("ws://localhost:7", &config.patience(Patience { attempt, ..patient() })).await;
+    assert!(matches!(plain, Err(AttemptFailed::LookUpPending { .. })), "{plain:?}");
 }

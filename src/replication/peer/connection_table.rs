@@ -17,6 +17,7 @@ use super::mesh::{IncomingStream, KnownPeer, Lane};
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::name::NodeName;
 use quorate_protocol::peer_message::{CONTROL_LANE, Hello, LINKS_MAX, PeerLink};
+use quorate_runtime::resolver::Resolver;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::tls::ClientTls;
@@ -35,6 +36,7 @@ pub(super) struct Shared {
     pub(super) name: NodeName,
     pub(super) endpoint: Endpoint,
     pub(super) dial_tls: ClientTls,
+    pub(super) resolver: Resolver,
     pub(super) supervisor: Supervisor,
     pub(super) hello: watch::Sender<Hello>,
     pub(super) incoming: mpsc::Sender<IncomingStream>,
@@ -65,7 +67,9 @@ struct ConnectionTable {
     addresses: BTreeSet<NodeAddress>,
     /// The seeds among them, with the socket address that each was last dialled at.
     seeds: BTreeMap<NodeAddress, Option<SocketAddr>>,
-    /// Those that did not answer when they were last dialled.
+    /// The seeds with a host name whose first attempt has not ended.
+    untried_names: BTreeSet<NodeAddress>,
+    /// The addresses that did not answer when they were last dialled.
     unanswered: BTreeSet<NodeAddress>,
     /// The interface behind which a link-local address was found. A [`NodeAddress`] has none: it is sent to other
     /// nodes, where the interfaces have other numbers.
@@ -122,6 +126,7 @@ impl Shared {
         name: NodeName,
         endpoint: Endpoint,
         dial_tls: ClientTls,
+        resolver: Resolver,
         supervisor: &Supervisor,
         hello: Hello,
         incoming: mpsc::Sender<IncomingStream>,
@@ -130,6 +135,7 @@ impl Shared {
             name,
             endpoint,
             dial_tls,
+            resolver,
             supervisor: supervisor.clone(),
             hello: watch::channel(hello).0,
             incoming,
@@ -184,6 +190,9 @@ impl Shared {
     /// Starts dialling a seed.
     pub(super) fn dial_seed(shared: &Arc<Self>, address: NodeAddress) {
         shared.table().seeds.insert(address.clone(), None);
+        if address.socket().is_none() {
+            shared.table().untried_names.insert(address.clone());
+        }
         Self::dial(shared, address, None);
     }
 
@@ -218,6 +227,7 @@ impl Shared {
     /// Records whether an address answered.
     pub(super) fn dialed(&self, address: &NodeAddress, is_answered: bool) {
         let mut table = self.table();
+        table.untried_names.remove(address);
         if is_answered {
             table.unanswered.remove(address);
         } else {
@@ -234,6 +244,15 @@ impl Shared {
             connected.any(|info| info.hello.peer_address.as_ref() == Some(address))
         };
         table.unanswered.iter().filter(|address| !connected(address)).cloned().collect()
+    }
+
+    /// The remote address of the present connection to a peer, or of the last one.
+    pub(super) fn last_remote(&self, peer: &NodeName) -> Option<SocketAddr> {
+        self.peers.borrow().get(peer).map(|info| info.remote)
+    }
+
+    pub(super) fn has_untried_name(&self) -> bool {
+        !self.table().untried_names.is_empty()
     }
 
     pub(super) fn has_seeds(&self) -> bool {

@@ -14,6 +14,7 @@ use super::handshake::{Failure, certified_name, greet};
 use super::link::{self, Link};
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::name::NodeName;
+use quorate_runtime::resolver::{LOOK_UP_TIME_MAX, LOOK_UP_TIME_USUAL, Resolved, Resolver};
 use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::tls::ANY_NODE;
 use quorate_transport::{Closed, ConnectError};
@@ -30,8 +31,6 @@ const YIELD_MS: u64 = 50;
 const REFUSED_PAUSE_MS: u64 = 500;
 /// Time limit of an unanswered dial; a node that starts meanwhile is dialled again after it.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for resolving a host name.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two checks whether a host name still leads to the node that was found there.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -83,11 +82,13 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
             tokio::select! {
                 biased;
                 () = shared.disconnected(peer) => {}
-                () = leads_elsewhere(address, socket) => {}
+                () = leads_elsewhere(&shared.resolver, address, socket) => {}
             }
         }
         let mut pause_ms = pause_ms(&shared.name, peer.as_ref(), address, round);
-        socket = resolve(address, shared.endpoint.local_address(), round).await;
+        let worked = peer.as_ref().and_then(|peer| shared.last_remote(peer));
+        let found = resolve(&shared.resolver, address, worked).await;
+        socket = in_turn(&found, shared.endpoint.local_address(), round);
         let attempt = match socket {
             Some(socket) => attempt(shared, address, socket).await,
             None => Attempt::Failed(DialFailure::Unresolved),
@@ -102,7 +103,7 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
             Attempt::Ourselves if address.socket().is_some() => return,
             Attempt::Ourselves => {
                 peer = None;
-                leads_elsewhere(address, socket).await;
+                leads_elsewhere(&shared.resolver, address, socket).await;
             }
             Attempt::Refused(refusal) => {
                 complaint = None;
@@ -132,14 +133,15 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
 
 /// Completes when a host name no longer resolves to `dialed`. Where addresses are reused, as those of containers are, an
 /// outdated answer leads to another node than the one with that name, or to this one.
-async fn leads_elsewhere(address: &NodeAddress, dialed: Option<SocketAddr>) {
+async fn leads_elsewhere(resolver: &Resolver, address: &NodeAddress, dialed: Option<SocketAddr>) {
     let Some(dialed) = dialed.filter(|_| address.socket().is_none()) else {
         return std::future::pending().await;
     };
     loop {
         tokio::time::sleep(RESOLVE_INTERVAL).await;
-        if let Ok(mut found) = tokio::net::lookup_host((address.host(), address.port())).await
-            && found.all(|socket| socket != dialed)
+        let found = resolver.look_up(address.host(), address.port(), LOOK_UP_TIME_MAX).await;
+        if let Resolved::Current(found) = found
+            && !found.contains(&dialed)
         {
             return;
         }
@@ -195,20 +197,32 @@ async fn attempt(shared: &Arc<Shared>, address: &NodeAddress, socket: SocketAddr
     }
 }
 
-/// A socket address of `address` that the endpoint can reach; a different one each round if the
-/// host has several.
-async fn resolve(address: &NodeAddress, local: SocketAddr, round: u64) -> Option<SocketAddr> {
-    if let Some(socket) = address.socket() {
-        return Some(socket);
-    }
-    let looked_up = tokio::time::timeout(
-        RESOLVE_TIMEOUT,
-        tokio::net::lookup_host((address.host(), address.port())),
-    );
-    let reachable: Vec<SocketAddr> =
-        looked_up.await.ok()?.ok()?.filter(|socket| local.is_ipv6() || socket.is_ipv4()).collect();
-    let turn = usize::try_from(round).unwrap_or(0).checked_rem(reachable.len())?;
-    reachable.get(turn).copied()
+/// The socket addresses to dial for `address`. While its look-up is slow or fails, the one that `worked` last is among them.
+async fn resolve(
+    resolver: &Resolver,
+    address: &NodeAddress,
+    worked: Option<SocketAddr>,
+) -> Vec<SocketAddr> {
+    let patience = if worked.is_some() { LOOK_UP_TIME_USUAL } else { LOOK_UP_TIME_MAX };
+    let mut found = match resolver.resolve(address.host(), address.port(), patience).await {
+        Resolved::Current(found) => return found,
+        other => other.into_addresses(),
+    };
+    let is_listed = |worked: &SocketAddr| {
+        found
+            .iter()
+            .any(|one| one.ip() == worked.ip().to_canonical() && one.port() == worked.port())
+    };
+    let unlisted = worked.filter(|worked| !is_listed(worked));
+    found.extend(unlisted);
+    found
+}
+
+/// One of these that a socket at `local` can reach; a different one each round.
+fn in_turn(found: &[SocketAddr], local: SocketAddr, round: u64) -> Option<SocketAddr> {
+    let mut reachable = found.iter().copied().filter(|socket| local.is_ipv6() || socket.is_ipv4());
+    let turn = usize::try_from(round).unwrap_or(0).checked_rem(reachable.clone().count())?;
+    reachable.nth(turn)
 }
 
 /// The pause before the next round. It differs by node, address and round, and is not random, so
@@ -237,12 +251,13 @@ mod tests {
         assert_eq!(yielding, pauses[0] + YIELD_MS);
     }
 
-    #[tokio::test]
-    async fn addresses_and_names_are_resolved_for_the_family_of_the_socket() {
-        let local: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        let literal = NodeAddress::parse("127.0.0.2:7").unwrap();
-        assert_eq!(resolve(&literal, local, 0).await, Some("127.0.0.2:7".parse().unwrap()));
-        let named = NodeAddress::parse("localhost:7").unwrap();
-        assert!(resolve(&named, local, 3).await.unwrap().is_ipv4());
+    #[test]
+    fn addresses_of_the_family_of_the_socket_are_dialled_in_turn() {
+        let found: [SocketAddr; 3] =
+            ["[::1]:7", "127.0.0.1:7", "127.0.0.2:7"].map(|text| text.parse().unwrap());
+        let [v6, first, second] = found;
+        let turns = |local| [0, 1, 2].map(|round| in_turn(&found, local, round).unwrap());
+        assert_eq!((turns(first), turns(v6)), ([first, second, first], found));
+        assert_eq!(in_turn(&[v6], first, 0), None);
     }
 }

@@ -18,6 +18,7 @@ use super::peers_watch::PeersWatch;
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::name::NodeName;
 use quorate_protocol::peer_message::Hello;
+use quorate_runtime::resolver::{LOOK_UP_TIME_MAX, Resolver};
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::{Authority, ClientTls, Identity, ServerTls, node_server_name};
@@ -130,7 +131,17 @@ impl Mesh {
     /// [`MeshError`] if the port is not available or the certificate is not for this node.
     pub fn start(
         settings: MeshSettings,
+        hello: Hello,
+        supervisor: &Supervisor,
+    ) -> Result<(Self, mpsc::Receiver<IncomingStream>), MeshError> {
+        Self::start_with(settings, hello, Resolver::system(), supervisor)
+    }
+
+    /// As [`start`](Self::start), with another resolver than the system's.
+    pub(crate) fn start_with(
+        settings: MeshSettings,
         mut hello: Hello,
+        resolver: Resolver,
         supervisor: &Supervisor,
     ) -> Result<(Self, mpsc::Receiver<IncomingStream>), MeshError> {
         let found = settings.identity.names();
@@ -150,7 +161,8 @@ impl Mesh {
         hello.peer_address =
             settings.advertise.or_else(|| NodeAddress::from_socket(endpoint.local_address()));
         let (incoming, streams) = mpsc::channel(INCOMING_STREAMS_MAX);
-        let shared = Arc::new(Shared::new(name, endpoint, dial_tls, supervisor, hello, incoming));
+        let shared = Shared::new(name, endpoint, dial_tls, resolver, supervisor, hello, incoming);
+        let shared = Arc::new(shared);
         supervisor.spawn("peer acceptor", acceptor::run(Arc::clone(&shared)));
         for address in settings.seeds {
             Shared::dial_seed(&shared, address);
@@ -221,11 +233,14 @@ impl Mesh {
     }
 
     /// How long the search for other nodes takes at least, from the start; zero if there is nothing to search.
+    /// It is longer until each seed with a host name has been looked up and dialled once.
     #[must_use]
     pub fn search_time(&self) -> Duration {
         let multicast = if self.has_multicast { MULTICAST_TIME } else { Duration::ZERO };
         let seeds = if self.shared.has_seeds() { SEEDS_TIME } else { Duration::ZERO };
-        multicast.max(seeds)
+        let look_up =
+            if self.shared.has_untried_name() { LOOK_UP_TIME_MAX } else { Duration::ZERO };
+        multicast.max(look_up + seeds)
     }
 
     /// Whether an exchange of hellos that this node started is in progress.

@@ -1,6 +1,7 @@
 //! Meshes connected to each other over loopback in one process.
 
 mod intruder;
+mod names;
 mod refusals;
 
 use std::collections::BTreeMap;
