@@ -152,6 +152,10 @@ pub struct PeerLink {
     /// The address of that node.
     #[n(2)]
     pub address: Option<NodeAddress>,
+    /// The IP address and port at the other end of the connection, unless `address` is the same; `None` from a version
+    /// that does not send it.
+    #[n(3)]
+    pub reached_at: Option<NodeAddress>,
 }
 
 impl Hello {
@@ -317,6 +321,7 @@ mod tests {
                 name: NodeName::parse("n2").unwrap(),
                 incarnation: 9,
                 address: NodeAddress::parse("a:1").ok(),
+                reached_at: None,
             }]),
             earlier: vec![1, 2],
             provisional: true,
@@ -342,6 +347,28 @@ mod tests {
         let leader = Hello { quorum: Some(3), lacks_voters: true, ..full() };
         assert_eq!(Hello::decode(&leader.encode()).unwrap(), leader);
         assert_eq!(leader.encode()[1..], [&expected[1..], b"\x14\x03\x15\xf5"].concat());
+    }
+
+    #[test]
+    fn released_versions_skip_the_address_at_which_a_peer_is_reached() {
+        #[derive(Debug, PartialEq, Decode)]
+        #[cbor(map)]
+        struct ReleasedLink {
+            #[n(0)]
+            name: NodeName,
+            #[n(1)]
+            incarnation: u64,
+            #[n(2)]
+            address: Option<NodeAddress>,
+        }
+        let (name, address) = (NodeName::parse("n2").unwrap(), NodeAddress::parse("a:1").ok());
+        let reached_at = NodeAddress::parse("10.0.0.2:1").ok();
+        let link =
+            PeerLink { name: name.clone(), incarnation: 9, address: address.clone(), reached_at };
+        let bytes = cbor::encode(&link);
+        assert_eq!(&bytes[..], b"\xa4\0\x62n2\x01\x09\x02\x63a:1\x03\x6a10.0.0.2:1");
+        assert_eq!(cbor::take(&bytes), Ok(link));
+        assert_eq!(cbor::take(&bytes), Ok(ReleasedLink { name, incarnation: 9, address }));
     }
 
     #[test]
@@ -391,7 +418,8 @@ mod tests {
         assert!(Hello::decode(&hello.encode()).is_err());
         let name = NodeName::parse(&"n".repeat(63)).unwrap();
         let address = NodeAddress::parse(&format!("{}:7401", "a".repeat(250))).ok();
-        let link = PeerLink { name, incarnation: u64::MAX, address };
+        let reached_at = NodeAddress::parse(&format!("[{}]:65535", ["ffff"; 8].join(":"))).ok();
+        let link = PeerLink { name, incarnation: u64::MAX, address, reached_at };
         let (incarnation, term, index) = (u64::MAX, u64::MAX, u64::MAX);
         let log_end = LogEnd { node: NodeId(u64::MAX), incarnation, term, index };
         let most = Hello {

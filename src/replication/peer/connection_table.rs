@@ -14,6 +14,7 @@ use super::dialer;
 use super::error::Refusal;
 use super::handshake::responds;
 use super::mesh::{IncomingStream, KnownPeer, Lane};
+use super::reported;
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::name::NodeName;
 use quorate_protocol::peer_message::{CONTROL_LANE, Hello, LINKS_MAX, PeerLink};
@@ -401,12 +402,13 @@ impl Shared {
     /// Lists the connected peers in this node's hello. Called under the table's lock.
     fn list_links(&self) {
         let peers = self.peers.borrow().clone();
-        let connected = peers.values().filter(|info| info.connected).map(|info| &info.hello);
+        let connected = peers.values().filter(|info| info.connected);
         let links: Vec<PeerLink> = connected
-            .map(|hello| PeerLink {
-                name: hello.name.clone(),
-                incarnation: hello.incarnation,
-                address: hello.peer_address.clone(),
+            .map(|info| PeerLink {
+                name: info.hello.name.clone(),
+                incarnation: info.hello.incarnation,
+                address: info.hello.peer_address.clone(),
+                reached_at: reported::address_of(info),
             })
             .take(LINKS_MAX)
             .collect();

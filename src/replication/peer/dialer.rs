@@ -90,7 +90,10 @@ async fn dial_forever(shared: &Arc<Shared>, address: &NodeAddress, hint: Option<
         let found = resolve(&shared.resolver, address, worked).await;
         socket = in_turn(&found, shared.endpoint.local_address(), round);
         let attempt = match socket {
-            Some(socket) => attempt(shared, address, socket).await,
+            Some(socket) => {
+                shared.resolved(address, shared.with_zone(socket));
+                attempt(shared, socket).await
+            }
             None => Attempt::Failed(DialFailure::Unresolved),
         };
         shared.dialed(address, !matches!(attempt, Attempt::Failed(_)));
@@ -148,9 +151,16 @@ async fn leads_elsewhere(resolver: &Resolver, address: &NodeAddress, dialed: Opt
     }
 }
 
-async fn attempt(shared: &Arc<Shared>, address: &NodeAddress, socket: SocketAddr) -> Attempt {
+/// One attempt at an address that may be outdated already, so a failure is no news for the operator.
+pub(super) async fn dial_once(shared: &Arc<Shared>, socket: SocketAddr) {
+    if let Attempt::Failed(failure) = attempt(shared, socket).await {
+        metrics::peer_dial_failed();
+        tracing::debug!(%socket, reason = %failure, "a reported address cannot be reached");
+    }
+}
+
+async fn attempt(shared: &Arc<Shared>, socket: SocketAddr) -> Attempt {
     let socket = shared.with_zone(socket);
-    shared.resolved(address, socket);
     let dialed = shared.endpoint.connect(socket, ANY_NODE, &shared.dial_tls, DIAL_TIMEOUT).await;
     let connection = match dialed {
         Ok(connection) => connection,

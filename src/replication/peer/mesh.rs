@@ -15,6 +15,7 @@ use super::error::{CallError, MeshError, OpenError, Refusal};
 use super::link::LAST_HELLO_TIMEOUT;
 use super::multicast;
 use super::peers_watch::PeersWatch;
+use super::reported;
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::name::NodeName;
 use quorate_protocol::peer_message::Hello;
@@ -164,6 +165,7 @@ impl Mesh {
         let shared = Shared::new(name, endpoint, dial_tls, resolver, supervisor, hello, incoming);
         let shared = Arc::new(shared);
         supervisor.spawn("peer acceptor", acceptor::run(Arc::clone(&shared)));
+        supervisor.spawn_until_stop("reported peers", reported::run(Arc::clone(&shared)));
         for address in settings.seeds {
             Shared::dial_seed(&shared, address);
         }

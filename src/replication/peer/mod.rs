@@ -14,6 +14,7 @@ mod link;
 mod mesh;
 mod multicast;
 mod peers_watch;
+mod reported;
 #[cfg(test)]
 mod tests;
 

@@ -71,3 +71,17 @@ async fn the_address_that_worked_last_is_dialled_while_no_name_resolves() {
     first.stop().await;
     second.stop().await;
 }
+
+#[tokio::test]
+async fn peers_whose_names_lead_nowhere_find_each_other_through_a_third() {
+    let test = TestMesh::new();
+    let first = named(&test, &MemberOptions::new("n1", &[]), &[], silent_name_servers());
+    let seed = first.address().to_string();
+    let [second, third] = ["n2", "n3"]
+        .map(|name| named(&test, &MemberOptions::new(name, &[]), &[&seed], silent_name_servers()));
+    second.reaches("n3").await;
+    first.stop().await;
+    third.reaches("n2").await;
+    second.stop().await;
+    third.stop().await;
+}
