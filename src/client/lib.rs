@@ -78,9 +78,9 @@ pub use completion::{Acknowledgement, Answered, Detail, Pending};
 #[cfg(feature = "profile")]
 pub use config::profile::ProfileError;
 pub use config::{ClientConfig, Patience};
-pub use connection::dial::ClientEndpoint;
 pub use connection::search_progress::Search;
 pub use connection::sessionless_read::{SessionlessReadError, SessionlessReader};
+pub use connection::socket::ClientEndpoint;
 pub use connection::state::{ConnectionState, Statistics};
 pub use deliveries::event::{Event, EventStream, Topic};
 pub use error::{AttemptFailed, ConnectFailed, Failures, RequestError, SessionEnded};

@@ -143,6 +143,23 @@ impl Endpoint {
         )
     }
 
+    /// A new socket that only dials, at the same IP address and on a port that the system chooses. It is not logged,
+    /// since a client opens one after another while its nodes are down.
+    ///
+    /// # Errors
+    /// [`BindError`] if the system refuses it.
+    pub fn on_another_port(&self, role: EndpointRole) -> Result<Self, BindError> {
+        let mut address = self.local;
+        address.set_port(0);
+        #[cfg(feature = "simulation")]
+        if let Some(network) = simulated::Network::current() {
+            return Self::simulated(&network, address, role, None);
+        }
+        let (socket, local) = bind_silently(address)?;
+        let config = quinn::EndpointConfig::default();
+        IdleSocket::new(socket, local, role)?.start(config, None, PACKET_BYTES_MAX)
+    }
+
     /// An endpoint on a simulated network; `names`: those in the certificate of a listening one.
     #[cfg(feature = "simulation")]
     pub(super) fn simulated(
@@ -275,10 +292,7 @@ pub(super) fn bind(
     address: SocketAddr,
     role: EndpointRole,
 ) -> Result<(Socket, SocketAddr), BindError> {
-    let socket = unbound(address)?;
-    socket.bind(&address.into()).map_err(|source| BindError::Bind { address, source })?;
-    let local = socket.local_addr().map_err(|source| BindError::Socket { address, source })?;
-    let local = local.as_socket().unwrap_or(address);
+    let (socket, local) = bind_silently(address)?;
     let buffers = granted_buffers(&socket);
     tracing::info!(
         event = event::SOCKET_BOUND,
@@ -290,6 +304,13 @@ pub(super) fn bind(
         "UDP socket bound"
     );
     Ok((socket, local))
+}
+
+fn bind_silently(address: SocketAddr) -> Result<(Socket, SocketAddr), BindError> {
+    let socket = unbound(address)?;
+    socket.bind(&address.into()).map_err(|source| BindError::Bind { address, source })?;
+    let local = socket.local_addr().map_err(|source| BindError::Socket { address, source })?;
+    Ok((socket, local.as_socket().unwrap_or(address)))
 }
 
 fn granted_buffers(socket: &Socket) -> SocketBuffers {

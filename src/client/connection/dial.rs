@@ -1,10 +1,11 @@
 //! One attempt at one address: resolve, connect, send hello, receive the welcome.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+use super::socket::{ClientEndpoint, UsedSocket};
 use super::stagger::first_of;
 use crate::config::ClientConfig;
 use crate::error::{AttemptFailed, ConnectFailed};
@@ -16,13 +17,10 @@ use quorate_protocol::handshake::{
 use quorate_protocol::read::ReadReply;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
 use quorate_runtime::resolver::{Resolved, Resolver};
-use quorate_transport::profile::EndpointRole;
 use quorate_transport::tls::ClientTls;
 #[cfg(feature = "websocket")]
 use quorate_transport::websocket::WebSocketDialer;
-use quorate_transport::{
-    CloseCode, Closed, ConnectError, Connection, Endpoint, FrameReceiver, FrameSender,
-};
+use quorate_transport::{CloseCode, Closed, ConnectError, Connection, FrameReceiver, FrameSender};
 
 /// Addresses of one name that are tried.
 const ADDRESSES_PER_NAME_MAX: usize = 16;
@@ -38,6 +36,8 @@ pub(crate) struct Link {
     pub(crate) receiver: FrameReceiver,
     pub(crate) conversation: Conversation,
     pub(crate) welcome: Welcome,
+    /// `None` for a WebSocket.
+    pub(crate) socket: Option<UsedSocket>,
 }
 
 /// A connection on which nothing has been sent yet.
@@ -45,60 +45,17 @@ pub(crate) struct Link {
 pub(crate) struct Reached {
     address: String,
     connection: Connection,
+    socket: Option<UsedSocket>,
 }
 
 /// Dials with one client's settings.
 #[derive(Debug, Clone)]
 pub(crate) struct Dialer {
-    endpoint: Endpoint,
+    endpoint: ClientEndpoint,
     tls: ClientTls,
     pub(crate) resolver: Resolver,
     #[cfg(feature = "websocket")]
     web_socket: WebSocketDialer,
-}
-
-/// A UDP socket for outgoing connections. Several clients can share one socket.
-#[derive(Debug, Clone)]
-pub struct ClientEndpoint {
-    endpoint: Endpoint,
-}
-
-impl ClientEndpoint {
-    /// Opens a socket that can reach these addresses. If all of them are loopback addresses, the socket is bound to the
-    /// loopback interface.
-    ///
-    /// # Errors
-    /// Returns [`ConnectFailed::Bind`] if the socket cannot be opened.
-    pub fn bind(addresses: &[String]) -> Result<Self, ConnectFailed> {
-        let known: Vec<Option<IpAddr>> = addresses
-            .iter()
-            .map(|address| Some(host_and_port(address).parse::<SocketAddr>().ok()?.ip()))
-            .collect();
-        let all = |holds: fn(IpAddr) -> bool| known.iter().all(|ip| ip.is_some_and(holds));
-        let own: IpAddr = if all(|ip| ip.is_ipv4() && ip.is_loopback()) {
-            Ipv4Addr::LOCALHOST.into()
-        } else if all(|ip| ip.is_ipv6() && ip.is_loopback()) {
-            Ipv6Addr::LOCALHOST.into()
-        } else if all(|ip| ip.is_ipv4()) {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        match Self::bind_to(own) {
-            // A machine without IPv6 can still reach the IPv4 addresses behind names.
-            Err(_) if own == Ipv6Addr::UNSPECIFIED => Self::bind_to(Ipv4Addr::UNSPECIFIED.into()),
-            result => result,
-        }
-    }
-
-    /// Opens a socket that is bound to this local address, which nodes see as the source of the connections.
-    ///
-    /// # Errors
-    /// Returns [`ConnectFailed::Bind`] if the socket cannot be opened.
-    pub fn bind_to(own: IpAddr) -> Result<Self, ConnectFailed> {
-        let endpoint = Endpoint::dial_only(SocketAddr::new(own, 0), EndpointRole::Client)?;
-        Ok(Self { endpoint })
-    }
 }
 
 /// How long the first handshake may take.
@@ -112,7 +69,7 @@ impl Dialer {
         let tls = ClientTls::for_client(&config.authority, config.identity.as_ref())?
             .with_silence(config.patience.silence);
         Ok(Self {
-            endpoint: endpoint.endpoint,
+            endpoint,
             tls,
             resolver: Resolver::system(),
             #[cfg(feature = "websocket")]
@@ -186,12 +143,14 @@ impl Dialer {
             if is_web_socket {
                 let patience = config.patience.attempt;
                 let dialed = self.web_socket.connect(to, name, address, patience).await;
-                return dialed.map_err(|error| (to, error));
+                return dialed.map(|connection| (connection, None)).map_err(|error| (to, error));
             }
             let dialed = self.dial(to, name, config.patience.attempt).await;
-            dialed.map_err(|error| (to, error))
+            dialed
+                .map(|(connection, socket)| (connection, Some(socket)))
+                .map_err(|error| (to, error))
         };
-        let connection = first_of(found, dial).await.map_err(|failures| {
+        let (connection, socket) = first_of(found, dial).await.map_err(|failures| {
             let is_final = failures.iter().all(|(_, error)| is_final(error));
             let reasons = failures.iter().map(|(to, error)| match is_name {
                 true => format!("{to}: {}", reason(error)),
@@ -200,7 +159,7 @@ impl Dialer {
             let reason = reasons.collect::<Vec<_>>().join(", ");
             AttemptFailed::NoConnection { address: address.to_owned(), reason, is_final }
         })?;
-        Ok(Reached { address: address.to_owned(), connection })
+        Ok(Reached { address: address.to_owned(), connection, socket })
     }
 
     /// Dials until the node answers. QUIC repeats the first packet of a handshake after ever longer
@@ -211,14 +170,18 @@ impl Dialer {
         to: SocketAddr,
         name: &str,
         patience: Duration,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<(Connection, UsedSocket), ConnectError> {
         let (mut limit, mut left, mut is_second) = (HANDSHAKE_TIME, patience, false);
         loop {
             let time = limit.min(left);
-            let dialed = self.endpoint.connect(to, name, &self.tls, time).await;
+            let used = UsedSocket { owner: self.endpoint.clone(), socket: self.endpoint.socket() };
+            let dialed = used.socket.connect(to, name, &self.tls, time).await;
+            if dialed.is_err() {
+                used.failed();
+            }
             left -= time;
             if !matches!(dialed, Err(ConnectError::TimedOut { .. })) || left.is_zero() {
-                return dialed;
+                return dialed.map(|connection| (connection, used));
             }
             // The limit doubles after every second try, so that a handshake on a slow network can
             // finish.
@@ -229,7 +192,7 @@ impl Dialer {
 }
 
 /// The `host:port` of an address, without the scheme of a WebSocket address.
-fn host_and_port(address: &str) -> String {
+pub(super) fn host_and_port(address: &str) -> String {
     let web = WebAddress::of_web_socket(address);
     web.map_or_else(|| address.to_owned(), |web| web.address().to_string())
 }
@@ -267,8 +230,9 @@ impl Reached {
         resume: Option<Resume>,
     ) -> Result<Link, AttemptFailed> {
         let patience = config.patience.attempt;
-        let Self { address, connection } = self;
-        let greeting = greet(address.clone(), connection.clone(), hello(config, resume));
+        let Self { address, connection, socket } = self;
+        let greeting =
+            greet(address.clone(), connection.clone(), socket.clone(), hello(config, resume));
         let result = match tokio::time::timeout(patience, greeting).await {
             Ok(result) => result,
             Err(_) => Err(AttemptFailed::NoWelcome { address }),
@@ -276,6 +240,7 @@ impl Reached {
         result.map_err(|failure| {
             let failure = or_refused_certificate(failure, &connection);
             connection.close(CloseCode(0), "no session");
+            socket.iter().for_each(UsedSocket::failed);
             failure
         })
     }
@@ -286,7 +251,7 @@ impl Reached {
         frame: Bytes,
         patience: Duration,
     ) -> Result<ReadReply, AttemptFailed> {
-        let Self { address, connection } = self;
+        let Self { address, connection, socket } = self;
         let no_welcome = || AttemptFailed::NoWelcome { address: address.clone() };
         let asking = async {
             let (mut sender, mut receiver) =
@@ -303,6 +268,9 @@ impl Reached {
         let result = result.unwrap_or_else(|_| Err(no_welcome()));
         let result = result.map_err(|failure| or_refused_certificate(failure, &connection));
         connection.close(CloseCode(0), "looked");
+        if result.is_err() {
+            socket.iter().for_each(UsedSocket::failed);
+        }
         result
     }
 }
@@ -349,6 +317,7 @@ fn hello(config: &ClientConfig, resume: Option<Resume>) -> Hello {
 async fn greet(
     address: String,
     connection: Connection,
+    socket: Option<UsedSocket>,
     hello: Hello,
 ) -> Result<Link, AttemptFailed> {
     let no_welcome = || AttemptFailed::NoWelcome { address: address.clone() };
@@ -363,7 +332,7 @@ async fn greet(
     conversation.node_sends(frame.kind).map_err(|_| no_welcome())?;
     match ServerMessage::decode(frame.kind, frame.body).map_err(|_| no_welcome())? {
         ServerMessage::Welcome(welcome) => {
-            Ok(Link { address, connection, sender, receiver, conversation, welcome })
+            Ok(Link { address, connection, sender, receiver, conversation, welcome, socket })
         }
         ServerMessage::Refused(refused) => Err(refusal(address, refused)),
         _ => Err(no_welcome()),

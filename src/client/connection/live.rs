@@ -45,7 +45,15 @@ const ROUND_TRIPS_MIN: u32 = 4;
 
 /// Serves the session over this connection until it ends.
 pub(crate) async fn run(shared: &Arc<Shared>, dialer: &Dialer, link: Link) -> End {
-    let Link { address, connection, mut sender, mut receiver, mut conversation, welcome } = link;
+    let Link {
+        address,
+        connection,
+        mut sender,
+        mut receiver,
+        mut conversation,
+        welcome,
+        socket: _open,
+    } = link;
     let last_seen = LastSeen::new(shared.clock.now());
     let (failover, failover_reason) = watch::channel(FailoverReason::None);
     let patience = shared.config.patience;

@@ -11,5 +11,6 @@ mod live;
 mod reconnect;
 pub(super) mod search_progress;
 pub(super) mod sessionless_read;
+pub(super) mod socket;
 mod stagger;
 pub(super) mod state;

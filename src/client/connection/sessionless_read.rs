@@ -3,7 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::attempts::Backoff;
-use super::dial::{ClientEndpoint, Dialer};
+use super::dial::Dialer;
+use super::socket::ClientEndpoint;
 use super::stagger::first_of;
 use crate::config::ClientConfig;
 use crate::error::{AttemptFailed, ConnectFailed, Failures, RequestError};

@@ -109,3 +109,50 @@ async fn a_slow_look_up_is_awaited_and_its_answer_outlives_the_name_servers() {
         dialer.reach("ws://localhost:7", &config.patience(Patience { attempt, ..patient() })).await;
     assert!(matches!(plain, Err(AttemptFailed::LookUpPending { .. })), "{plain:?}");
 }
+
+/// A load balancer would lead every attempt from the same port to the same node.
+#[tokio::test]
+async fn after_a_refusal_the_client_dials_from_another_port_and_open_connections_stay() {
+    let certificates = TestCertificates::new();
+    let node = certificates.node("n1");
+    let config = certificates.config(&[&node]).patience(patient());
+    let shared = ClientEndpoint::bind(&config.addresses).unwrap();
+    let connect = || soon(Client::connect_from(&shared, config.clone()));
+    let (first, mut served) = tokio::join!(connect(), node.host());
+    let balancing = async {
+        let mut stuck = None;
+        loop {
+            let connection = node.connection().await;
+            let source = connection.remote();
+            if *stuck.get_or_insert(source) != source {
+                return;
+            }
+            if let Some(mut client) = node.client_over(connection).await {
+                client.refuse(ErrorCode::Inquorate).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = soon(balancing) => {}
+        second = connect() => panic!("{second:?}"),
+    }
+    let first = first.unwrap();
+    subscribe(&first, &mut served, "a").await;
+    assert_eq!(first.statistics().reconnects, 0);
+}
+
+#[tokio::test]
+async fn an_unanswered_handshake_is_repeated_from_another_port() {
+    let silent = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let config = ClientConfig::new([address], TestCertificates::new().authority);
+    let source = async || silent.recv_from(&mut [0; 64]).await.unwrap().1;
+    let moves = async {
+        let first = source().await;
+        while source().await == first {}
+    };
+    tokio::select! {
+        () = soon(moves) => {}
+        connected = Client::connect(config) => panic!("{connected:?}"),
+    }
+}
