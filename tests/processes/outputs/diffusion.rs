@@ -144,6 +144,39 @@ fn imported_rules_grant_what_the_stores_did_and_no_more() {
 }
 
 #[test]
+fn an_assignment_in_language_version_1_closes_its_path_for_the_other_roles() {
+    let store = r#"set roles for named sessions ["CLIENT"]
+        set "CLIENT" default topic permissions [SELECT_TOPIC READ_TOPIC]
+        set "PAYROLL" topic "salaries" permissions [SELECT_TOPIC READ_TOPIC]"#;
+    let import = |first_line: &str| {
+        let server = Server::of("5");
+        let principals = r#"add principal "ann" "secret" []
+            add principal "bob" "secret" ["PAYROLL"]"#;
+        fs::write(server.0.path().join("SystemAuthentication.store"), principals).unwrap();
+        fs::write(server.0.path().join("Security.store"), format!("{first_line}\n{store}"))
+            .unwrap();
+        let is_noted = server.import().1.iter().any(|note| note.contains("is isolated"));
+        assert_eq!(is_noted, server.text("rules.txt").contains("isolate path \"salaries\""));
+        (server, is_noted)
+    };
+    assert!(import("language version 1").1 && !import("language version 2").1);
+    let (server, _) = import("");
+    let cluster = Cluster::start(server.0.path(), &[]);
+    let rules = server.0.path().join("rules.txt");
+    let applied = cluster.command(&["security", "apply"]).arg(rules).output().unwrap();
+    assert!(applied.status.success(), "{applied:?}");
+    for (question, answer) in [
+        ("ann READ_TOPIC salaries/bob", "no"),
+        ("ann READ_TOPIC other", "yes"),
+        ("bob READ_TOPIC salaries/bob", "yes"),
+        ("admin UPDATE_TOPIC salaries/bob", "yes"),
+    ] {
+        let may = cluster.command(&["security", "may"]).args(question.split(' ')).output().unwrap();
+        assert!(may.stdout.starts_with(answer.as_bytes()), "{question}: {may:?}");
+    }
+}
+
+#[test]
 fn malformed_files_are_refused_by_place() {
     // Version, place, text, its replacement, cause.
     let cases = r#"5|Replication.xml:9:5|</topics>|</topic>|not XML

@@ -1,9 +1,11 @@
 //! The script that gives a new cluster the roles and principals of the two stores.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context as _;
 
 use super::source::{Place, Source};
-use super::store::{self, FOREIGN_HASH};
+use super::store::{self, FOREIGN_HASH, Language};
 use super::translation::Translation;
 use crate::hash_password;
 use quorate_domain::limits::SCRIPT_BYTES_MAX;
@@ -12,6 +14,7 @@ use quorate_domain::security::permission::{
 };
 use quorate_domain::security::script::{Password, Script, ScriptError, ScriptLine, Statement};
 use quorate_domain::security::store::{ADMINISTRATOR, SYSTEM_HANDLER, SecurityStore};
+use quorate_domain::topic::path::TopicPath;
 use quorate_runtime::entropy;
 
 /// It lets `admin` administer the cluster, whatever the imported roles permit.
@@ -55,7 +58,7 @@ pub(super) fn script(
     }
     let mut scripts = Vec::new();
     for source in roles.iter().chain(&principals) {
-        let mut script = store::read(source, to)?;
+        let (mut script, language) = store::read(source, to)?;
         let reserved = format!("{ADMIN_ROLE:?}");
         if let Some(found) =
             script.statements.iter().find(|it| it.statement.to_string().contains(&reserved))
@@ -65,6 +68,9 @@ pub(super) fn script(
         }
         hash_passwords(&mut script, source, to)?;
         rules = rules.changed(&script, ADMINISTRATOR).map_err(|error| refuse(source, &error))?;
+        if language == Language::First {
+            rules = with_assigned_paths_isolated(rules, &script, source, to)?;
+        }
         scripts.push((source, script));
     }
     if rules.principal(ADMINISTRATOR).is_none() {
@@ -83,6 +89,50 @@ pub(super) fn script(
         to.note(&Place::of("rules.txt"), what, "that is the limit of a script");
     }
     Ok(Some(text))
+}
+
+/// In the first version of the language, an assignment at a path closes it for all other roles. Here that takes isolation.
+fn with_assigned_paths_isolated(
+    mut rules: SecurityStore,
+    script: &Script,
+    source: &Source,
+    to: &mut Translation,
+) -> anyhow::Result<SecurityStore> {
+    let in_force = rules.to_script().statements;
+    let mut open: BTreeSet<&TopicPath> = in_force.iter().filter_map(assigned_path).collect();
+    for line in &in_force {
+        if let Statement::Isolate(path) = &line.statement {
+            open.remove(path);
+        }
+    }
+    let mut first = None;
+    for line in &script.statements {
+        let Some(path) = assigned_path(line).filter(|path| open.remove(*path)) else { continue };
+        let (role, permissions) =
+            (ADMIN_ROLE.to_owned(), PathPermission::ALL.iter().copied().collect());
+        let for_admin = Statement::PathPermissions { role, path: path.clone(), permissions };
+        let placed = |statement| ScriptLine { line: line.line, column: line.column, statement };
+        let statements = [Statement::Isolate(path.clone()), for_admin].map(placed).into();
+        let changed = rules.changed(&Script { statements }, ADMINISTRATOR);
+        rules = changed.map_err(|error| refuse(source, &error))?;
+        first.get_or_insert(line);
+    }
+    if let Some(first) = first {
+        let why = "in language version 1, an assignment closes a path for the other roles; to open one, remove its `isolate path` from rules.txt";
+        to.note(
+            &source.at(first.line, first.column),
+            "each path with an assignment is isolated",
+            why,
+        );
+    }
+    Ok(rules)
+}
+
+fn assigned_path(line: &ScriptLine) -> Option<&TopicPath> {
+    match &line.statement {
+        Statement::PathPermissions { path, .. } => Some(path),
+        _ => None,
+    }
 }
 
 fn refuse(source: &Source, error: &ScriptError) -> anyhow::Error {

@@ -16,9 +16,17 @@ struct Token {
     column: usize,
 }
 
+/// The version of a store's language. A file that names none has the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Language {
+    /// The nearest path with an assignment decides, whichever role it is for.
+    First,
+    Second,
+}
+
 /// Lines and columns of the script are those of the file.
-pub(super) fn read(source: &Source, to: &mut Translation) -> anyhow::Result<Script> {
-    let mut script = Script::default();
+pub(super) fn read(source: &Source, to: &mut Translation) -> anyhow::Result<(Script, Language)> {
+    let (mut script, mut language) = (Script::default(), Language::First);
     let mut tokens = Vec::new();
     let mut is_in_list = false;
     for (line, text) in (1..).zip(source.text.lines()) {
@@ -27,12 +35,17 @@ pub(super) fn read(source: &Source, to: &mut Translation) -> anyhow::Result<Scri
             tokens.push(token);
         }
         if !is_in_list {
-            script.statements.extend(statement(source, &std::mem::take(&mut tokens), to)?);
+            script.statements.extend(statement(
+                source,
+                &std::mem::take(&mut tokens),
+                &mut language,
+                to,
+            )?);
         }
     }
     match tokens.iter().find(|token| token.text == "[") {
         Some(open) => Err(source.at(open.line, open.column).refuse("this list has no ]")),
-        None => Ok(script),
+        None => Ok((script, language)),
     }
 }
 
@@ -74,6 +87,7 @@ fn split(source: &Source, line: usize, text: &str) -> anyhow::Result<Vec<Token>>
 fn statement(
     source: &Source,
     tokens: &[Token],
+    language: &mut Language,
     to: &mut Translation,
 ) -> anyhow::Result<Option<ScriptLine>> {
     let Some(first) = tokens.first() else { return Ok(None) };
@@ -83,6 +97,7 @@ fn statement(
     let words = match words[..] {
         ["language", "version", "1"] => return Ok(None),
         ["language", "version", "2"] => {
+            *language = Language::Second;
             let why = "the nearest path with an assignment decides for all roles of a session; check with `quorate security may`";
             to.note(&place, "sessions with several roles may have fewer permissions", why);
             return Ok(None);
