@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::addresses::{client_addresses, spawn_addresses, web_addresses};
+use super::addresses::{
+    await_addresses, client_addresses, listen_settings, spawn_addresses, web_addresses,
+};
 use super::certificate::Certificate;
 use super::directory::LockedDirectory;
 use super::directory::password_request::spawn_password_requests;
@@ -110,7 +112,15 @@ pub(super) async fn build(
             let collected = Arc::clone(&figures);
             let sources = sources(&health, recorder, collected, slot.subscribe(), &waiting, clock);
             let sources = Sources { names: own_names(&settings), ..sources };
-            (setup, Some(probes::start(settings.http.listen, sources, supervisor).await?))
+            // The probes come first, so that they can say which other address is missing.
+            await_addresses(&[("http.listen", settings.http.listen)], &waiting, clock).await;
+            let http = probes::start(settings.http.listen, sources, supervisor).await?;
+            let listen = listen_settings(&settings);
+            tokio::select! {
+                () = await_addresses(&listen, &waiting, clock) => {}
+                never = publish_waiting(&health, &waiting, clock) => match never {},
+            }
+            (setup, Some(http))
         }
         Network::Simulated(node) => (Setup::simulated(&settings, *node), None),
     };

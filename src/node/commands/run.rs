@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::fs::Mode;
 use tokio::time::Instant;
 
+use crate::addresses::{listen_settings, missing_address};
 use crate::commands::configuration::refused;
 use crate::{Environment, Node, NodeError};
 use quorate_cli::failure::{Failure, code_of};
@@ -34,7 +35,7 @@ and an administrator's password that is printed once.
 
 Exit codes:
    0  stopped, or removed from the cluster
-   1  failed
+   1  failed; under systemd also: a port is in use
    2  the configuration, or a file or address that it names, cannot be used
   70  a flush failed or a part panicked
   73  storage is damaged or gone
@@ -164,20 +165,23 @@ async fn serve(
         }
         systemd::report_stop();
     });
-    let mut ports_due = None;
+    let (listen, mut ports_due) = (listen_settings(&settings), None);
     loop {
         let drain = drain_signal();
-        systemd::report_start();
         let starting = start(&settings, recorder.as_ref(), ports_due);
         let started = tokio::select! {
-            started = starting => started,
+            biased;
+            never = systemd::report_start(&listen) => match never {},
             // Dropping the future cancels the start.
             () = &mut stop => {
                 return Ok(Exit { code: ExitCode::DONE, reason: "stopped at the start".to_owned() });
             }
+            started = starting => started,
         };
         let node = started.map_err(|error| {
-            let code = error.exit_code();
+            // The unit is not restarted after the code for wrong settings, but a port may become free.
+            let may_pass = systemd::is_service() && is_port_in_use(&error);
+            let code = if may_pass { ExitCode::FAILED } else { error.exit_code() };
             Failure::with(code, format!("{:#}", anyhow::Error::from(error)))
         })?;
         announce(&node);
@@ -204,11 +208,19 @@ async fn serve(
 async fn start(
     settings: &NodeSettings,
     recorder: Option<&Recorder>,
-    ports_due: Option<Instant>,
+    mut ports_due: Option<Instant>,
 ) -> Result<Node, NodeError> {
     loop {
         let environment = Environment::system(settings, recorder.cloned());
         match Node::start(settings.clone(), environment).await {
+            // An address has vanished during the start. The next start waits for it.
+            Err(error)
+                if error.is_about_a_port()
+                    && missing_address(&listen_settings(settings)).is_some() =>
+            {
+                ports_due = Some(Clock::system().now() + PORT_PATIENCE);
+                tokio::time::sleep(PORT_INTERVAL).await;
+            }
             Err(error)
                 if error.is_about_a_port()
                     && ports_due.is_some_and(|due| Clock::system().now() < due) =>
@@ -218,6 +230,13 @@ async fn start(
             started => return started,
         }
     }
+}
+
+fn is_port_in_use(error: &NodeError) -> bool {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let causes = std::iter::successors(Some(first), |error| error.source());
+    let mut of_system = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    error.is_about_a_port() && of_system.any(|cause| cause.kind() == io::ErrorKind::AddrInUse)
 }
 
 /// Waits for SIGUSR1, which `quorate node drain` sends. From the call on the signal does not end the

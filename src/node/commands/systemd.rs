@@ -5,10 +5,26 @@ use std::convert::Infallible;
 use sd_notify::NotifyState;
 use tokio::sync::watch;
 
+use crate::addresses::{ListenSetting, MISSING_INTERVAL, missing_address};
 use quorate_runtime::telemetry::health::{Facts, Verdict};
 
-pub(super) fn report_start() {
+/// Whether systemd has started this process.
+pub(super) fn is_service() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
+/// Reports what a starting node is doing.
+pub(super) async fn report_start(listen: &[ListenSetting]) -> Infallible {
+    let mut reported = None;
+    while let Some(reason) = missing_address(listen) {
+        if reported.as_ref() != Some(&reason) {
+            notify(&[NotifyState::Status(&format!("starting: {reason}"))]);
+            reported = Some(reason);
+        }
+        tokio::time::sleep(MISSING_INTERVAL).await;
+    }
     notify(&[NotifyState::Status("starting: reads its log, or waits for other nodes")]);
+    std::future::pending().await
 }
 
 /// Reports readiness as soon as `/ready` does, and each later answer as the status of the unit.

@@ -35,7 +35,7 @@ impl Waiting {
 
     /// Records what is being waited for, or that nothing is. Each reason is logged once, at most
     /// one a second.
-    pub(crate) fn set(&self, clock: Clock, reason: Option<String>) {
+    pub fn set(&self, clock: Clock, reason: Option<String>) {
         let now = clock.now();
         let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(reason) = reason else {

@@ -187,6 +187,8 @@ events! {
     MULTICAST_FAILS = "Q-312";
     /// The system has refused a further socket on the port for clients; fewer workers receive packets.
     PORT_NOT_SHARED = "Q-313";
+    /// A setting names a listen address that this machine does not have; the node waits for it.
+    ADDRESS_MISSING = "Q-314";
 
     /// The listener for clients is open.
     CLIENTS_WELCOME = "Q-400";

@@ -1,5 +1,6 @@
 //! Outputs that are broken, full or never read: only what is written to them is lost.
 
+mod addresses;
 mod diffusion;
 mod imports;
 mod variables;
