@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -29,6 +29,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Connections over the limits that are kept open for that time; further ones are closed at once.
 const REFUSED_MAX: usize = 256;
+
+/// Connections that wait to be accepted: thousands arrive at once when another node fails. The kernel lowers this to
+/// `net.core.somaxconn`.
+const BACKLOG: u32 = 65_535;
 
 /// Connections of clients in the metrics.
 pub const EDGE: &str = "client";
@@ -65,10 +69,22 @@ impl TcpPort {
     ) -> Result<Self, ListenError> {
         let tls = identity.map(|identity| tls::acceptor(identity, protocols)).transpose()?;
         let refused = |source| ListenError::Bind { address, source };
-        let listener = TcpListener::bind(address).await.map_err(refused)?;
+        let listener = listen(address).map_err(refused)?;
         let local = listener.local_addr().map_err(refused)?;
         Ok(Self { listener, local, tls })
     }
+}
+
+/// Opens a TCP port with a long backlog; [`TcpListener::bind`] allows only 128 connections to wait.
+///
+/// # Errors
+/// If the address is not available.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Connections of the previous run may still be closing.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// A connection that the limits allow.
@@ -142,4 +158,20 @@ pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
         metrics::handshake_failed(EDGE);
     }
     accepted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn hundreds_of_connections_can_wait_to_be_accepted() {
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let count = allowed.trim().parse::<usize>().unwrap().min(300);
+        let port = TcpPort::open("127.0.0.1:0".parse().unwrap(), None, &[]).await.unwrap();
+        let connect =
+            |_| std::net::TcpStream::connect_timeout(&port.local, Duration::from_secs(20));
+        let waiting: io::Result<Vec<_>> = (0..count).map(connect).collect();
+        assert_eq!(waiting.unwrap().len(), count);
+    }
 }

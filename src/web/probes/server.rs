@@ -14,7 +14,6 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use tokio::net::TcpListener;
 
 use super::bounded::Bounded;
 use quorate_domain::node::address::WebAddress;
@@ -81,7 +80,7 @@ pub async fn start(
     supervisor: &Supervisor,
 ) -> Result<SocketAddr, ProbesError> {
     let refused = |source| ProbesError::Bind { address: listen, source };
-    let listener = TcpListener::bind(listen).await.map_err(refused)?;
+    let listener = quorate_gateway::tcp::listen(listen).map_err(refused)?;
     let local = listener.local_addr().map_err(refused)?;
     tracing::info!(event = event::HTTP_OPEN, %local, "HTTP listener open");
     if let Some(recorder) = sources.recorder.clone() {
@@ -181,7 +180,7 @@ async fn status(State(from): State<Sources>) -> Response {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
