@@ -8,6 +8,7 @@ use super::web_certificate::{WebCertificate, doubt};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::config::read_password;
 use quorate_runtime::config::settings::{NodeSettings, TlsFiles};
+use quorate_transport::certificate::without_key_usage;
 use quorate_transport::tls::{self, Identity};
 
 /// Opens and checks every file that these settings name, as a start does. Returns warnings for what
@@ -24,14 +25,31 @@ pub fn check(settings: &NodeSettings) -> Result<Vec<String>, NodeError> {
     Ok(warnings(settings, files, &identity))
 }
 
-/// What clients or browsers would refuse in the node's certificate.
+/// What clients or browsers would refuse in the node's certificate or its authorities.
 pub(super) fn warnings(
     settings: &NodeSettings,
     files: &TlsFiles,
     identity: &Identity,
 ) -> Vec<String> {
     let uncovered = uncovered(settings, files, identity);
-    uncovered.into_iter().chain(doubt(settings, files, identity)).collect()
+    uncovered
+        .into_iter()
+        .chain(doubt(settings, files, identity))
+        .chain(lax_authorities(files))
+        .collect()
+}
+
+/// Authorities that strict clients refuse.
+fn lax_authorities(files: &TlsFiles) -> Vec<String> {
+    let warning = |subject| {
+        format!(
+            "tls.ca: the certificate {subject} in {} has no key usage, so Python 3.13 and later refuse \
+             it; issue it again with keyUsage=critical,keyCertSign,cRLSign",
+            files.ca.display()
+        )
+    };
+    // A file that cannot be read is an error elsewhere.
+    without_key_usage(&files.ca).unwrap_or_default().into_iter().map(warning).collect()
 }
 
 /// Advertised client addresses that the certificate does not cover.
@@ -111,5 +129,29 @@ mod tests {
         settings.client.listen = "10.0.0.7:7400".parse().unwrap();
         let warnings = check(&settings).unwrap();
         assert!(warnings[0].contains("does not cover 10.0.0.7"), "{warnings:?}");
+    }
+
+    #[test]
+    fn an_authority_without_key_usage_is_named() {
+        // Made by `openssl req -x509`, which adds none.
+        let lax = "\
+-----BEGIN CERTIFICATE-----
+MIIBiDCCAS2gAwIBAgIUJH4GZNLteKikD/+dMSOxHAOi0n4wCgYIKoZIzj0EAwIw
+GDEWMBQGA1UEAwwNb2xkIGF1dGhvcml0eTAgFw0yNjEyMjkyMTE3MjdaGA8yMTI2
+MTIwNTIxMTcyN1owGDEWMBQGA1UEAwwNb2xkIGF1dGhvcml0eTBZMBMGByqGSM49
+AgEGCCqGSM49AwEHA0IABFVjKjAcA9XFJKeIiRnH/dXGLB8KJ+lN+mfl1DilzsMw
+fbZ3xYKiGA3BX7Sq1zPOJHFzFcIbTCqqJmTXQGQ6ndmjUzBRMB0GA1UdDgQWBBQ5
+19r42j4NPU76fX6w9o3T4xWLbzAfBgNVHSMEGDAWgBQ519r42j4NPU76fX6w9o3T
+4xWLbzAPBgNVHRMBAf8EBTADAQH/MAoGCCqGSM49BAMCA0kAMEYCIQDjUF44lDSB
+7Wc/AM0+a/7Dlq2ruvwFx7n7pbdtPufO1wIhANz6kuHPb4k4t/g8NDCqpbwB6pE8
+fvuyNXVXuoKCbtJi
+-----END CERTIFICATE-----
+";
+        let dir = tempfile::tempdir().unwrap();
+        let (settings, ca) = settings(dir.path());
+        std::fs::write(dir.path().join("ca.pem"), format!("{}{lax}", ca.certificate)).unwrap();
+        let warnings = check(&settings).unwrap();
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].contains("CN=old authority") && warnings[0].contains("no key usage"));
     }
 }

@@ -251,6 +251,18 @@ pub fn summaries(file: &Path) -> Result<Vec<Summary>, TlsError> {
     found.ok_or_else(|| TlsError::Pem { path: file.to_owned(), wanted: "certificate" })
 }
 
+/// The subjects of the certificates in a file of authorities that do not state their key usage.
+///
+/// # Errors
+/// [`TlsError::Read`], [`TlsError::Pem`].
+pub fn without_key_usage(file: &Path) -> Result<Vec<String>, TlsError> {
+    let subject = |der: &CertificateDer<'_>| {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        matches!(parsed.key_usage(), Ok(None)).then(|| parsed.subject().to_string())
+    };
+    Ok(super::tls::certificates(file)?.iter().filter_map(subject).collect())
+}
+
 /// The hosts in a certificate: names and IP addresses.
 pub(super) fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return Vec::new() };
