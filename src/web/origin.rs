@@ -82,6 +82,20 @@ impl Origins {
         self.listed.contains(&origin).then_some(Sender::Listed)
     }
 
+    /// As [`sender`](Self::sender), for a request for this path. MQTT libraries such as paho 1.6 name the node as their
+    /// origin, always with the same scheme. `/mqtt` allows both, since it takes credentials from CONNECT only.
+    fn sender_at(&self, path: &str, headers: &HeaderMap) -> Option<Sender> {
+        self.sender(headers).or_else(|| {
+            let host = headers.get(header::HOST).filter(|_| path == "/mqtt")?.to_str().ok()?;
+            let origin = WebAddress::parse(headers.get(header::ORIGIN)?.to_str().ok()?).ok()?;
+            let is_own = |scheme| {
+                WebAddress::parse(&format!("{scheme}://{host}")).is_ok_and(|own| own == origin)
+            };
+            let is_known = self.encryption == Encryption::Node || self.is_known_host(host);
+            (is_known && (is_own("http") || is_own("https"))).then_some(Sender::Listed)
+        })
+    }
+
     /// Any name can be made to mean this machine, and its pages would have the same origin as the node. A
     /// certificate prevents that. Without one, only names count that cannot mean another machine, and those that
     /// the nodes and the settings name.
@@ -109,7 +123,7 @@ pub(super) async fn guard(
     mut request: Request,
     next: Next,
 ) -> Response {
-    match context.origins.sender(request.headers()) {
+    match context.origins.sender_at(request.uri().path(), request.headers()) {
         Some(Sender::Own) => {}
         // Cookies do not depend on the port: the browser sends that of the console with requests of every page on the
         // same machine, or below the same domain. Such a page has to show credentials.
@@ -217,6 +231,22 @@ mod tests {
             let origins = origins(encryption);
             let page = |scheme: &str| sender(&origins, host, Some(&format!("{scheme}://{host}")));
             assert_eq!((page("https"), page("http")), (Some(Sender::Own), None), "{host}");
+        }
+    }
+
+    #[test]
+    fn mqtt_libraries_may_name_the_node_with_either_scheme() {
+        for (encryption, host, origin, expected) in [
+            (Encryption::None, "127.0.0.1:7403", "https://127.0.0.1:7403", true),
+            (Encryption::Node, "n1.example:7403", "http://n1.example:7403", true),
+            (Encryption::None, "127.0.0.1:7403", "https://127.0.0.1:8080", false),
+            (Encryption::None, "evil.example:7403", "https://evil.example:7403", false),
+        ] {
+            let headers = [(header::HOST, host), (header::ORIGIN, origin)];
+            let headers = headers.map(|(name, text)| (name, HeaderValue::from_static(text)));
+            let (origins, headers) = (origins(encryption), HeaderMap::from_iter(headers));
+            assert_eq!(origins.sender_at("/mqtt", &headers).is_some(), expected, "{origin}");
+            assert_eq!(origins.sender_at("/v1/ws", &headers), None, "{origin}");
         }
     }
 }
