@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, Parser, Subcommand};
+use quorate_cli::signals::{self, Unnoticed};
 use quorate_cli::{
     bench, certificate, cluster, failure, nodes, output, runtime, security, sessions, topics,
 };
@@ -121,6 +122,7 @@ pub fn main() -> std::process::ExitCode {
         }
     };
     runtime::raise_descriptors();
+    signals::prepare(unnoticed_signal(&arguments.command));
     let result = match arguments.command {
         Subcommands::Run(arguments) => run::run(arguments),
         Subcommands::Dev(arguments) => nodes::dev::run(arguments),
@@ -158,6 +160,14 @@ pub fn main() -> std::process::ExitCode {
             failure::code_of(&error).0.into()
         }
     }
+}
+
+/// Commands that run a node or child processes are never cut short.
+fn unnoticed_signal(command: &Subcommands) -> Unnoticed {
+    use Subcommands::{Bench, Chaos, Demo, Dev, Locks, Run};
+    let has_processes =
+        matches!(command, Run(_) | Dev(_) | Demo(_) | Chaos(_) | Bench(_) | Locks(_));
+    if has_processes { Unnoticed::Wait } else { Unnoticed::Exit }
 }
 
 fn print_completions(shell: clap_complete::Shell) -> ExitCode {

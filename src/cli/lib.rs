@@ -17,4 +17,5 @@ pub mod profile;
 pub mod runtime;
 pub mod security;
 pub mod sessions;
+pub mod signals;
 pub mod topics;

@@ -1,4 +1,4 @@
-//! The async runtime of the client-side subcommands, and the signals that end them.
+//! The async runtime of the client-side subcommands.
 
 use std::future::Future;
 use std::io::{self, Read as _};
@@ -11,6 +11,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use super::output;
+pub use super::signals::stop_signal;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 
@@ -78,21 +79,6 @@ pub fn raise_descriptors() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // If refused, the limit stays as it is.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-}
-
-/// Completes at Ctrl-C or SIGTERM.
-pub async fn stop_signal() {
-    use tokio::signal::unix::{SignalKind, signal};
-    match signal(SignalKind::terminate()) {
-        Ok(mut terminate) => {
-            tokio::select! {
-                _ = tokio::signal::ctrl_c() => {}
-                _ = terminate.recv() => {}
-            }
-        }
-        // Without a handler SIGTERM ends the process anyway.
-        Err(_) => drop(tokio::signal::ctrl_c().await),
-    }
 }
 
 /// Completes when standard input ends; its content is discarded.

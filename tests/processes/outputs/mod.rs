@@ -3,6 +3,7 @@
 mod addresses;
 mod diffusion;
 mod imports;
+mod signals;
 mod variables;
 
 use std::fs::File;
