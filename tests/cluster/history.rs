@@ -72,6 +72,7 @@ async fn what_the_ring_has_dropped_is_read_from_disk_exactly() {
     assert_eq!(values(&node, &mut reader, middle).await.unwrap(), all[(UPDATES / 2) as usize..]);
     let mut other = node.journal_reader();
     assert_eq!(values(&node, &mut other, Position::START).await.unwrap(), all);
+    assert_eq!(node.applied_again(), 0, "the outline covers all of it");
     // Every handle keeps the peer port open.
     drop((node, reader, other, writer));
     cluster.stop_all().await;
@@ -79,8 +80,11 @@ async fn what_the_ring_has_dropped_is_read_from_disk_exactly() {
     // The same after a restart.
     cluster.start_all().await;
     let node = cluster.node("n1").clone();
+    // Without the outline, as for entries before the snapshot from which a node has started.
+    node.journal().forget_outline();
     let mut reader = node.journal_reader();
     assert_eq!(values(&node, &mut reader, Position::START).await.unwrap(), all);
+    assert!(node.applied_again() > 0);
     cluster.stop_all().await;
 }
 
@@ -102,6 +106,7 @@ async fn what_was_purged_is_gone_and_the_rest_is_read_from_a_snapshot() {
         sent.push(Position { index, ordinal: 0 });
         assert!(value < 20_000, "nothing is purged");
     }
+    node.journal().forget_outline();
     let mut reader = node.journal_reader();
     assert_eq!(values(&node, &mut reader, Position::START).await, None);
     // From the first position that is still available, nothing is missing.

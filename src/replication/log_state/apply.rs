@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::log_state::journal::Block;
 use crate::log_state::replay::indexing::ineffective;
+use crate::log_state::replay::outline::Outline;
 use crate::log_state::state::EntryId;
 use crate::log_state::{AppliedLog, Outdated};
 use quorate_domain::command::Command;
@@ -70,17 +71,19 @@ impl AppliedLog {
         let index = id.index;
         #[cfg(feature = "otlp")]
         let trace = quorate_runtime::telemetry::traces::EntryTrace::begin(index);
+        let outline = self.journal.outline_of(&self.state);
         let applied = {
             let mut state = self.state.lock();
             let applied = match content {
                 Content::Commands(payload) => {
-                    let applied = apply_commands(&mut state.machine, index, payload)?;
+                    let applied = apply_commands(&mut state.machine, index, payload, outline)?;
                     self.check_level(&state.machine).map_err(io::Error::other)?;
                     state.removed_unasked.extend(&applied.removed_unasked);
                     applied
                 }
                 Content::Other { meta } => {
                     state.machine.pass(index);
+                    outline.record(&state.machine, &[], &[]);
                     if let Some(meta) = meta {
                         state.meta = meta;
                     }
@@ -109,10 +112,16 @@ impl AppliedLog {
     }
 }
 
-fn apply_commands(machine: &mut Machine, index: u64, bytes: Bytes) -> io::Result<Applied> {
+fn apply_commands(
+    machine: &mut Machine,
+    index: u64,
+    bytes: Bytes,
+    outline: &Outline,
+) -> io::Result<Applied> {
     let payload = Payload::decode(bytes).map_err(io::Error::other)?;
     let applied = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(index, &payload)))
         .map_err(|panic| io::Error::other(format!("apply panicked: {}", panic_text(&*panic))))?;
+    outline.record(machine, &payload.proposals, &applied.events);
     let configures =
         applied.events.iter().any(|event| matches!(event.effect, Effect::Configuration));
     let removed_unasked = if configures {

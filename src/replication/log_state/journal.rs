@@ -4,12 +4,17 @@
 //! the ring gets [`Read::Gone`] and reads older events from disk or starts over.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
 
+use crate::log_state::replay::budget::ReaderBudget;
+use crate::log_state::replay::outline::Outline;
+use crate::log_state::state::AppliedState;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::Position;
+use quorate_domain::machine::Machine;
 
 /// Events of blocks that are kept in memory, in bytes.
 pub const RING_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
@@ -17,6 +22,8 @@ pub const RING_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
 const EVENT_BYTES: usize = 128;
 /// Bytes counted for a block besides its events.
 const BLOCK_BYTES: usize = 96;
+/// Bytes that count as written when the whole state is replaced: more than any state has.
+const RESET_BYTES: u64 = 1 << 42;
 
 /// The events of one applied entry. Entries without events have no block.
 #[derive(Debug, PartialEq, Eq)]
@@ -71,7 +78,7 @@ impl Block {
 }
 
 /// Memory that only the event keeps alive, once the state has changed.
-fn content_bytes(effect: &Effect) -> usize {
+pub(super) fn content_bytes(effect: &Effect) -> usize {
     match effect {
         Effect::Value { value, headers, dealt, .. } => {
             let dealt = dealt.as_ref().map_or(0, |dealt| size_of_val(&dealt[..]));
@@ -107,6 +114,10 @@ pub struct Journal {
     ring: Arc<Mutex<Ring>>,
     applied: Arc<watch::Sender<u64>>,
     bytes_max: usize,
+    written: Arc<AtomicU64>,
+    outline: Outline,
+    /// The state whose events these are, from the first applied entry on.
+    state: Arc<OnceLock<AppliedState>>,
 }
 
 #[derive(Debug)]
@@ -128,7 +139,43 @@ impl Journal {
             ring: Arc::new(Mutex::new(ring)),
             applied: Arc::new(watch::Sender::new(applied)),
             bytes_max,
+            written: Arc::default(),
+            outline: Outline::default(),
+            state: Arc::default(),
         }
+    }
+
+    /// Puts all that is needed to read past events under this budget. Before, there is no limit.
+    pub fn limit_readers(&self, budget: &ReaderBudget) {
+        self.outline.set_budget(budget);
+    }
+
+    /// Drops the outline, so that readers have to apply the log again. Tests compare the two ways.
+    #[doc(hidden)]
+    pub fn forget_outline(&self) {
+        self.outline.clear();
+    }
+
+    /// Bytes counted for all events since the start. It shows how much of a former state may have been replaced.
+    #[must_use]
+    pub fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// The outline, to record the entries that are applied to `state`.
+    pub(super) fn outline_of(&self, state: &AppliedState) -> &Outline {
+        self.state.get_or_init(|| state.clone());
+        &self.outline
+    }
+
+    /// The outline, to be read.
+    pub(super) fn outline(&self) -> &Outline {
+        &self.outline
+    }
+
+    /// The newest state; `None` before an entry has been applied.
+    pub(super) fn view(&self) -> Option<Machine> {
+        self.state.get().map(AppliedState::view)
     }
 
     /// Bytes counted for the events in the ring.
@@ -172,6 +219,7 @@ impl Journal {
             let mut ring = self.lock();
             ring.applied = ring.applied.max(entry);
             if let Some(block) = block {
+                self.written.fetch_add(block.bytes as u64, Ordering::Relaxed);
                 ring.bytes += block.bytes;
                 ring.blocks.push_back(block);
             }
@@ -194,6 +242,8 @@ impl Journal {
     /// Drops everything: the state was replaced by a snapshot at `entry`, so there are no events
     /// between what readers have seen and what follows.
     pub(crate) fn reset(&self, entry: u64) {
+        self.outline.clear();
+        self.written.fetch_add(RESET_BYTES, Ordering::Relaxed);
         {
             let mut ring = self.lock();
             let resets = ring.resets + 1;
@@ -219,7 +269,6 @@ mod tests {
     use quorate_domain::command::{Command, OpenSession, Select};
     use quorate_domain::effect::Effect;
     use quorate_domain::id::{Index, NodeId, Origin, SessionId};
-    use quorate_domain::machine::Machine;
     use quorate_domain::outcome::Outcome;
 
     fn block(entry: u64, offsets: &[u16]) -> Arc<Block> {

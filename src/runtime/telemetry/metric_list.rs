@@ -307,6 +307,17 @@ pub const ALL: &[Metric] = &[
         Unit::Count,
         "Former states of the topics that are kept for clients that have not read the values after a change of their selections.",
     ),
+    gauge(
+        "quorate_reader_bytes",
+        Unit::Bytes,
+        "Estimated memory for slow readers and readers of the past.",
+    ),
+    gauge("quorate_reader_limit_bytes", Unit::Bytes, "The node's limit for the memory of readers."),
+    counter(
+        "quorate_readers_displaced_total",
+        &[],
+        "Times that a reader lost a former state of the topics, or could not read the past, for lack of memory.",
+    ),
     counter("quorate_wills_published_total", &[], "Wills that this node has had published."),
     // MQTT
     counter(

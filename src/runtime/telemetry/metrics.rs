@@ -361,6 +361,17 @@ pub fn state_held(is_more: bool) {
     gauge!("quorate_states_held").increment(if is_more { 1.0 } else { -1.0 });
 }
 
+/// The memory that slow readers and readers of the past take, and its limit.
+pub fn reader_memory(bytes: u64, limit_bytes: u64) {
+    gauge!("quorate_reader_bytes").set(bytes as f64);
+    gauge!("quorate_reader_limit_bytes").set(limit_bytes as f64);
+}
+
+/// A reader has lost its state, or was refused one, for lack of memory.
+pub fn reader_gave_way() {
+    counter!("quorate_readers_displaced_total").increment(1);
+}
+
 /// A client was refused a session; `code` is the wire error.
 pub fn session_refused(code: u16) {
     counter!("quorate_sessions_refused_total", "code" => code.to_string()).increment(1);

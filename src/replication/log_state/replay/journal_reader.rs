@@ -1,25 +1,40 @@
 //! A reader of the journal that continues from disk where the ring has dropped events.
+//!
+//! Events are derived from the log where the outline covers them, which takes the memory of one page. Older ones need a
+//! replayer, which is as large as the state was. A reader for which the budget has no room finds its events gone.
 
+use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_storage::Log;
 use quorate_storage::snapshot::Catalogue;
+use quorate_storage::{Log, RecordKind};
 use tokio::sync::Semaphore;
 
 use crate::log_state::journal::{Block, Journal, Read};
+use crate::log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 use crate::log_state::replay::damage_reports::{DamageHandler, DamageReports};
-use crate::log_state::replay::replayer::{ReplayError, Replayer, reaches};
-use crate::log_state::replay::replayer_pool::{Done, Grant, Lease, Page, ReplayerPool};
+use crate::log_state::replay::replayer::{ReplayError, Replayer, reaches, snapshot_bytes};
+use crate::log_state::replay::replayer_pool::{
+    Done, Grant, Lease, MACHINES_MAX, Page, ReplayerPool,
+};
 use crate::log_state::replay::topic_history::PAGES_MAX;
+use quorate_domain::command::entry::Payload;
+use quorate_domain::effect::Event;
 use quorate_domain::id::Position;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::metrics;
 
 /// Blocks that one turn on disk produces,
 const BLOCKS_PER_TURN: usize = 1_024;
 /// and their bytes, except for the last block: the memory that a reader holds.
 const BYTES_PER_TURN: usize = 1024 * 1024;
+/// Pages that are derived with the outline at once.
+const DERIVATIONS_MAX: usize = 2;
+/// The assumed largest ratio between the memory of a state and the length of its snapshot.
+const SNAPSHOT_GROWTH_MAX: u64 = 8;
 
 /// What the readers need to read the log; clones share it.
 #[derive(Debug, Clone)]
@@ -27,9 +42,12 @@ pub(crate) struct History {
     pub(super) journal: Journal,
     pub(super) log: Log,
     catalogue: Arc<Catalogue>,
-    pool: ReplayerPool<Replayer>,
+    pool: ReplayerPool<CountedReplayer>,
+    /// Permits for pages that are derived with the outline.
+    derivations: Arc<Semaphore>,
     /// Entries applied again for all readers, and records of snapshots loaded.
     done: Arc<AtomicU64>,
+    too_large: Arc<TooLarge>,
     pub(super) supervisor: Supervisor,
     clock: Clock,
     pub(super) damage: DamageHandler,
@@ -56,7 +74,9 @@ impl History {
             log,
             catalogue,
             pool,
+            derivations: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
             done,
+            too_large: Arc::default(),
             supervisor,
             clock,
             damage,
@@ -87,10 +107,31 @@ impl History {
     /// Whether all events after `position` can be read, from the ring or from disk.
     pub(crate) fn reaches(&self, position: Position) -> bool {
         match self.journal.after(position, 1) {
-            Read::Gone { .. } => reaches(&self.log, &self.catalogue, first_entry(position)),
+            Read::Gone { .. } => {
+                let start = first_entry(position);
+                reaches(&self.log, &self.catalogue, start) && self.lacks_room(start).is_none()
+            }
             Read::Blocks(_) | Read::CaughtUp => true,
         }
     }
+
+    /// The size of a replayer that a reader from the entry `start` needs, if that is known to be too large.
+    fn lacks_room(&self, start: u64) -> Option<u64> {
+        let outline = self.journal.outline();
+        let bytes = self.too_large.bytes.load(Ordering::Relaxed);
+        let is_refused = start <= self.too_large.entry.load(Ordering::Relaxed)
+            && bytes > outline.budget().room_for_replayers()
+            && !outline.covers(start);
+        is_refused.then_some(bytes)
+    }
+}
+
+/// The newest entry for which a replayer had no room, and the largest such replayer. A client that returns with the same
+/// position then learns at once that its events are gone, instead of failing at the same place again and again.
+#[derive(Debug, Default)]
+struct TooLarge {
+    entry: AtomicU64,
+    bytes: AtomicU64,
 }
 
 /// The first entry that may hold events after `position`.
@@ -99,7 +140,7 @@ fn first_entry(position: Position) -> u64 {
     if position >= Position::end_of_entry(entry) { entry + 1 } else { entry }
 }
 
-/// Reads the journal for one session: from the ring, or by applying the log again. Disk is read in
+/// Reads the journal for one session: from the ring, or from the log. Disk is read in
 /// background turns; a session that keeps up never needs it.
 #[derive(Debug)]
 pub struct JournalReader {
@@ -130,97 +171,200 @@ impl JournalReader {
             };
             let blocks: Vec<_> =
                 self.page.blocks.iter().filter(is_unread).take(max_blocks).cloned().collect();
+            let end = self.page.entries.end.saturating_sub(1);
+            if self.page.charge.is_none() {
+                self.page = Page::default();
+            }
             if !blocks.is_empty() {
                 return Read::Blocks(blocks);
             }
             // No events up to where this turn on disk ended: the ring or another turn continues.
-            let end = self.page.entries.end.saturating_sub(1);
             position = position.max(Position::end_of_entry(end));
         }
     }
 
     /// Reads the blocks of a page of entries from `start` on, no further than `last`; false when
-    /// the log does not reach that far.
+    /// the log does not reach that far, or there is no memory to apply it again.
     async fn make(&mut self, start: u64, last: u64) -> bool {
         // The previous page is dropped before the next is read.
         self.page = Page::default();
         loop {
-            let turn = self.history.pool.ask(start, self.history.clock.now());
-            let made = match turn.await {
-                Ok(Grant::Page(page)) => Ok(page),
-                Ok(Grant::Lease(lease)) => match self.turn(lease, start, last).await {
-                    Some(made) => made,
-                    None => return false,
-                },
-                Err(_) => return false,
-            };
-            match made {
-                Ok(page) => {
+            let error = match self.history.page(start, last).await {
+                Some(Ok(page)) => {
                     self.page = page;
                     return true;
                 }
-                Err(error) => {
-                    // Damage is repaired, or the reader starts over.
-                    let damage = error.damage().cloned();
-                    let Some(damage) = damage else { return false };
-                    if !self.history.damage.repaired(&damage).await {
-                        return false;
-                    }
-                }
+                Some(Err(error)) => error,
+                None => return false,
+            };
+            tracing::debug!(%error, start, "the journal on disk does not reach that far");
+            if let ReplayError::NoRoom { bytes } = error {
+                self.history.too_large.entry.fetch_max(start, Ordering::Relaxed);
+                self.history.too_large.bytes.fetch_max(bytes, Ordering::Relaxed);
+                metrics::reader_gave_way();
+            }
+            // Damage is repaired, or the reader starts over.
+            let Some(damage) = error.damage().cloned() else { return false };
+            if !self.history.damage.repaired(&damage).await {
+                return false;
             }
         }
-    }
-
-    /// One turn on disk; `None` when the node stops.
-    async fn turn(
-        &self,
-        lease: Lease<Replayer>,
-        start: u64,
-        last: u64,
-    ) -> Option<Result<Page, ReplayError>> {
-        let history = self.history.clone();
-        // The replayer is returned even if the reader is gone.
-        let turn = move || history.carry_out(lease, start, last);
-        let made = self.history.supervisor.blocking("journal on disk", turn).await.ok()?;
-        Some(made.inspect_err(|error| {
-            tracing::debug!(%error, start, "the journal on disk does not reach that far");
-        }))
     }
 }
 
 impl History {
+    /// Waits for a turn on disk, and reads a page in it. `None` when the node stops.
+    async fn page(&self, start: u64, last: u64) -> Option<Result<Page, ReplayError>> {
+        if let Some(page) = self.pool.recent(start) {
+            return Some(Ok(page));
+        }
+        if self.journal.outline().covers(start) && reaches(&self.log, &self.catalogue, start) {
+            let permit = Arc::clone(&self.derivations).acquire_owned().await.ok()?;
+            let history = self.clone();
+            let turn = move || {
+                let _permit = permit;
+                history.pool.recent_or(start, || history.derive(start, last))
+            };
+            let derived = self.supervisor.blocking("journal on disk", turn).await.ok()?;
+            if let Some(derived) = derived.transpose() {
+                return Some(derived);
+            }
+        }
+        if let Some(bytes) = self.lacks_room(start) {
+            return Some(Err(ReplayError::NoRoom { bytes }));
+        }
+        // Half of the budget remains for other readers, unless one replayer alone needs more.
+        let fitting = self.journal.outline().budget().limit() / 2 / self.state_bytes().max(1);
+        self.pool.set_machines_max(fitting.clamp(1, MACHINES_MAX as u64) as usize);
+        match self.pool.ask(start, self.clock.now()).await.ok()? {
+            Grant::Page(page) => Some(Ok(page)),
+            Grant::Lease(lease) => {
+                let history = self.clone();
+                // The replayer is returned even if the reader is gone.
+                let turn = move || history.carry_out(lease, start, last);
+                self.supervisor.blocking("journal on disk", turn).await.ok()
+            }
+        }
+    }
+
+    /// Reads a page with the outline; `None` if that no longer covers it. Reads the disk.
+    fn derive(&self, start: u64, last: u64) -> Result<Option<Page>, ReplayError> {
+        let records = self.log.read(start..last.saturating_add(1), BYTES_PER_TURN);
+        let records = records.map_err(io::Error::other)?;
+        let Some(view) = self.journal.view() else { return Ok(None) };
+        let (mut blocks, mut next) = (Blocks::default(), start);
+        for record in records {
+            if record.kind == RecordKind::Commands {
+                let payload = Payload::decode(record.payload).map_err(io::Error::other)?;
+                let events = self.journal.outline().events(record.index, &payload.proposals, &view);
+                let Some(events) = events else { break };
+                blocks.push(record.index, payload.log_time_ms, events);
+            }
+            next = record.index + 1;
+            if blocks.is_full() {
+                break;
+            }
+        }
+        Ok((next > start).then(|| blocks.into_page(start..next, &self.journal.outline().budget())))
+    }
+
     /// Reads a page with the replayer of a lease, or a new one. Reads the disk.
     fn carry_out(
         &self,
-        mut lease: Lease<Replayer>,
+        mut lease: Lease<CountedReplayer>,
         start: u64,
         last: u64,
     ) -> Result<Page, ReplayError> {
-        let (mut replayer, before) = match lease.machine.take() {
-            Some(mut replayer) => {
-                let before = replayer.done();
-                replayer.seek(start)?;
-                (replayer, before)
-            }
-            None => (Replayer::at(&self.log, &self.catalogue, start)?, 0),
-        };
-        let sought = replayer.done() - before;
-        let (mut blocks, mut bytes) = (Vec::new(), 0);
-        let end = last.saturating_add(1);
-        while replayer.next() < end && blocks.is_empty() {
-            replayer.step(end, |entry, log_time_ms, applied| {
-                if let Some(block) = Block::of(entry, log_time_ms, applied.events) {
-                    bytes += block.bytes;
-                    blocks.push(block);
+        let budget = self.journal.outline().budget();
+        // One that has to start over is dropped before the next is loaded.
+        let (mut counted, before) =
+            match lease.machine.take().filter(|it| it.replayer.leads_to(start)) {
+                Some(counted) => {
+                    let before = counted.replayer.done();
+                    (counted, before)
                 }
-                blocks.len() < BLOCKS_PER_TURN && bytes < BYTES_PER_TURN
+                None => {
+                    let mut charge = budget.charge(ReaderMemory::Replayers, 0);
+                    take_room(&mut charge, self.expected_bytes(start))?;
+                    let replayer = Replayer::before(&self.log, &self.catalogue, start)?;
+                    (CountedReplayer { replayer, charge }, 0)
+                }
+            };
+        let CountedReplayer { replayer, charge } = &mut counted;
+        while replayer.next() < start {
+            replayer.step(start, |_, _, _| true)?;
+            take_room(charge, replayer.state_bytes())?;
+        }
+        let sought = replayer.done() - before;
+        let mut blocks = Blocks::default();
+        let end = last.saturating_add(1);
+        while replayer.next() < end && blocks.blocks.is_empty() {
+            replayer.step(end, |entry, log_time_ms, applied| {
+                blocks.push(entry, log_time_ms, applied.events);
+                !blocks.is_full()
             })?;
+            take_room(charge, replayer.state_bytes())?;
         }
         self.done.fetch_add(replayer.done() - before, Ordering::Relaxed);
-        let page = Page { entries: start..replayer.next(), blocks: Arc::new(blocks) };
-        let is_last = replayer.next() >= end;
-        let done = Done { machine: replayer, sought, page: page.clone(), is_last };
+        let page = blocks.into_page(start..replayer.next(), &budget);
+        let is_last = replayer.next() >= end || self.journal.outline().covers(replayer.next());
+        let done = Done { machine: counted, sought, page: page.clone(), is_last };
         lease.give_back(done, self.clock.now());
         Ok(page)
+    }
+
+    /// The memory that a new replayer for `entry` is expected to take at once. A snapshot does not say how large its state
+    /// is, and small topics take several times their bytes on disk. The present state is the best guess then.
+    fn expected_bytes(&self, entry: u64) -> u64 {
+        let on_disk = snapshot_bytes(&self.log, &self.catalogue, entry);
+        on_disk.map_or(0, |bytes| {
+            self.state_bytes().clamp(bytes, bytes.saturating_mul(SNAPSHOT_GROWTH_MAX))
+        })
+    }
+
+    fn state_bytes(&self) -> u64 {
+        self.journal.view().map_or(0, |view| view.state_bytes())
+    }
+}
+
+/// A replayer, and its memory in the readers' budget.
+#[derive(Debug)]
+struct CountedReplayer {
+    replayer: Replayer,
+    charge: Charge,
+}
+
+/// Counts a replayer with this size, if the budget has room for it.
+fn take_room(charge: &mut Charge, bytes: u64) -> Result<(), ReplayError> {
+    charge.set(bytes);
+    match charge.of_others().saturating_add(bytes) <= charge.budget().room_for_replayers() {
+        true => Ok(()),
+        false => Err(ReplayError::NoRoom { bytes }),
+    }
+}
+
+/// The blocks of a page that is being read.
+#[derive(Debug, Default)]
+struct Blocks {
+    blocks: Vec<Arc<Block>>,
+    bytes: usize,
+}
+
+impl Blocks {
+    fn push(&mut self, entry: u64, log_time_ms: u64, events: Vec<Event>) {
+        if let Some(block) = Block::of(entry, log_time_ms, events) {
+            self.bytes += block.bytes;
+            self.blocks.push(block);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.blocks.len() >= BLOCKS_PER_TURN || self.bytes >= BYTES_PER_TURN
+    }
+
+    fn into_page(self, entries: Range<u64>, budget: &ReaderBudget) -> Page {
+        let charge = budget.charge(ReaderMemory::Pages, self.bytes as u64);
+        let has_room = budget.used_for(ReaderMemory::Pages) <= budget.quarter();
+        Page { entries, blocks: Arc::new(self.blocks), charge: has_room.then(|| Arc::new(charge)) }
     }
 }

@@ -119,7 +119,9 @@ impl OfflineReplica {
 fn replay_fault(error: ReplayError) -> OfflineError {
     match error {
         ReplayError::Read(error) => OfflineError::Replay(error),
-        error @ ReplayError::StartsAt { .. } => OfflineError::Replay(io::Error::other(error)),
+        error @ (ReplayError::StartsAt { .. } | ReplayError::NoRoom { .. }) => {
+            OfflineError::Replay(io::Error::other(error))
+        }
     }
 }
 

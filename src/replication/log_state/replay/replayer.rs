@@ -22,6 +22,12 @@ pub(crate) enum ReplayError {
         /// The first that can.
         entry: u64,
     },
+    /// The state is larger than the memory that readers have.
+    #[error("the readers' budget has no room for a state of {bytes} bytes")]
+    NoRoom {
+        /// Its estimated size.
+        bytes: u64,
+    },
     /// The log or a snapshot cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
@@ -66,9 +72,28 @@ pub(crate) fn reaches(log: &Log, catalogue: &Catalogue, entry: u64) -> bool {
     base(log, catalogue, entry).is_ok()
 }
 
+/// The length of the snapshot from which a replayer for `entry` starts; `None` if it needs none.
+pub(super) fn snapshot_bytes(log: &Log, catalogue: &Catalogue, entry: u64) -> Option<u64> {
+    let index = base(log, catalogue, entry).ok()??;
+    catalogue.list().iter().find(|kept| kept.id.index == index).map(|kept| kept.file_bytes)
+}
+
 impl Replayer {
     /// A machine that has applied everything before `entry`.
     pub(crate) fn at(
+        log: &Log,
+        catalogue: &Arc<Catalogue>,
+        entry: u64,
+    ) -> Result<Self, ReplayError> {
+        let mut replayer = Self::before(log, catalogue, entry)?;
+        while replayer.next < entry {
+            replayer.step(entry, |_, _, _| true)?;
+        }
+        Ok(replayer)
+    }
+
+    /// A machine at the nearest place from which `entry` can be reached.
+    pub(super) fn before(
         log: &Log,
         catalogue: &Arc<Catalogue>,
         entry: u64,
@@ -85,11 +110,7 @@ impl Replayer {
             }
         };
         let (log, catalogue) = (log.clone(), Arc::clone(catalogue));
-        let mut replayer = Self { log, catalogue, machine, next, done };
-        while replayer.next < entry {
-            replayer.step(entry, |_, _, _| true)?;
-        }
-        Ok(replayer)
+        Ok(Self { log, catalogue, machine, next, done })
     }
 
     /// A machine with the content of a snapshot, listed or not.
@@ -105,9 +126,7 @@ impl Replayer {
 
     /// Advances to `entry`; starts over when it lies behind, or a snapshot is nearer to it.
     pub(crate) fn seek(&mut self, entry: u64) -> Result<(), ReplayError> {
-        let nearer = base(&self.log, &self.catalogue, entry)
-            .is_ok_and(|base| base.is_some_and(|index| index >= self.next));
-        if entry < self.next || nearer {
+        if !self.leads_to(entry) {
             let done = self.done;
             *self = Self::at(&self.log.clone(), &Arc::clone(&self.catalogue), entry)?;
             self.done += done;
@@ -116,6 +135,18 @@ impl Replayer {
             self.step(entry, |_, _, _| true)?;
         }
         Ok(())
+    }
+
+    /// Whether it is before `entry`, and no snapshot is nearer to that.
+    pub(super) fn leads_to(&self, entry: u64) -> bool {
+        let nearer = base(&self.log, &self.catalogue, entry)
+            .is_ok_and(|base| base.is_some_and(|index| index >= self.next));
+        self.next <= entry && !nearer
+    }
+
+    /// Estimated memory of its state, in bytes.
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.machine.state_bytes()
     }
 
     /// The hash of its state, after the entry before the next.

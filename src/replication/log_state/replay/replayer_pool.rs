@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::log_state::journal::Block;
+use crate::log_state::replay::budget::Charge;
 
 /// Replayers, and so readers of one node that apply the log again at the same time.
 pub(super) const MACHINES_MAX: usize = 2;
@@ -37,6 +38,8 @@ const PAGES_KEPT: usize = 4;
 pub(super) struct Page {
     pub(super) entries: Range<u64>,
     pub(super) blocks: Arc<Vec<Arc<Block>>>,
+    /// Counts the page in the readers' budget. `None` if that has no room: no reader may keep the page between its reads.
+    pub(super) charge: Option<Arc<Charge>>,
 }
 
 /// What a reader receives when it is its turn.
@@ -65,6 +68,8 @@ struct State<M> {
     idle: Vec<Idle<M>>,
     /// Replayers in use.
     used: usize,
+    /// The most replayers for which there is memory.
+    machines_max: usize,
     /// In the order of their arrival.
     waiting: BTreeMap<u64, Waiting<M>>,
     next_ticket: u64,
@@ -106,6 +111,7 @@ impl<M> ReplayerPool<M> {
         let state = State {
             idle: Vec::new(),
             used: 0,
+            machines_max: MACHINES_MAX,
             waiting: BTreeMap::new(),
             next_ticket: 0,
             pages: VecDeque::new(),
@@ -118,7 +124,7 @@ impl<M> ReplayerPool<M> {
     pub(super) fn ask(&self, start: u64, now: Instant) -> oneshot::Receiver<Grant<M>> {
         let (turn, receiver) = oneshot::channel();
         let mut state = self.lock();
-        if let Some(page) = state.pages.iter().find(|page| page.entries.contains(&start)) {
+        if let Some(page) = state.page(start) {
             // Fails if the reader is gone.
             let _given = turn.send(Grant::Page(page.clone()));
             return receiver;
@@ -129,6 +135,41 @@ impl<M> ReplayerPool<M> {
         drop(state);
         self.grant(now);
         receiver
+    }
+
+    /// Has at most so many replayers from now on. Readers wait for their turn.
+    pub(super) fn set_machines_max(&self, machines_max: usize) {
+        let mut state = self.lock();
+        state.machines_max = machines_max;
+        let kept = machines_max.saturating_sub(state.used).min(state.idle.len());
+        let surplus = state.idle.split_off(kept);
+        drop(state);
+        drop(surplus);
+    }
+
+    /// The page with the entry `start`: a recent one, or else what `read` gives without a replayer.
+    pub(super) fn recent_or<E>(
+        &self,
+        start: u64,
+        read: impl FnOnce() -> Result<Option<Page>, E>,
+    ) -> Result<Option<Page>, E> {
+        let state = self.lock();
+        if let Some(page) = state.page(start) {
+            return Ok(Some(page.clone()));
+        }
+        let generation = state.generation;
+        drop(state);
+        let Some(page) = read()? else { return Ok(None) };
+        let mut state = self.lock();
+        if state.generation == generation {
+            state.keep(page.clone());
+        }
+        Ok(Some(page))
+    }
+
+    /// A recent page with the entry `start`.
+    pub(super) fn recent(&self, start: u64) -> Option<Page> {
+        self.lock().page(start).cloned()
     }
 
     /// Takes replayers from readers that do not return, and drops unused ones.
@@ -173,6 +214,17 @@ impl<M> ReplayerPool<M> {
 }
 
 impl<M> State<M> {
+    fn page(&self, start: u64) -> Option<&Page> {
+        self.pages.iter().find(|page| page.entries.contains(&start))
+    }
+
+    fn keep(&mut self, page: Page) {
+        self.pages.push_back(page);
+        if self.pages.len() > PAGES_KEPT {
+            self.pages.pop_front();
+        }
+    }
+
     /// Among many readers, the first that a replayer passes from the entry `next` to `start`.
     fn first_on_the_way(&self, next: u64, start: u64) -> Option<u64> {
         let way = if next <= start { next..start } else { 0..start };
@@ -195,7 +247,7 @@ impl<M> State<M> {
         if let Some(place) = self.idle.iter().position(|idle| idle.is_near(start)) {
             return Some((longest, Some(self.idle.swap_remove(place))));
         }
-        if self.idle.len() + self.used < MACHINES_MAX {
+        if self.idle.len() + self.used < self.machines_max {
             return Some((longest, None));
         }
         // One that has repaid its positioning, or is unused; preferably one that need not go back.
@@ -254,10 +306,7 @@ impl<M> Lease<M> {
                     state.waiting.iter().filter(|(_, one)| page.entries.contains(&one.start));
                 let here: Vec<u64> = here.map(|(ticket, _)| *ticket).collect();
                 readers.extend(here.iter().filter_map(|ticket| state.waiting.remove(ticket)));
-                state.pages.push_back(page.clone());
-                if state.pages.len() > PAGES_KEPT {
-                    state.pages.pop_front();
-                }
+                state.keep(page.clone());
             }
         }
         for reader in readers {
@@ -323,7 +372,7 @@ mod tests {
                         let sought = *position - at.unwrap_or(0);
                         let end = (*position + PAGE).min(self.end);
                         self.applied += sought + end - *position;
-                        let page = Page { entries: *position..end, blocks: Arc::default() };
+                        let page = Page { entries: *position..end, ..Page::default() };
                         let is_last = end == self.end;
                         lease.give_back(Done { machine: end, sought, page, is_last }, self.now);
                         end
@@ -389,13 +438,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn readers_take_turns_where_there_is_memory_for_one_replayer() {
+        let mut scenario = Scenario::new(5_000, [0, 3_000]);
+        scenario.pool.set_machines_max(1);
+        while scenario.round() {
+            let state = scenario.pool.lock();
+            assert_eq!(state.idle.len() + state.used, 1);
+        }
+        assert!(scenario.readers.iter().all(|(position, _)| *position == 5_000));
+    }
+
+    #[tokio::test]
     async fn replayers_that_may_be_wrong_are_not_used_again() {
         let scenario = Scenario::new(1_000, []);
         let Ok(Grant::Lease(lease)) = scenario.pool.ask(0, scenario.now).try_recv() else {
             panic!()
         };
         scenario.pool.forget_all();
-        let page = Page { entries: 0..PAGE, blocks: Arc::default() };
+        let page = Page { entries: 0..PAGE, ..Page::default() };
         lease.give_back(Done { machine: 0, sought: 0, page, is_last: false }, scenario.now);
         let again = scenario.pool.ask(0, scenario.now).try_recv();
         assert!(matches!(again, Ok(Grant::Lease(Lease { machine: None, .. }))), "{again:?}");

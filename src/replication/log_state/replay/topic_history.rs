@@ -13,6 +13,7 @@ use quorate_storage::{Log, ReadError, Record, RecordKind};
 
 use crate::log_state::replay::indexing::{id_key, path_key, posting_keys};
 use crate::log_state::replay::journal_reader::History;
+use crate::log_state::replay::publication::options_of;
 use quorate_domain::command::entry::{commands_of, wall_time_of};
 use quorate_domain::command::target::Target;
 use quorate_domain::command::{Command, RemoteChange};
@@ -509,12 +510,7 @@ fn wall_ms_of(record: &Record) -> u64 {
 /// that was read with it in memory.
 fn value_of(command: Bytes, path: &TopicPath) -> Option<(Option<Bytes>, Headers)> {
     let command = Command::decode(command).ok()?;
-    let options = match &command {
-        Command::UpdateWith(update) => Some(&update.options),
-        Command::PublishMessage(message) => Some(&message.options),
-        Command::PublishWill(published) => Some(&published.will.options),
-        _ => None,
-    };
+    let options = options_of(&command);
     let (value, options) = match command.target() {
         Target::Id(_, value) => (value, options),
         Target::Path(_, access) => (access.value()?, options),
