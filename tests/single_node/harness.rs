@@ -139,6 +139,12 @@ impl Node {
             .await
     }
 
+    /// One with these limits that keeps the events of one entry in memory.
+    pub(crate) async fn start_behind_with(limits: GatewayLimits) -> Self {
+        let retention = Retention { journal_bytes: 1, ..Retention::default() };
+        Self::build(limits, PERMITS, retention, &Handle::current()).await
+    }
+
     /// One that keeps the events of one entry in memory, and whose gateway runs on `front`.
     pub(crate) async fn start_behind(front: &Handle) -> Self {
         let retention = Retention { journal_bytes: 1, ..Retention::default() };

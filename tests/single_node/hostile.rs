@@ -47,6 +47,11 @@ impl Raw {
         }
     }
 
+    /// The next one-way stream.
+    pub(crate) async fn stream(&self) -> FrameReceiver {
+        soon(self.connection.accept_uni()).await.unwrap()
+    }
+
     pub(crate) async fn send(&mut self, message: &ClientMessage) {
         let mut buffer = BytesMut::new();
         message.put(&mut buffer);

@@ -11,6 +11,7 @@ mod hostile;
 mod permissions;
 mod pressure;
 mod publish;
+mod reader_budget;
 mod resume;
 mod sessions;
 mod subscribe;

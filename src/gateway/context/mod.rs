@@ -17,6 +17,8 @@ pub(crate) use self::limits::{
 pub use self::limits::{GatewayLimits, HEARTBEAT_MAX, READS_MAX};
 pub use self::shutdown::Shutdown;
 pub use self::uptime::Uptime;
+use crate::delivery::held_state::keeper::HeldStates;
+use crate::delivery::held_state::{HeldState, Need};
 use crate::delivery::interest::Interest;
 use crate::delivery::journal_cursor::branch_index::BranchIndex;
 use crate::delivery::log_delivery::LogDelivery;
@@ -33,9 +35,10 @@ use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::handshake::{NODES_MAX, NodeAddress};
 use quorate_protocol::read::authentication::{CredentialsVerdict, ShownCredentials};
-use quorate_replication::Replication;
 use quorate_replication::local::LocalLog;
+use quorate_replication::{ReaderBudget, Replication};
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::MemoryPlan;
 use quorate_runtime::supervisor::Supervisor;
 
 /// The logs whose topics a gateway serves.
@@ -89,6 +92,9 @@ pub(crate) struct Deliveries {
     pub(crate) branch_index: OnceLock<Arc<BranchIndex>>,
     /// How long event sources wait to run.
     pub(crate) scheduling_delay: SchedulingDelay,
+    /// The memory of the readers of both logs.
+    budget: ReaderBudget,
+    held_states: Arc<HeldStates>,
 }
 
 /// The state of the calls that this node makes to handlers.
@@ -121,21 +127,29 @@ impl GatewayContext {
         limits: GatewayLimits,
     ) -> Result<Self, NoEntropy> {
         let workers = parent.worker_count();
+        let credentials = Credentials::new(clock)?;
+        let supervisor = parent.group("gateway");
+        let cluster = Arc::new(LogDelivery::of_replicated(replication.clone(), workers));
+        let node = local.map(|local| Arc::new(LogDelivery::of_local(local, workers)));
+        let plan = MemoryPlan::of(&limits.configured);
+        let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
+        let logs = [&cluster].into_iter().chain(&node).cloned().collect();
         let deliveries = Deliveries {
-            cluster: Arc::new(LogDelivery::of_replicated(replication.clone(), workers)),
-            node: local.map(|local| Arc::new(LogDelivery::of_local(local, workers))),
+            cluster,
+            node,
+            held_states: HeldStates::start(&budget, logs, &supervisor, clock),
+            budget,
             branch_index: OnceLock::new(),
             scheduling_delay: SchedulingDelay::default(),
         };
         let node = replication.member().id;
         let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
-        let supervisor = parent.group("gateway");
         Ok(Self {
             replication,
             deliveries,
             registry,
-            credentials: Credentials::new(clock)?,
+            credentials,
             calls: Calls {
                 router: Router::new(node),
                 pending_credentials: PendingCalls::default(),
@@ -160,6 +174,25 @@ impl GatewayContext {
             (Log::Node, Some(delivery)) => delivery,
             _ => &self.deliveries.cluster,
         }
+    }
+
+    /// Keeps the newest state of a log for a client that has to start over without it.
+    #[must_use]
+    pub(crate) fn hold(&self, log: Log, view: Machine) -> HeldState {
+        self.deliveries.held_states.hold(self.delivery(log), view, Need::Exact, self.clock.now())
+    }
+
+    /// Keeps the newest state of the cluster's log for a client that can continue on a newer one.
+    #[must_use]
+    pub fn hold_while_cheap(&self) -> HeldState {
+        let Deliveries { cluster, held_states, .. } = &self.deliveries;
+        held_states.hold(cluster, cluster.view(), Need::Preferred, self.clock.now())
+    }
+
+    /// The limit and the usage of the memory for readers.
+    #[must_use]
+    pub fn reader_budget(&self) -> &ReaderBudget {
+        &self.deliveries.budget
     }
 
     /// The node's local log; `None` if all topics are replicated.

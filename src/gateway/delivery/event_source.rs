@@ -212,8 +212,13 @@ impl EventSource {
     async fn write_transition(&mut self) -> Option<Delivery> {
         let transition = self.transition.as_mut()?;
         if !transition.is_written {
-            transition.is_written = transition.items.write(&mut self.write_buffer);
-            if !transition.is_written {
+            let Ok(is_written) = transition.items.write(&mut self.write_buffer) else {
+                let begun = self.transition.take().map(|transition| *transition.items);
+                self.subscriber.start_over_without(begun, ResetReason::SelectionsChanged);
+                return None;
+            };
+            transition.is_written = is_written;
+            if !is_written {
                 tokio::task::yield_now().await;
             }
             return None;

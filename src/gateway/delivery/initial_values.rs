@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::delivery::held_state::topic_walk::TopicWalk;
+use crate::delivery::held_state::{GaveWay, HeldState};
 use crate::delivery::interest::Interest;
 use crate::delivery::item::{Item, wire_specification};
-use crate::delivery::topic_walk::TopicWalk;
 use crate::delivery::write_buffer::WriteBuffer;
 use quorate_domain::id::{Index, Position};
-use quorate_domain::machine::Machine;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path_range::PathRange;
@@ -19,6 +19,7 @@ use quorate_protocol::topic::WireSpecification;
 /// last, in path order within.
 #[derive(Debug)]
 pub(crate) struct InitialValues {
+    view: HeldState,
     walk: TopicWalk,
     /// Topics that this interest always contained are known to the client; none: no topic is.
     before: Option<Arc<Interest>>,
@@ -37,14 +38,21 @@ pub(crate) struct InitialValues {
 impl InitialValues {
     /// Everything in `view` that `after` wants and `before` did not, or not at all times.
     #[must_use]
-    pub(crate) fn new(view: Machine, before: Option<Arc<Interest>>, after: Arc<Interest>) -> Self {
+    pub(crate) fn new(
+        view: HeldState,
+        before: Option<Arc<Interest>>,
+        after: Arc<Interest>,
+    ) -> Self {
+        let interests = (before.clone(), Arc::clone(&after));
+        view.will_visit(move || ranges(interests.0.as_deref(), &interests.1));
         // A pass for topics of high priority takes 0.16 s for a million others.
-        let class = match view.topics().has_high_priority() {
+        let class = match view.has_high_priority() {
             true => Priority::High,
             false => Priority::Default,
         };
         Self {
-            walk: TopicWalk::new(view, ranges(before.as_deref(), &after)),
+            view,
+            walk: TopicWalk::new(ranges(before.as_deref(), &after)),
             before,
             after,
             without_values: false,
@@ -60,7 +68,7 @@ impl InitialValues {
     /// The last entry that the values know of.
     #[must_use]
     pub(crate) fn as_of(&self) -> u64 {
-        self.walk.view().applied()
+        self.view.applied()
     }
 
     /// Leaves out the values: their events come on the event stream.
@@ -76,13 +84,13 @@ impl InitialValues {
     }
 
     /// Appends the next items, and the end after the last; true when the end has been appended.
-    pub(crate) fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
-        let Self { walk, before, after, without_values, added_until, .. } = self;
+    pub(crate) fn write(&mut self, write_buffer: &mut WriteBuffer) -> Result<bool, GaveWay> {
+        let Self { view, walk, before, after, without_values, added_until, .. } = self;
         let Self { class, low_seen, specification, count, ended, .. } = self;
         if *ended {
-            return true;
+            return Ok(true);
         }
-        let more = walk.page(|topic| {
+        let more = walk.page(view, |topic| {
             let info = topic.info();
             let priority = info.specification.priority();
             *low_seen |= priority == Priority::Low;
@@ -99,9 +107,9 @@ impl InitialValues {
                 put_topic(topic, info, specification.of(info), *without_values, write_buffer);
             }
             !write_buffer.is_full()
-        });
+        })?;
         if more {
-            return false;
+            return Ok(false);
         }
         let next = match class {
             Priority::High => Some(Priority::Default),
@@ -111,12 +119,12 @@ impl InitialValues {
         if let Some(next) = next {
             *class = next;
             let ranges = ranges(before.as_deref(), after);
-            *walk = TopicWalk::new(walk.view().clone(), ranges);
-            return false;
+            *walk = TopicWalk::new(ranges);
+            return Ok(false);
         }
         write_buffer.put(&Item::CurrentEnd { count: *count });
         *ended = true;
-        true
+        Ok(true)
     }
 }
 

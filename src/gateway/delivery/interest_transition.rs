@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use crate::delivery::former_interests::Former;
+use crate::delivery::held_state::topic_walk::TopicWalk;
+use crate::delivery::held_state::{GaveWay, HeldState};
 use crate::delivery::interest::{Interest, selected_ranges};
 use crate::delivery::item::Item;
 use crate::delivery::subscriber::BulkOrder;
-use crate::delivery::topic_walk::{HeldState, TopicWalk};
-use crate::delivery::write_buffer::WriteBuffer;
+use crate::delivery::write_buffer::{BATCH_BYTES_SOFT, WriteBuffer};
 use quorate_domain::id::{Index, Lineage, Position};
-use quorate_domain::machine::Machine;
 use quorate_domain::selector::Selections;
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path_range::PathRange;
@@ -23,7 +23,7 @@ use quorate_protocol::handshake::ResetReason;
 #[derive(Debug)]
 pub struct InterestTransition {
     position: Position,
-    view: Machine,
+    view: HeldState,
     before: Arc<Interest>,
     after: Arc<Interest>,
     notices: Vec<Notice>,
@@ -34,7 +34,8 @@ pub struct InterestTransition {
     walk: Option<TopicWalk>,
     /// Initial values, to be sent when all notices have been written.
     bulk: Option<BulkOrder>,
-    _held: Option<HeldState>,
+    /// The client knows of the initial values, so they can no longer be replaced by a reset.
+    is_announced: bool,
 }
 
 /// One kind of control event; the last of the list is written first.
@@ -51,22 +52,29 @@ impl InterestTransition {
     /// select commands have their initial values on which bulk streams.
     #[must_use]
     pub fn new(
-        view: Machine,
+        view: HeldState,
         before: Arc<Interest>,
         after: Arc<Interest>,
         initial: &[(u64, u64)],
     ) -> Self {
-        let former = before.former().into_iter().flat_map(Former::listeners);
-        let known = before.listeners().iter().chain(after.listeners()).map(|one| one.id);
-        let mut listeners: Vec<u32> = known.chain(former).collect();
-        listeners.sort_unstable();
-        listeners.dedup();
+        let interests = (Arc::clone(&before), Arc::clone(&after));
+        view.will_visit(move || visited_ranges(&interests.0, &interests.1));
+        Self::of(view, before, after, initial)
+    }
+
+    fn of(
+        view: HeldState,
+        before: Arc<Interest>,
+        after: Arc<Interest>,
+        initial: &[(u64, u64)],
+    ) -> Self {
+        let listeners = listeners(&before, &after);
         // Written last: with it the client knows that it has received all of the change.
         let mut notices: Vec<Notice> = (initial.iter().rev())
             .map(|(request, bulk)| Notice::Initial { request: *request, bulk: *bulk })
             .collect();
         notices.extend(listeners.into_iter().rev().map(|listener| Notice::Notified { listener }));
-        if !before.is_empty() && before != after {
+        if unsubscribes(&before, &after) {
             notices.push(Notice::Unsubscribed);
         }
         let is_by_others = initial.iter().all(|(request, _)| *request >= BY_OTHERS);
@@ -85,21 +93,21 @@ impl InterestTransition {
             withheld_after: None,
             walk: None,
             bulk: None,
-            _held: Some(HeldState::new()),
+            is_announced: false,
         }
     }
 
     /// Only the end of a request at `position`. It keeps no state in memory.
     #[must_use]
     pub(crate) fn announcement(position: Position, request: u64) -> Self {
-        let nothing = Self::new(Machine::new(), Arc::default(), Arc::default(), &[(request, 0)]);
-        Self { position, _held: None, ..nothing }
+        let nothing = Self::of(HeldState::empty(), Arc::default(), Arc::default(), &[(request, 0)]);
+        Self { position, ..nothing }
     }
 
     /// A new start: nothing that was sent before is valid.
     #[must_use]
     pub fn reset(
-        view: Machine,
+        view: HeldState,
         after: Arc<Interest>,
         reason: ResetReason,
         lineage: Lineage,
@@ -162,15 +170,27 @@ impl InterestTransition {
         self.withheld_after = command;
     }
 
+    /// The session reads the events before this change, so it has not stalled.
+    pub(crate) fn approach(&self) {
+        self.view.add_progress(BATCH_BYTES_SOFT);
+    }
+
     /// Appends the next items; true when all have been written.
-    pub fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
+    ///
+    /// # Errors
+    /// [`GaveWay`]: no request has been announced, and the session has to start over.
+    pub fn write(&mut self, write_buffer: &mut WriteBuffer) -> Result<bool, GaveWay> {
+        if !self.is_announced && self.view.is_released() {
+            return Err(GaveWay);
+        }
         while !write_buffer.is_full() {
-            let Some(notice) = self.notices.pop() else { return true };
+            let Some(notice) = self.notices.pop() else { return Ok(true) };
             match notice {
                 Notice::Reset(reason, lineage) => {
                     write_buffer.put(&Item::Reset { position: self.position, reason, lineage });
                 }
                 Notice::Initial { request, bulk } => {
+                    self.is_announced = true;
                     write_buffer.put(&Item::Initial { position: self.position, request, bulk });
                 }
                 Notice::Unsubscribed => {
@@ -196,39 +216,30 @@ impl InterestTransition {
                         };
                         let topic = topic.id;
                         Some(Item::Unsubscribed { position, last, topic, reason })
-                    });
+                    })?;
                     if more {
                         self.notices.push(notice);
-                        return false;
+                        return Ok(false);
                     }
                 }
                 Notice::Notified { listener } => {
-                    if self.notify(listener, write_buffer) {
+                    if self.notify(listener, write_buffer)? {
                         self.notices.push(notice);
-                        return false;
+                        return Ok(false);
                     }
                 }
             }
         }
-        self.notices.is_empty()
+        Ok(self.notices.is_empty())
     }
 
     /// One page of what a listener finds; true when there is more.
-    fn notify(&mut self, id: u32, write_buffer: &mut WriteBuffer) -> bool {
+    fn notify(&mut self, id: u32, write_buffer: &mut WriteBuffer) -> Result<bool, GaveWay> {
         let (before, after) = (Arc::clone(&self.before), Arc::clone(&self.after));
-        let held: Vec<Arc<Selections>> = match before.former().map(|former| former.listener(id)) {
-            // It is not known of which of these the client was notified.
-            Some(held) if !held.is_empty() => held.to_vec(),
-            _ => vec![listened(&before, id)],
-        };
-        let now = listened(&after, id);
-        let reads_the_same = before.reads_as(&after);
-        if reads_the_same && held.iter().all(|held| *held == now) {
-            return false;
-        }
+        let Some(change) = ListenerChange::of(&before, &after, id) else { return Ok(false) };
+        let ListenerChange { held, now } = &change;
         let (position, withheld) = (self.position, self.withheld_after);
-        let ranges = held.iter().chain([&now]).flat_map(|selections| selected_ranges(selections));
-        self.page(PathRange::merged(ranges.collect()), write_buffer, |topic| {
+        self.page(change.ranges(), write_buffer, |topic| {
             let (read, reads) = (before.may_read(&topic.path), after.may_read(&topic.path));
             if !reads && withheld.is_some_and(|after| topic.added > after) {
                 return None;
@@ -249,20 +260,67 @@ impl InterestTransition {
         ranges: Vec<PathRange>,
         write_buffer: &mut WriteBuffer,
         item: impl for<'a> Fn(&'a TopicInfo) -> Option<Item<'a>>,
-    ) -> bool {
-        let view = &self.view;
-        let walk = self.walk.get_or_insert_with(|| TopicWalk::new(view.clone(), ranges));
-        let more = walk.page(|topic| {
+    ) -> Result<bool, GaveWay> {
+        let walk = self.walk.get_or_insert_with(|| TopicWalk::new(ranges));
+        let more = walk.page(&self.view, |topic| {
             if let Some(item) = item(topic.info()) {
                 write_buffer.put(&item);
             }
             !write_buffer.is_full()
-        });
+        })?;
         if !more {
             self.walk = None;
         }
-        more
+        Ok(more)
     }
+}
+
+/// What one listener has selected before a change of interest, and after it.
+struct ListenerChange {
+    /// It is not known of which of these the client was notified.
+    held: Vec<Arc<Selections>>,
+    now: Arc<Selections>,
+}
+
+impl ListenerChange {
+    /// `None` if the listener finds the same topics as before.
+    fn of(before: &Interest, after: &Interest, id: u32) -> Option<Self> {
+        let held = match before.former().map(|former| former.listener(id)) {
+            Some(held) if !held.is_empty() => held.to_vec(),
+            _ => vec![listened(before, id)],
+        };
+        let now = listened(after, id);
+        let is_same = before.reads_as(after) && held.iter().all(|held| *held == now);
+        (!is_same).then_some(Self { held, now })
+    }
+
+    fn ranges(&self) -> Vec<PathRange> {
+        let all = self.held.iter().chain([&self.now]);
+        PathRange::merged(all.flat_map(|selections| selected_ranges(selections)).collect())
+    }
+}
+
+/// The listeners that a change of interest may concern, in order.
+fn listeners(before: &Interest, after: &Interest) -> Vec<u32> {
+    let former = before.former().into_iter().flat_map(Former::listeners);
+    let known = before.listeners().iter().chain(after.listeners()).map(|one| one.id);
+    let mut listeners: Vec<u32> = known.chain(former).collect();
+    listeners.sort_unstable();
+    listeners.dedup();
+    listeners
+}
+
+/// Whether a change of interest may end subscriptions.
+fn unsubscribes(before: &Interest, after: &Interest) -> bool {
+    !before.is_empty() && before != after
+}
+
+/// All ranges of paths that are visited for the notices of a change of interest.
+fn visited_ranges(before: &Interest, after: &Interest) -> Vec<PathRange> {
+    let changes =
+        listeners(before, after).into_iter().filter_map(|id| ListenerChange::of(before, after, id));
+    let unsubscribed = unsubscribes(before, after).then(|| before.ranges_beyond(after));
+    changes.map(|change| change.ranges()).chain(unsubscribed).flatten().collect()
 }
 
 /// What a listener selects; nothing if there is none.

@@ -14,13 +14,13 @@ use crate::delivery::fanout::of_worker::WorkerFanout;
 use crate::delivery::fanout::outbox::Outbox;
 use crate::delivery::fanout::session_queue::SessionQueue;
 use crate::delivery::former_interests::Former;
+use crate::delivery::held_state::{GaveWay, HeldState};
 use crate::delivery::initial_values::InitialValues;
 use crate::delivery::interest::Interest;
 use crate::delivery::interest_transition::InterestTransition;
 use crate::delivery::item::Encoding;
 use crate::delivery::journal_cursor::JournalCursor;
 use crate::delivery::log_delivery::LogDelivery;
-use crate::delivery::topic_walk::HeldState;
 use crate::delivery::write_buffer::WriteBuffer;
 use crate::log::Log;
 use quorate_domain::id::{Index, Position, SessionId};
@@ -65,17 +65,20 @@ pub struct BulkOrder {
     /// The values are those of the state at this position.
     pub position: Position,
     pub(crate) values: InitialValues,
-    _held: HeldState,
 }
 
 impl BulkOrder {
     fn new(request: u64, bulk: u64, values: InitialValues) -> Self {
         let position = Position::end_of_entry(values.as_of());
-        Self { bulk, request, position, values, _held: HeldState::new() }
+        Self { bulk, request, position, values }
     }
 
     /// Appends the next items, and the end after the last; true when the end has been appended.
-    pub fn write(&mut self, write_buffer: &mut WriteBuffer) -> bool {
+    ///
+    /// # Errors
+    /// [`GaveWay`]. The values cannot be completed, so the connection has to end. The client asks for them again when it
+    /// resumes.
+    pub fn write(&mut self, write_buffer: &mut WriteBuffer) -> Result<bool, GaveWay> {
         self.values.write(write_buffer)
     }
 }
@@ -110,7 +113,7 @@ impl Subscriber {
         let view = delivery.view();
         let worker = context.supervisor.current_worker(view.applied() as usize);
         let here = Position::end_of_entry(view.applied());
-        let slow_after = slow_after(&view);
+        let slow_after = slow_after(view.applied());
         let bulks = AtomicU64::new(log.mark(0));
         let mut replays_until = None;
         let next_bulk = || bulks.fetch_add(1, Ordering::Relaxed) + 1;
@@ -122,15 +125,16 @@ impl Subscriber {
                 SessionQueue::new(position, before, slow_after)
             }
             StartMode::Unfinished(position, interest, former) => {
-                catch_up(view, interest, position, &former, next_bulk())
+                catch_up(context.hold(log, view), interest, position, &former, next_bulk())
             }
             StartMode::Replaying(position, interest, former) => {
                 replays_until = Some(here);
-                replay(view, interest, position, &former, next_bulk())
+                replay(context.hold(log, view), interest, position, &former, next_bulk())
             }
             StartMode::Reset(reason) => {
                 let interest = interest_of(context, &context.replication.view(), session);
                 let mut queue = SessionQueue::new(here, Arc::clone(&interest), slow_after);
+                let view = context.hold(log, view);
                 let transition = reset(delivery, view, interest, reason, next_bulk(), &[]);
                 queue.switch_now(Arc::clone(queue.interest()), transition);
                 queue
@@ -211,13 +215,13 @@ impl Subscriber {
         // Taken after the cursor can no longer be moved by the fan-out: the state is at least as new.
         let view = self.delivery.view();
         let here = Position::end_of_entry(view.applied());
-        queue.demote(slow_after(&view));
+        queue.demote(slow_after(view.applied()));
         let after = self.newest_interest(&view);
         let before = Position::end_of_entry(index.entry().saturating_sub(1));
         if begin {
             let empty = Arc::default();
             let cursor = past.unwrap_or(before).min(here);
-            let dropped = queue.restart(cursor, empty, slow_after(&view));
+            let dropped = queue.restart(cursor, empty, slow_after(view.applied()));
             debug_assert!(dropped.is_empty(), "a change before the beginning");
         }
         if self.is_stateless {
@@ -227,6 +231,7 @@ impl Subscriber {
             let switched = queue.switch(at.index.entry(), after, announcement);
             debug_assert!(switched, "the state is older than what was handed out");
         } else {
+            let view = self.context.hold(self.delivery.log(), view);
             follow(&mut queue, view, after, request, past, || self.next_bulk());
         }
         let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX;
@@ -239,6 +244,15 @@ impl Subscriber {
 
     /// Starts over from current values, since events after the cursor are gone.
     pub(crate) fn start_over(&self, reason: ResetReason) {
+        self.start_over_without(None, reason);
+    }
+
+    /// The same in place of a change of interest that has been taken from the queue, and that cannot be completed.
+    pub(crate) fn start_over_without(
+        &self,
+        begun: Option<InterestTransition>,
+        reason: ResetReason,
+    ) {
         let mut fanout = self.fanout.lock();
         fanout.leave(&self.outbox);
         let mut queue = self.outbox.lock();
@@ -246,10 +260,14 @@ impl Subscriber {
         let view = self.delivery.view();
         let here = Position::end_of_entry(view.applied());
         let interest = self.newest_interest(&view);
-        let dropped = queue.restart(here, Arc::clone(&interest), slow_after(&view));
-        let requests: Vec<u64> =
-            dropped.into_iter().flat_map(|transition| transition.into_unsent().1).collect();
+        let dropped = queue.restart(here, Arc::clone(&interest), slow_after(view.applied()));
+        let requests: Vec<u64> = begun
+            .into_iter()
+            .chain(dropped)
+            .flat_map(|transition| transition.into_unsent().1)
+            .collect();
         let bulk = self.next_bulk();
+        let view = self.context.hold(self.delivery.log(), view);
         let transition =
             reset(&self.delivery, view, Arc::clone(&interest), reason, bulk, &requests);
         queue.switch_now(interest, transition);
@@ -298,7 +316,7 @@ impl Subscriber {
 /// change, and events begin there.
 pub(crate) fn follow(
     queue: &mut SessionQueue,
-    view: Machine,
+    view: HeldState,
     after: Arc<Interest>,
     request: u64,
     past: Option<Position>,
@@ -349,14 +367,14 @@ pub(crate) fn follow(
 /// notifies its listeners of all that they may have missed, and brings the initial values of all topics
 /// that the client may lack.
 pub(crate) fn catch_up(
-    view: Machine,
+    view: HeldState,
     interest: Arc<Interest>,
     position: Position,
     former: &Arc<Former>,
     bulk: u64,
 ) -> SessionQueue {
     let wide = Arc::new(interest.and_former(former));
-    let mut queue = SessionQueue::new(position, Arc::clone(&wide), slow_after(&view));
+    let mut queue = SessionQueue::new(position, Arc::clone(&wide), slow_after(view.applied()));
     let mut transition = InterestTransition::new(
         view.clone(),
         Arc::clone(&wide),
@@ -375,7 +393,7 @@ pub(crate) fn catch_up(
 /// are notified of all that they may have missed. The removal of topics that it may know from then is sent
 /// at its position in the log.
 pub(crate) fn replay(
-    view: Machine,
+    view: HeldState,
     interest: Arc<Interest>,
     position: Position,
     former: &Arc<Former>,
@@ -387,7 +405,7 @@ pub(crate) fn replay(
     let values = InitialValues::new(view.clone(), None, Arc::clone(&interest));
     transition.attach_bulk(BulkOrder::new(0, bulk, values.without_values()));
     let ends = Arc::new(interest.and_former_ends(former));
-    let mut queue = SessionQueue::new(position, Arc::clone(&ends), slow_after(&view));
+    let mut queue = SessionQueue::new(position, Arc::clone(&ends), slow_after(view.applied()));
     queue.switch_now(ends, transition.at(position));
     let nothing =
         InterestTransition::new(view.clone(), Arc::clone(&interest), Arc::clone(&interest), &[]);
@@ -399,7 +417,7 @@ pub(crate) fn replay(
 /// The transition of a start from current values; it announces the end of `requests` as well.
 fn reset(
     delivery: &LogDelivery,
-    view: Machine,
+    view: HeldState,
     interest: Arc<Interest>,
     reason: ResetReason,
     bulk: u64,
@@ -426,6 +444,6 @@ fn interest_of(context: &GatewayContext, view: &Machine, session: SessionId) -> 
     view.session(session).map(interest).map(Arc::new).unwrap_or_default()
 }
 
-fn slow_after(view: &Machine) -> Position {
-    Position::end_of_entry(view.applied() + CATCH_UP_ENTRIES)
+fn slow_after(applied: u64) -> Position {
+    Position::end_of_entry(applied + CATCH_UP_ENTRIES)
 }

@@ -32,7 +32,10 @@ pub(crate) async fn send_initial_values(
     let mut write_buffer = WriteBuffer::new(encoding);
     loop {
         permit.renew().await;
-        let done = order.write(&mut write_buffer);
+        let Ok(done) = order.write(&mut write_buffer) else {
+            give_up(connection, "initial values were read too slowly for the node's memory");
+            return stream.flush().await;
+        };
         if done || write_buffer.is_full() {
             for chunk in write_buffer.take() {
                 stream.queue_frames(chunk)?;

@@ -227,7 +227,7 @@ impl World {
         self.command(&change);
         self.client.unfinished.insert(self.requests, self.client.complete);
         let (after, view) = (self.interest(), self.machine.clone());
-        follow(&mut self.queue, view, after, self.requests, self.past.take(), || 1);
+        follow(&mut self.queue, view.into(), after, self.requests, self.past.take(), || 1);
     }
 
     /// One step of the event source; the client takes what comes before the connection is lost.
@@ -235,13 +235,13 @@ impl World {
         let mut write_buffer = WriteBuffer::new(NATIVE);
         match self.queue.next(&mut write_buffer) {
             Next::InterestTransition(mut transition) => {
-                while !transition.write(&mut write_buffer) {}
+                while !transition.write(&mut write_buffer).unwrap() {}
                 // Its values arrive at once.
                 let bulk = transition.take_bulk();
                 self.receive(write_buffer);
                 if let Some(mut bulk) = bulk.filter(|_| !self.is_cut()) {
                     let mut items = WriteBuffer::new(NATIVE);
-                    while !bulk.values.write(&mut items) {}
+                    while !bulk.values.write(&mut items).unwrap() {}
                     self.introduce(items);
                 }
             }
@@ -288,11 +288,11 @@ impl World {
         let former = Arc::new(self.former(position));
         let (view, interest) = (self.machine.clone(), self.interest());
         self.queue = if replaying {
-            replay(view, interest, position, &former, 1)
+            replay(view.into(), interest, position, &former, 1)
         } else if self.client.unfinished.is_empty() {
             SessionQueue::new(position, interest, position)
         } else {
-            catch_up(view, interest, position, &former, 1)
+            catch_up(view.into(), interest, position, &former, 1)
         };
         self.cursor = JournalCursor::default();
         self.cut = usize::MAX;

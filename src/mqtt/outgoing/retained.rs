@@ -7,6 +7,9 @@
 //! A walk leaves newer values to the events, and events with QoS 0 from before a connection are dropped. For an unfinished
 //! subscription such a value is therefore sent as a retained message in place of its event, which keeps it behind older
 //! values with QoS 1.
+//!
+//! A walk reads the state of its beginning while the node has memory for that, and the newest state afterwards. The client
+//! still gets each topic's newest value, since a topic that differs between the two has an event.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -28,8 +31,10 @@ use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::{Selections, Selector};
 use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::record::Topic;
+use quorate_gateway::delivery::held_state::HeldState;
+use quorate_gateway::delivery::held_state::topic_walk::{PAGE_VISITS, TopicWalk};
 use quorate_gateway::delivery::interest::Interest;
-use quorate_gateway::delivery::topic_walk::{HeldState, PAGE_VISITS, TopicWalk};
 
 /// Retained messages that a client is sent before other clients take their turn.
 pub(crate) const RETAINED_PER_TURN: u32 = 128;
@@ -90,7 +95,7 @@ impl Retained {
             .then(|| Box::new(Resumed { unfinished: self.waiting.clone(), until }));
     }
 
-    /// Whether a walk has begun and not ended. It keeps a state of the topics in memory.
+    /// Whether a walk has begun and not ended. It may keep a state of the topics in memory.
     pub(super) fn is_walking(&self) -> bool {
         self.walk.is_some()
     }
@@ -125,7 +130,7 @@ impl Retained {
             return;
         };
         self.waiting.shrink_to(2 * self.waiting.len());
-        let view = batch.recipient.context.replication.view();
+        let view = batch.recipient.context.hold_while_cheap();
         let until = position.index.max(first.renewed);
         self.walk = Some(Box::new(Walk::new(first, access, view, until)));
     }
@@ -147,7 +152,7 @@ impl Retained {
             walk.follow(&recipient.context.interest_of(&view, session));
         }
         let Beginning { filter, renewed, .. } = &walk.subscription;
-        if batch.subscriptions.lasts_since(filter, *renewed) && walk.write_page(batch) {
+        if batch.subscriptions.lasts_since(filter, *renewed) && walk.write_page(&view, batch) {
             walk.count_turn(&recipient.front, session.map_or("", |it| it.principal()), batch.now);
         } else {
             self.walk = None;
@@ -196,6 +201,7 @@ struct Walk {
     subscription: Beginning,
     selections: Arc<Selections>,
     interest: Interest,
+    view: HeldState,
     topics: TopicWalk,
     /// Values of later commands come as events.
     until: Index,
@@ -203,11 +209,10 @@ struct Walk {
     visits: usize,
     /// The start of the next turn, if the principal is over `mqtt.retained_rate_max`.
     paused_until: Option<Instant>,
-    _held: HeldState,
 }
 
 impl Walk {
-    fn new(subscription: Beginning, access: &Interest, view: Machine, until: Index) -> Self {
+    fn new(subscription: Beginning, access: &Interest, view: HeldState, until: Index) -> Self {
         let mut selections = Selections::default();
         let selector = names::selector_of(&subscription.filter);
         if let Some(selector) = selector.and_then(|text| Selector::parse(&text).ok()) {
@@ -218,12 +223,12 @@ impl Walk {
         Self {
             subscription,
             selections,
-            topics: TopicWalk::new(view, interest.ranges()),
+            view,
+            topics: TopicWalk::new(interest.ranges()),
             interest,
             until,
             visits: 0,
             paused_until: None,
-            _held: HeldState::new(),
         }
     }
 
@@ -235,10 +240,10 @@ impl Walk {
     }
 
     /// Appends the next page; false after the last. An empty value is no retained message \[MQTT-3.3.1-7\].
-    fn write_page(&mut self, batch: &mut Batch<'_>) -> bool {
-        let Self { subscription, interest, topics, until, visits, .. } = self;
+    fn write_page(&mut self, newest: &Machine, batch: &mut Batch<'_>) -> bool {
+        let Self { subscription, interest, view, topics, until, visits, .. } = self;
         let Beginning { renewed, filter, options, .. } = subscription;
-        topics.page(|topic| {
+        let mut visit = |topic: &Topic| {
             let value = topic.value().map(|value| &value[..]);
             let payload = payload_of(topic.topic_type(), value, topic.headers());
             if !payload.is_empty()
@@ -265,7 +270,8 @@ impl Walk {
                 *visits += 1;
             }
             *visits < PAGE_VISITS && batch.takes_any()
-        })
+        };
+        topics.page(view, &mut visit).unwrap_or_else(|_| topics.page_of(newest, &mut visit))
     }
 
     /// Counts a turn that is complete. So a subscription with few retained messages never waits.

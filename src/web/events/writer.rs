@@ -21,7 +21,7 @@ use quorate_replication::log_state::{Block, Read};
 
 /// What ends a stream.
 enum Stopped {
-    /// Nobody reads it.
+    /// Nobody reads it, or its initial values are read too slowly.
     Gone,
     /// It has more topics than the node remembers.
     TooManyTopics(TooManyTopics),
@@ -98,7 +98,7 @@ impl EventWriter {
         let mut write_buffer = WriteBuffer::new(RECORDS);
         loop {
             permit.renew().await;
-            let is_last = order.write(&mut write_buffer);
+            let is_last = order.write(&mut write_buffer).map_err(|_| Stopped::Gone)?;
             if is_last || write_buffer.is_full() {
                 let out = self.text_of(write_buffer.take()).await?;
                 // Others write while the client reads.

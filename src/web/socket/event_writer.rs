@@ -69,7 +69,7 @@ async fn send_values(
     let mut write_buffer = WriteBuffer::new(encoding);
     loop {
         permit.renew().await;
-        let done = order.write(&mut write_buffer);
+        let done = order.write(&mut write_buffer).map_err(|_| Ended)?;
         if done || write_buffer.is_full() {
             for chunk in write_buffer.take() {
                 send_value(context, pieces, chunk, &mut permit).await?;

@@ -144,7 +144,7 @@ async fn send_events(mut source: Box<EventSource>, sender: mpsc::Sender<Bytes>) 
                 Delivery::Events(chunks) => chunks,
                 Delivery::InitialValues(mut order, _permit) => {
                     let mut values = WriteBuffer::new(JSON);
-                    while !order.write(&mut values) {}
+                    while !order.write(&mut values).unwrap() {}
                     values.take()
                 }
             },

@@ -302,6 +302,9 @@ impl SessionQueue {
                     self.interest = switch.interest;
                     return Next::InterestTransition(switch.transition);
                 }
+                for switch in self.switches.iter().take(TRANSITIONS_AHEAD_MAX) {
+                    switch.transition.approach();
+                }
                 // The client of an own change says when it has not received all of it.
                 let own = self.switches.front().filter(|switch| !switch.transition.is_by_others());
                 let later = own.map(|switch| Arc::clone(&switch.interest));

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::choice::PathCall;
 use super::deliver::{Handled, to_handler};
 use crate::context::GatewayContext;
-use crate::delivery::topic_walk::TopicWalk;
+use crate::delivery::held_state::topic_walk::TopicWalk;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::Selector;
@@ -58,11 +58,11 @@ async fn notify(context: &Arc<GatewayContext>, sessions: &[SessionId], selector:
         let prefixes = selector.prefixes().filter(|prefix| !prefix.is_empty());
         prefixes.filter(|prefix| handlers.upwards(kind, prefix).next().is_some()).collect()
     };
-    if prefixes.is_empty() || exists(context.replication.view(), selector).await {
+    if prefixes.is_empty() || exists(|| context.replication.view(), selector).await {
         return;
     }
     if let Some(local) = context.local()
-        && exists(local.view(), selector).await
+        && exists(|| local.view(), selector).await
     {
         return;
     }
@@ -114,10 +114,10 @@ async fn notify_of(
 }
 
 /// Whether a selector matches a topic, whoever may read that.
-async fn exists(view: Machine, selector: &Selector) -> bool {
-    let mut walk = TopicWalk::new(view, selector.ranges());
+async fn exists(newest: impl Fn() -> Machine, selector: &Selector) -> bool {
+    let mut walk = TopicWalk::new(selector.ranges());
     let mut is_found = false;
-    while walk.page(|topic| {
+    while walk.page_of(&newest(), |topic| {
         is_found = selector.matches(&topic.info().path);
         !is_found
     }) {

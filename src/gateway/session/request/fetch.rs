@@ -5,9 +5,11 @@ use std::ops::Bound as RangeBound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::context::GatewayContext;
 use crate::delivery::item::wire_specification;
+use crate::log::Log;
 use crate::session::request::translate::{self, InvalidRequest};
 use quorate_domain::fetch::{Candidate, FetchPage, FetchRequest, Fetched, ReadAs};
 use quorate_domain::id::TopicId;
@@ -103,7 +105,7 @@ pub(crate) async fn rows(
         let short = request.clone().maximum_visits(INLINE_VISITS_MAX);
         let mut page = evaluate(&short, topics);
         if page.has_more && page.visits >= INLINE_VISITS_MAX {
-            let _turn = context.permits.fetches.acquire().await.map_err(|_| stopped())?;
+            let _turn = turn(context, &context.permits.fetches, view).await?;
             let (request, topics) = (request.clone(), Arc::clone(topics));
             let evaluated =
                 context.supervisor.blocking("fetch", move || evaluate(&request, &topics));
@@ -111,7 +113,7 @@ pub(crate) async fn rows(
         }
         (request, page)
     } else {
-        let _turn = context.permits.expensive_fetches.acquire().await.map_err(|_| stopped())?;
+        let _turn = turn(context, &context.permits.expensive_fetches, view).await?;
         let (fetch, rights, topics) = (fetch.clone(), Arc::clone(rights), Arc::clone(topics));
         let evaluated = context.supervisor.blocking_low_priority("fetch", move || {
             let request = request(&fetch)?.readable_by(&rights);
@@ -122,6 +124,25 @@ pub(crate) async fn rows(
     };
     let rows = page.topics.iter().map(|topic| row(&request, topics, topic)).collect();
     Ok(Answer::Rows { rows, more: page.has_more })
+}
+
+/// Waits for a permit to evaluate a large read. The read keeps `view` in memory meanwhile, so it may have to give way.
+pub(super) async fn turn<'a>(
+    context: &GatewayContext,
+    permits: &'a Semaphore,
+    view: &Machine,
+) -> Result<SemaphorePermit<'a>, InvalidRequest> {
+    if let Ok(permit) = permits.try_acquire() {
+        return Ok(permit);
+    }
+    let held = context.hold(Log::Cluster, view.clone());
+    let permit = tokio::select! {
+        biased;
+        permit = permits.acquire() => permit.ok(),
+        () = held.released() => None,
+    };
+    let text = "too many large reads wait";
+    permit.ok_or_else(|| InvalidRequest { code: ErrorCode::Overloaded, text: text.to_owned() })
 }
 
 /// Rows of a fetch that are sent in the reply; more are sent on a bulk stream.

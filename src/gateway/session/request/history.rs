@@ -15,6 +15,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{
     Answer, HISTORY_VALUES_MAX, History, HistoryStart, PastUpdate, UpdatePage,
 };
+use quorate_replication::local::LocalLog;
 use quorate_replication::log_state::{HistoryError, HistoryFrom, HistoryRequest, PastValue};
 
 /// The history of a time series includes values that were edited later, and needs the permission to read those.
@@ -42,12 +43,15 @@ pub(super) async fn page(
     context: &Arc<GatewayContext>,
     history: &History,
     path: &TopicPath,
-    view: &Machine,
+    view: Machine,
 ) -> Result<Answer, Answer> {
     let local = context.local().filter(|log| !log.replicated().contains(path));
-    let local = local.map(|log| (log, Box::new(log.view())));
-    let view = local.as_ref().map_or(view, |(_, view)| &**view);
-    let topic = view.topic_at(path).ok_or_else(|| {
+    // The state is released before the page waits for its turn.
+    let (topic, last_entry) = {
+        let view = local.map_or(view, LocalLog::view);
+        (view.topic_at(path).map(|topic| Arc::clone(topic.info())), view.applied())
+    };
+    let topic = topic.ok_or_else(|| {
         refused(ErrorCode::NoSuchTopic, &format!("there is no topic at {}", history.path), None)
     })?;
     let limit = match history.limit {
@@ -56,8 +60,8 @@ pub(super) async fn page(
         None => HISTORY_VALUES_MAX,
     };
     let request = HistoryRequest {
-        topic: Arc::clone(topic.info()),
-        last_entry: view.applied(),
+        topic: Arc::clone(&topic),
+        last_entry,
         from: history.from.map(|from| match from {
             HistoryStart::Command(index) => HistoryFrom::Command(index),
             HistoryStart::WallTime(wall_ms) => HistoryFrom::WallTime(wall_ms),
@@ -65,8 +69,8 @@ pub(super) async fn page(
         newest_first: history.newest_first,
         limit,
     };
-    let page = match &local {
-        Some((log, _)) => log.topic_history(request).await,
+    let page = match local {
+        Some(log) => log.topic_history(request).await,
         None => context.replication.topic_history(request).await,
     };
     let page = page.map_err(|error| {
@@ -78,7 +82,7 @@ pub(super) async fn page(
         }
     })?;
     let values = page.values.into_iter().map(past_update).collect();
-    let mut answer = UpdatePage::new(topic.info().id, topic.topic_type().code(), values);
+    let mut answer = UpdatePage::new(topic.id, topic.specification.topic_type().code(), values);
     answer.next = page.next;
     answer.purged_before = page.purged_before;
     Ok(Answer::History(answer))

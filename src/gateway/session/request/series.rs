@@ -46,7 +46,8 @@ pub(super) async fn page(
         evaluate(&series)
     } else {
         let stopped = || refused(ErrorCode::Overloaded, "reads are stopped", None);
-        let _turn = context.permits.fetches.acquire().await.map_err(|_| stopped())?;
+        let turn = super::fetch::turn(context, &context.permits.fetches, view).await;
+        let _turn = turn.map_err(|refusal| refused(refusal.code, &refusal.text, None))?;
         let evaluated = context.supervisor.blocking("time series", move || evaluate(&series));
         evaluated.await.map_err(|_| stopped())?
     };

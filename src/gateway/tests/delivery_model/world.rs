@@ -186,7 +186,7 @@ impl World {
         let mut queue = receiver.outbox.lock();
         queue.demote(Position::end_of_entry(self.entry));
         let view = self.machine.clone();
-        if follow(&mut queue, view, Arc::clone(&after), origin.request, None, || 1) {
+        if follow(&mut queue, view.into(), Arc::clone(&after), origin.request, None, || 1) {
             // It was merged with the newest change.
             receiver.cuts.pop();
         }
@@ -210,8 +210,13 @@ impl World {
         initial.push((0, 9));
         let view = self.machine.clone();
         let reason = ResetReason::Purged;
-        let transition =
-            InterestTransition::reset(view, Arc::clone(&interest), reason, Lineage(1), &initial);
+        let transition = InterestTransition::reset(
+            view.into(),
+            Arc::clone(&interest),
+            reason,
+            Lineage(1),
+            &initial,
+        );
         queue.switch_now(Arc::clone(&interest), transition);
         drop(queue);
         receiver.received.clear();
@@ -242,7 +247,7 @@ impl World {
         match next {
             Next::Write { .. } | Next::Idle => {}
             Next::InterestTransition(mut transition) => {
-                while !transition.write(&mut write_buffer) {}
+                while !transition.write(&mut write_buffer).unwrap() {}
             }
             Next::Read(order) => {
                 let rest = self.blocks.iter().filter(|block| !block.after(order.after).is_empty());

@@ -189,7 +189,7 @@ impl World {
 
     fn follow(&mut self, request: u64) {
         let (view, after) = (self.machine.clone(), self.interest());
-        follow(&mut self.queue, view, after, request, None, || 1);
+        follow(&mut self.queue, view.into(), after, request, None, || 1);
     }
 
     /// One step of the event source; the client takes what comes before the connection is lost. Initial values arrive at
@@ -198,14 +198,14 @@ impl World {
         let mut write_buffer = WriteBuffer::new(NATIVE);
         match self.queue.next(&mut write_buffer) {
             Next::InterestTransition(mut transition) => {
-                while !transition.write(&mut write_buffer) {}
+                while !transition.write(&mut write_buffer).unwrap() {}
                 let ended = self.receive(write_buffer);
                 if self.client.taken >= self.cut {
                     return;
                 }
                 if let Some(mut bulk) = transition.take_bulk() {
                     let mut items = WriteBuffer::new(NATIVE);
-                    while !bulk.values.write(&mut items) {}
+                    while !bulk.values.write(&mut items).unwrap() {}
                     for (kind, body) in frames(items) {
                         if let BulkMessage::Item { topic, path, .. } =
                             BulkMessage::decode(kind, body).unwrap()
@@ -280,7 +280,7 @@ impl World {
         } else {
             let former = Arc::new(Former::before(now, &changes).unwrap());
             let (view, interest) = (self.machine.clone(), self.interest());
-            self.queue = catch_up(view, interest, position, &former, 1);
+            self.queue = catch_up(view.into(), interest, position, &former, 1);
         }
         self.cursor = JournalCursor::default();
         self.client.catches_up = !is_finished;

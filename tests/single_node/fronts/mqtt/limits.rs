@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 
 use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Counter, Node, soon};
+use crate::reader_budget::{limits_for_readers, stall_until_within};
 
 #[tokio::test]
 async fn packets_are_refused_by_their_announced_length() {
@@ -81,6 +82,34 @@ async fn retained_messages_wait_for_a_limited_time() {
     device.subscribe("#", 1, &[]).await;
     assert_eq!(device.receive().await.line, "a 1 1 retained");
     assert_eq!(soon(device.disconnected()).await, 0x97);
+}
+
+#[tokio::test]
+async fn retained_messages_continue_on_a_newer_state_when_memory_is_short() {
+    let node = Node::start_with(limits_for_readers(1 << 20, 0)).await;
+    let address = serve_mqtt(&node).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    for name in ["a", "b", "c", "d"] {
+        sender.publish(&format!("t/{name}"), "1", true).await;
+    }
+    let mut rewrite = async |filler: &str| {
+        for number in 0..4 {
+            sender.publish(&format!("large/{number}"), &filler.repeat(500_000), true).await;
+        }
+    };
+    rewrite("x").await;
+    let mut device = Device::connect(address, Login { properties: &[0x21, 0, 1], ..FIVE }).await;
+    device.subscribe("t/#", 1, &[]).await;
+    let mut message = device.receive().await;
+    assert_eq!(message.line, "t/a 1 1 retained");
+    rewrite("y").await;
+    sender.publish("t/c", "2", true).await;
+    stall_until_within(&node, 1 << 20).await;
+    for expected in ["t/b 1 1 retained", "t/d 1 1 retained", "t/c 2 1"] {
+        device.answer(0x40, message.packet_id).await;
+        message = device.receive().await;
+        assert_eq!(message.line, expected);
+    }
 }
 
 #[tokio::test]

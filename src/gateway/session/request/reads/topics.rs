@@ -31,7 +31,7 @@ pub(super) async fn history(
 ) -> Result<Answer, Answer> {
     let path = topic_path(context, reader, &view, &read.path)?;
     history::check_edits(&reader.rights, read, &path, &view)?;
-    history::page(context, read, &path, &view).await
+    history::page(context, read, &path, view).await
 }
 
 pub(super) async fn time_series(

@@ -1,0 +1,405 @@
+//! Keeps the held states of a node within the readers' budget.
+//!
+//! States give way in this order, the oldest of each kind first, until the rest is within the bound:
+//!
+//! | reader | bound |
+//! |---|---|
+//! | can continue on a newer state, then silent, then slow | one and a half times the state, and the budget's limit |
+//! | silent or slow, and has only its few topics left | the budget's ceiling, if such topics take a quarter of the limit |
+//! | keeps up | the budget's ceiling |
+//!
+//! One version never costs more than the state. So only the budget can take the state from a reader that is alone.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::ledger::{Ledger, Mark};
+use super::{HeldState, Hold, Left, Need};
+use crate::delivery::log_delivery::LogDelivery;
+use crate::log::Log;
+use quorate_domain::machine::Machine;
+use quorate_domain::topic::record::Topic;
+use quorate_replication::{Charge, ReaderBudget, ReaderMemory};
+use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::telemetry::metrics;
+
+/// The time between two reviews. What is replaced meanwhile can exceed the limit.
+const REVIEW_EVERY: Duration = Duration::from_millis(100);
+/// The same while no state is held.
+const IDLE_REVIEW_EVERY: Duration = Duration::from_secs(1);
+/// Slow readers may hold this much, however small the state is.
+const SLOW_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// A reader keeps up if it passes so many bytes in [`STEADY_TIME`].
+const STEADY_BYTES: u64 = 256 * 1024;
+const STEADY_TIME: Duration = Duration::from_secs(2);
+/// A reader is silent if it passes nothing for this long.
+const SILENT_TIME: Duration = Duration::from_secs(10);
+/// A state of which less has been replaced is kept, since its release would free nothing worth a new start.
+const REPLACED_BYTES_MIN: u64 = 1024 * 1024;
+/// Topics that one review looks at before other tasks run.
+const VISITS_PER_REVIEW: usize = 65_536;
+
+/// Where states are handed to the keeper.
+#[derive(Debug, Default)]
+pub(crate) struct HeldStates {
+    new: Mutex<Vec<Reader>>,
+    added: Notify,
+}
+
+impl HeldStates {
+    /// Puts the readers of these logs under one budget, and starts the keeper.
+    pub(crate) fn start(
+        budget: &ReaderBudget,
+        logs: Vec<Arc<LogDelivery>>,
+        supervisor: &Supervisor,
+        clock: Clock,
+    ) -> Arc<Self> {
+        for log in &logs {
+            log.journal().limit_readers(budget);
+        }
+        let (states, keeper) = (Arc::new(Self::default()), Keeper::new(budget));
+        let run = keeper.run(Arc::clone(&states), logs, clock, supervisor.stop_signal());
+        supervisor.spawn("held states", run);
+        states
+    }
+
+    /// Keeps `view`, the newest state of a log, for a reader.
+    pub(crate) fn hold(
+        &self,
+        log: &LogDelivery,
+        view: Machine,
+        need: Need,
+        now: Instant,
+    ) -> HeldState {
+        let mark = mark_of(log, &view);
+        let state = HeldState::new(view);
+        let reader = Reader::new(&state, log.log(), mark, need, now);
+        self.new.lock().unwrap_or_else(PoisonError::into_inner).push(reader);
+        self.added.notify_one();
+        state
+    }
+}
+
+fn mark_of(log: &LogDelivery, view: &Machine) -> Mark {
+    Mark { written: log.journal().written(), state_bytes: view.state_bytes() }
+}
+
+/// What the keeper knows of one held state.
+#[derive(Debug)]
+struct Reader {
+    hold: Weak<Hold>,
+    log: Log,
+    entry: u64,
+    mark: Mark,
+    need: Need,
+    /// `None` while it has the whole state.
+    left: Option<Left>,
+    /// Its progress when that last changed, and the time.
+    moved: (u64, Instant),
+    /// Its progress when that had last risen by [`STEADY_BYTES`], and the time.
+    kept_up: (u64, Instant),
+}
+
+/// The order in which readers give way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Movable,
+    Silent,
+    Slow,
+    SlowWithPart,
+    Steady,
+    SteadyWithPart,
+}
+
+impl Reader {
+    fn new(state: &HeldState, log: Log, mark: Mark, need: Need, now: Instant) -> Self {
+        let (hold, entry) = (Arc::downgrade(&state.0), state.applied());
+        Self { hold, log, entry, mark, need, left: None, moved: (0, now), kept_up: (0, now) }
+    }
+
+    /// Looks at the reader's progress. False: it holds nothing any more.
+    fn observe(&mut self, now: Instant) -> bool {
+        let Some(hold) = self.hold.upgrade() else { return false };
+        let progress = hold.progress.load(Ordering::Relaxed);
+        if progress != self.moved.0 {
+            self.moved = (progress, now);
+        }
+        if progress >= self.kept_up.0 + STEADY_BYTES {
+            self.kept_up = (progress, now);
+        }
+        !matches!(self.left, Some(Left::Nothing | Left::Part { topics: 0, .. }))
+    }
+
+    fn rank(&self, now: Instant) -> Rank {
+        let is_steady = now < self.kept_up.1 + STEADY_TIME;
+        match (self.left.is_some(), is_steady) {
+            _ if self.need == Need::Preferred => Rank::Movable,
+            (true, true) => Rank::SteadyWithPart,
+            (true, false) => Rank::SlowWithPart,
+            (false, true) => Rank::Steady,
+            (false, false) if now < self.moved.1 + SILENT_TIME => Rank::Slow,
+            (false, false) => Rank::Silent,
+        }
+    }
+
+    /// The memory of the topics that it has kept. It shares their values with the state until they are replaced.
+    fn part_bytes(&self, present: Mark) -> u64 {
+        let Some(Left::Part { topics, bytes }) = self.left else { return 0 };
+        let own = topics * size_of::<Topic>() as u64;
+        bytes.min(own.saturating_add(self.mark.replaced_until(present)))
+    }
+}
+
+/// One value for each log.
+#[derive(Debug, Clone, Copy, Default)]
+struct PerLog<T> {
+    cluster: T,
+    node: T,
+}
+
+impl<T> PerLog<T> {
+    fn of(&mut self, log: Log) -> &mut T {
+        match log {
+            Log::Cluster => &mut self.cluster,
+            Log::Node => &mut self.node,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Keeper {
+    readers: Vec<Reader>,
+    charge: Charge,
+}
+
+impl Keeper {
+    fn new(budget: &ReaderBudget) -> Self {
+        Self { readers: Vec::new(), charge: budget.charge(ReaderMemory::HeldStates, 0) }
+    }
+
+    async fn run(
+        mut self,
+        states: Arc<HeldStates>,
+        logs: Vec<Arc<LogDelivery>>,
+        clock: Clock,
+        mut stop: StopSignal,
+    ) {
+        loop {
+            self.readers.append(&mut states.new.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut present = PerLog::<Mark>::default();
+            for log in &logs {
+                *present.of(log.log()) = mark_of(log, &log.view());
+            }
+            if !self.review(present, clock.now()) {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let budget = self.charge.budget();
+            metrics::reader_memory(budget.used(), budget.limit());
+            let is_idle = self.readers.is_empty();
+            let pause = async {
+                if is_idle {
+                    let _or_not =
+                        tokio::time::timeout(IDLE_REVIEW_EVERY, states.added.notified()).await;
+                }
+                tokio::time::sleep(REVIEW_EVERY).await;
+            };
+            tokio::select! {
+                biased;
+                () = stop.stopped() => return,
+                () = pause => {}
+            }
+        }
+    }
+
+    /// Counts the held states, and takes away what is too much. False: it has to be called again to finish.
+    fn review(&mut self, mut present: PerLog<Mark>, now: Instant) -> bool {
+        self.readers.retain_mut(|reader| reader.observe(now));
+        let budget = self.charge.budget();
+        let state_bytes = present.cluster.state_bytes + present.node.state_bytes;
+        budget.set_state_bytes(state_bytes);
+        let past = budget.used_for_past();
+        let (limit, ceiling) =
+            (budget.limit().saturating_sub(past), budget.ceiling().saturating_sub(past));
+        let slow_max = SLOW_BYTES_MIN.max(state_bytes + state_bytes / 2);
+
+        let ledger = |log: Log, present: Mark| {
+            let whole = self.readers.iter().filter(|it| it.log == log && it.left.is_none());
+            Ledger::new(present, whole.map(|it| (it.entry, it.mark)))
+        };
+        let mut ledgers = PerLog {
+            cluster: ledger(Log::Cluster, present.cluster),
+            node: ledger(Log::Node, present.node),
+        };
+        let mut parts: u64 = self.readers.iter().map(|it| it.part_bytes(*present.of(it.log))).sum();
+
+        self.readers.sort_by_key(|reader| (reader.rank(now), reader.entry));
+        let mut visits = 0;
+        for reader in &mut self.readers {
+            let wholes = ledgers.cluster.bytes() + ledgers.node.bytes();
+            let is_over = match reader.rank(now) {
+                Rank::Movable | Rank::Silent | Rank::Slow => {
+                    wholes > slow_max || wholes + parts > limit
+                }
+                // Small subscriptions do not pay for the states of others.
+                Rank::SlowWithPart => wholes + parts > ceiling && parts > budget.limit() / 4,
+                Rank::Steady | Rank::SteadyWithPart => wholes + parts > ceiling,
+            };
+            let present = *present.of(reader.log);
+            if !is_over || reader.mark.replaced_until(present) < REPLACED_BYTES_MIN {
+                continue;
+            }
+            if visits >= VISITS_PER_REVIEW {
+                return false;
+            }
+            match reader.left {
+                None => ledgers.of(reader.log).remove(reader.entry),
+                Some(_) => parts -= reader.part_bytes(present),
+            }
+            reader.left = Some(
+                reader.hold.upgrade().map_or(Left::Nothing, |hold| hold.give_way(&mut visits)),
+            );
+            parts += reader.part_bytes(present);
+        }
+        self.charge.set(ledgers.cluster.bytes() + ledgers.node.bytes() + parts);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::delivery::held_state::GaveWay;
+    use crate::delivery::held_state::topic_walk::TopicWalk;
+    use quorate_domain::command::entry::{Payload, Proposal};
+    use quorate_domain::command::{AddTopic, Command, OpenSession};
+    use quorate_domain::id::{NodeId, Origin, SessionId};
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::path_range::PathRange;
+    use quorate_domain::topic::specification::{Specification, TopicType};
+
+    const MIB: u64 = 1 << 20;
+    const STATE: u64 = 100 * MIB;
+
+    /// A node whose state is counted as [`STATE`] bytes.
+    struct Scenario {
+        keeper: Keeper,
+        budget: ReaderBudget,
+        machine: Machine,
+        written: u64,
+        now: Instant,
+    }
+
+    impl Scenario {
+        fn new(limit: u64, state_share: u64) -> Self {
+            let budget = ReaderBudget::new(limit, state_share);
+            let (keeper, now) = (Keeper::new(&budget), Clock::system().now());
+            Self { keeper, budget, machine: Machine::new(), written: 0, now }
+        }
+
+        fn mark(&self) -> Mark {
+            Mark { written: self.written, state_bytes: STATE }
+        }
+
+        fn hold(&mut self, need: Need) -> HeldState {
+            let state = HeldState::new(self.machine.clone());
+            self.keeper.readers.push(Reader::new(
+                &state,
+                Log::Cluster,
+                self.mark(),
+                need,
+                self.now,
+            ));
+            state
+        }
+
+        /// The whole state is replaced in so many seconds, in which these readers keep up.
+        fn rewrite(&mut self, seconds: u64, reading: &[&HeldState]) {
+            self.machine.pass(self.machine.applied() + 1);
+            self.written += STATE;
+            self.now += Duration::from_secs(seconds);
+            for state in reading {
+                state.add_progress(STEADY_BYTES as usize);
+            }
+            let present = PerLog { cluster: self.mark(), node: Mark::default() };
+            assert!(self.keeper.review(present, self.now));
+        }
+    }
+
+    #[test]
+    fn stalled_readers_give_way_far_below_the_limit_and_others_do_not() {
+        let mut scenario = Scenario::new(100 * STATE, 0);
+        let first = scenario.hold(Need::Exact);
+        scenario.rewrite(60, &[]);
+        assert!(!first.is_released(), "it is alone");
+        let reading = scenario.hold(Need::Exact);
+        for _ in 0..5 {
+            scenario.rewrite(3, &[&reading]);
+            assert_eq!(scenario.budget.used(), STATE);
+        }
+        assert!(first.is_released() && !reading.is_released());
+        drop(reading);
+        scenario.rewrite(1, &[]);
+        assert_eq!(scenario.budget.used(), 0);
+    }
+
+    #[test]
+    fn a_reader_that_can_continue_on_a_newer_state_gives_way_first() {
+        let mut scenario = Scenario::new(100 * STATE, 0);
+        let silent = scenario.hold(Need::Exact);
+        scenario.rewrite(60, &[]);
+        let movable = scenario.hold(Need::Preferred);
+        scenario.rewrite(0, &[&movable]);
+        assert!(movable.is_released() && !silent.is_released());
+    }
+
+    #[test]
+    fn readers_that_keep_up_borrow_from_the_state_and_take_no_more() {
+        let mut scenario = Scenario::new(16 * MIB, 10 * STATE);
+        let first = scenario.hold(Need::Exact);
+        scenario.rewrite(3, &[&first]);
+        assert!(!first.is_released());
+        let second = scenario.hold(Need::Exact);
+        scenario.rewrite(3, &[&first, &second]);
+        assert!(first.is_released() && !second.is_released());
+        scenario.rewrite(3, &[]);
+        assert!(second.is_released(), "a slow reader borrows nothing");
+    }
+
+    #[test]
+    fn a_reader_of_few_topics_keeps_them() {
+        let path = |text: &str| TopicPath::parse(text).unwrap();
+        let session = SessionId(1);
+        let open = Command::OpenSession(OpenSession::plain(session, NodeId(1), 1));
+        let mut proposals = vec![Proposal { origin: Origin::default(), command: open.encode() }];
+        for (request, at) in (1..).zip(["a", "b/1", "b/2", "c"]) {
+            let origin = Origin { session, epoch: 1, role_version: 1, request, answered_below: 0 };
+            let specification = Specification::plain(TopicType::String);
+            let command = Command::AddTopic(AddTopic { path: path(at), specification }).encode();
+            proposals.push(Proposal { origin, command });
+        }
+        let mut scenario = Scenario::new(16 * MIB, 0);
+        scenario.machine.apply(1, &Payload { proposals, ..Payload::default() });
+        let ranges = move || vec![PathRange::branch(&path("b"))];
+        let (small, unknown) = (scenario.hold(Need::Exact), scenario.hold(Need::Exact));
+        small.will_visit(ranges);
+        scenario.rewrite(60, &[]);
+        let large = scenario.hold(Need::Exact);
+        scenario.rewrite(60, &[&large]);
+        assert!(large.is_released());
+        assert!(scenario.budget.used() < 1_024);
+        let (mut walk, mut seen) = (TopicWalk::new(ranges()), Vec::new());
+        let mut one = |topic: &Topic| {
+            seen.push(topic.info().path.to_string());
+            false
+        };
+        while walk.page(&small, &mut one).unwrap() {}
+        assert_eq!(seen, ["b/1", "b/2"]);
+        assert_eq!(TopicWalk::new(ranges()).page(&unknown, |_| true), Err(GaveWay));
+    }
+}
