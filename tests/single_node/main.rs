@@ -11,7 +11,6 @@ mod hostile;
 mod permissions;
 mod pressure;
 mod publish;
-mod reader_budget;
 mod resume;
 mod sessions;
 mod subscribe;

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Counter, Node, soon};
-use crate::reader_budget::{limits_for_readers, stall_until_within};
+use crate::unread::budget::{limits_for_readers, stall_until_within};
 
 #[tokio::test]
 async fn packets_are_refused_by_their_announced_length() {

@@ -1,5 +1,7 @@
 //! Clients that ask and do not take what they asked for: what is kept for them is bounded.
 
+pub(crate) mod budget;
+
 use std::time::Duration;
 
 use bytes::BytesMut;
