@@ -45,6 +45,7 @@ pub use bootstrap::rules::{BootstrapFault, FOUNDERS_MAX};
 pub use consensus::fuzzing;
 pub use error::{ReadError, StartError, TransferError};
 pub use handle::{Member, Replication};
+pub use log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 pub use members::directory_check::Dismissal;
 pub use repair::accept_loss::{AcceptLossError, AcceptedLoss, accept_loss, members};
 pub use repair::doubts::clear_doubts;

@@ -30,6 +30,7 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("events queued for a slow client", &["limits.session_queue_events"]),
     ("commands in flight", &["limits.session_in_flight"]),
     ("sessions", &["limits.connections"]),
+    ("memory for slow readers and readers of the past", &[]),
     ("HTTP event streams per principal", &["STREAMS_MAX pool"]),
     ("topics per HTTP event stream", &["TOPICS_MAX events"]),
     ("members", &["MEMBERS_MAX"]),
