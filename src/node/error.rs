@@ -25,6 +25,14 @@ pub enum NodeError {
     /// The directory is a link to a missing target.
     #[error("{} is a link to {}, which does not exist", dir.display(), target.display())]
     LinkToNowhere { dir: PathBuf, target: PathBuf },
+    /// The directory or its lock belongs to another user.
+    #[error(
+        "{} belongs to user {owner}, and the node runs as user {user}; start the node as the owner, or run \
+         `chown -R {user} {}` as root",
+        path.display(),
+        dir.display()
+    )]
+    OtherOwner { dir: PathBuf, path: PathBuf, owner: u32, user: u32 },
     /// A file of the node cannot be read or written.
     #[error("{} cannot be used", path.display())]
     File {
@@ -105,6 +113,7 @@ impl NodeError {
             Self::Ended { exit } => exit.code,
             Self::DirectoryInUse { .. }
             | Self::LinkToNowhere { .. }
+            | Self::OtherOwner { .. }
             | Self::File { .. }
             | Self::Workers(_)
             | Self::NoEntropy => ExitCode::FAILED,

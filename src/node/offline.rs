@@ -1,11 +1,14 @@
 //! What the command line does with a node's directory while no node needs to run on it.
 
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_storage::Disk;
 use quorate_storage::disk::RealDisk;
+use rustix::fs::{CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
 
 use super::NodeError;
 use super::directory::LockedDirectory;
@@ -143,6 +146,9 @@ const IDENTITY: &str = "identity";
 /// interrupted, the directory is not empty and cannot be restored into again; a node that is started with
 /// it does not have the state.
 ///
+/// If root restores, the files are given to the owner of `dir` or, if that is root, to the owner of the directory above it:
+/// a service runs as that user.
+///
 /// # Errors
 /// [`BackupFileError`].
 pub async fn restore(file: &Path, dir: &Path, name: &NodeName) -> Result<Backup, BackupFileError> {
@@ -158,7 +164,46 @@ pub async fn restore(file: &Path, dir: &Path, name: &NodeName) -> Result<Backup,
         let _left = std::fs::remove_dir_all(&partial);
     })?;
     move_up(&partial, dir).map_err(failed)?;
+    if rustix::process::geteuid().is_root() {
+        give_to_service_user(dir).map_err(failed)?;
+    }
     Ok(restored)
+}
+
+/// Gives the files in a directory to its owner or, if that is root, to the owner of the directory above it.
+fn give_to_service_user(dir: &Path) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let folder = rustix::fs::openat(CWD, dir, flags, Mode::empty())?;
+    // By the open folder: its owner can replace the path meanwhile.
+    let above = rustix::fs::openat(&folder, "..", flags, Mode::empty())?;
+    for candidate in [folder.try_clone()?, above] {
+        let found = std::fs::File::from(candidate).metadata()?;
+        if found.uid() != 0 {
+            return give(folder.as_fd(), Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+        }
+    }
+    Ok(())
+}
+
+/// Changes the owner of a folder, and of its content before it. It follows no link, and skips files with a second name: the new
+/// owner may be able to create both, to a file of the system.
+fn give(folder: BorrowedFd<'_>, user: Uid, group: Gid) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    for entry in Dir::read_from(folder)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name == c"." || name == c".." {
+            continue;
+        }
+        let opened = rustix::fs::openat(folder, name, flags, Mode::empty())?;
+        let found = rustix::fs::fstat(&opened)?;
+        if FileType::from_raw_mode(found.st_mode) == FileType::Directory {
+            give(opened.as_fd(), user, group)?;
+        } else if found.st_nlink == 1 {
+            rustix::fs::fchown(&opened, Some(user), Some(group))?;
+        }
+    }
+    Ok(rustix::fs::fchown(folder, Some(user), Some(group))?)
 }
 
 /// Moves everything in a folder into the one around it, the identity last: without it a node refuses the

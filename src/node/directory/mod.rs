@@ -100,7 +100,8 @@ impl LockedDirectory {
             _ => file_error(dir, source),
         })?;
         let path = dir.join(LOCK);
-        let lock = File::create(&path).map_err(|source| file_error(&path, source))?;
+        let user = rustix::process::geteuid().as_raw();
+        let lock = File::create(&path).map_err(|source| lock_error(dir, user, source))?;
         let give_up = clock.now() + LOCK_PATIENCE;
         loop {
             match lock.try_lock() {
@@ -215,6 +216,19 @@ impl LockedDirectory {
             let _left = std::fs::remove_file(self.dir.join(name));
         }
     }
+}
+
+/// The error for a lock that `user` cannot create. Names the owner if that is the reason, as after a command run by root.
+fn lock_error(dir: &Path, user: u32, source: io::Error) -> NodeError {
+    let lock = dir.join(LOCK);
+    let of_another = |path: &Path| {
+        let owner = std::fs::metadata(path).ok()?.uid();
+        let (dir, path) = (dir.to_owned(), path.to_owned());
+        (owner != user).then_some(NodeError::OtherOwner { dir, path, owner, user })
+    };
+    let is_denied = source.kind() == io::ErrorKind::PermissionDenied;
+    let named = [dir, lock.as_path()].into_iter().filter(|_| is_denied).find_map(of_another);
+    named.unwrap_or_else(|| file_error(&lock, source))
 }
 
 /// Reports the free space on the disk of `path`.
@@ -355,6 +369,25 @@ mod tests {
         drop(_held);
         let _held = LockedDirectory::take(&dir, Clock::system()).await.unwrap();
         assert_eq!(mode(""), 0o1777, "a shared folder is not changed");
+    }
+
+    #[test]
+    fn the_owner_of_a_directory_that_cannot_be_locked_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, owner) = (dir.path().display(), dir.path().metadata().unwrap().uid());
+        let text =
+            |user, kind: io::ErrorKind| lock_error(dir.path(), user, kind.into()).to_string();
+        let user = owner + 1;
+        assert_eq!(
+            text(user, io::ErrorKind::PermissionDenied),
+            format!(
+                "{path} belongs to user {owner}, and the node runs as user {user}; start the node \
+                 as the owner, or run `chown -R {user} {path}` as root"
+            )
+        );
+        let other = format!("{path}/lock cannot be used");
+        assert_eq!(text(owner, io::ErrorKind::PermissionDenied), other);
+        assert_eq!(text(user, io::ErrorKind::ReadOnlyFilesystem), other);
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! The cluster's state in one file, and a new cluster from it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -64,8 +65,14 @@ async fn a_backup_of_a_running_node_becomes_a_new_cluster() {
     let restored = LoneNode::new(&second, &second);
     let into = quorate(&["restore", text(&file), text(&node.dir), "--name", "n1"]);
     assert_eq!(into.status.code(), Some(2), "a node's directory is not replaced");
+    // Only root can give the folder away. For any other user, folder and files have the same owner anyway.
+    let _given = std::os::unix::fs::chown(&second, Some(4321), Some(4321));
     let into = quorate(&["restore", text(&file), text(&restored.dir), "--name", "n1", "--json"]);
     assert_eq!(json(&into), json(&backup));
+    let owner = |path: &Path| path.metadata().unwrap().uid();
+    for name in ["", "identity.a", "log/hard-state", "snapshots"] {
+        assert_eq!(owner(&restored.dir.join(name)), owner(&second), "{name}");
+    }
     let different = quorate(&["log", "diff", text(&node.dir), text(&restored.dir), "--json"]);
     assert_eq!(different.status.code(), Some(1));
     // Both run beside each other, and the new one starts again from its own log.

@@ -1,5 +1,6 @@
 //! `quorate backup` and `quorate restore`: the cluster's state in one file, and a new cluster from it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use serde_json::json;
@@ -63,6 +64,11 @@ pub fn restore(arguments: &RestoreArguments) -> anyhow::Result<ExitCode> {
     let restored = runtime::block_on(crate::restore(file, dir, name))?;
     let backup = restored.map_err(|error| failure(&error))?;
     print(&backup, &format!("{} is the first node of a new cluster with", dir.display()), *json);
+    if let Ok(owner) = std::fs::metadata(dir).map(|found| found.uid())
+        && owner != rustix::process::geteuid().as_raw()
+    {
+        output::note(format!("its files belong to user {owner}: run the node as that user"));
+    }
     Ok(ExitCode::DONE)
 }
 
