@@ -29,6 +29,7 @@ impl Core {
 
     /// See [`Replication::stop`](super::Replication::stop).
     pub(super) async fn stop(&self, patience: Duration) {
+        let is_quarantined = *self.state.borrow() == NodeState::Quarantined;
         let first = self.state.send_if_modified(|state| {
             let first = !matches!(*state, NodeState::Draining | NodeState::Stopped);
             if first {
@@ -51,6 +52,9 @@ impl Core {
         let _late = tokio::time::timeout(patience, answered).await;
         let way = self.peers.longest_round_trip() * 4;
         self.transfer_leadership(TRANSFER_PATIENCE + way).await;
+        if !is_quarantined {
+            self.log_state.write_snapshot_if_shrunk().await;
+        }
         self.groups.consensus.signal_stop();
         self.log_state.pending.set_admission_state(AdmissionState::Stopped);
         self.stop_consensus().await;

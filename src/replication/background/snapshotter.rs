@@ -19,10 +19,12 @@ use tokio::time::Instant;
 use crate::cluster::Peers;
 use crate::consensus::raft_types::{LogId, Types};
 use crate::consensus::state_store::Raft;
-use crate::log_state::AppliedLog;
+use crate::handle::Replication;
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::retention::log_bytes_after;
+use crate::log_state::shrinkage::Shrinkage;
 use crate::log_state::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
+use crate::log_state::{AppliedLog, RequestedSnapshot};
 use crate::status::NodeState;
 use quorate_domain::id::NodeId;
 use quorate_runtime::supervisor::{StopSignal, Supervisor};
@@ -71,6 +73,25 @@ pub(crate) struct Snapshotter {
     pub(crate) state: watch::Receiver<NodeState>,
 }
 
+impl Replication {
+    /// Returns once this node has applied `entry` and has a snapshot of it, without a time limit; `None` if it stops before.
+    /// Cancel-safe.
+    pub async fn request_snapshot(&self, entry: u64) -> Option<RequestedSnapshot> {
+        let core = &self.core;
+        let (mut applied, mut stop) =
+            (core.log_state.journal.applied(), core.groups.consensus.stop_signal());
+        let written = async {
+            applied.wait_for(|now| *now >= entry).await.ok()?;
+            Some(core.log_state.request_snapshot(&core.health).await)
+        };
+        tokio::select! {
+            biased;
+            () = stop.stopped() => None,
+            written = written => written,
+        }
+    }
+}
+
 impl Requested {
     /// Whether the snapshot may still come. It never does if the library was writing an older one for another member: it
     /// ignores requests meanwhile.
@@ -85,6 +106,7 @@ impl Snapshotter {
         let mut requested = Requested::default();
         let mut unreported = Unreported::default();
         let mut newest_before = None;
+        let mut shrinkage = Shrinkage::default();
         let mut quarantined = tokio::time::interval(QUARANTINE_EVERY);
         let mut reported_at = QUARANTINE_BYTES_REPORTED;
         let (mut logged, mut kept_for) = (Repeated::default(), Repeated::default());
@@ -101,20 +123,20 @@ impl Snapshotter {
                 () = self.upkeep.health.space_is_wanted() => {}
             }
             self.history.free_idle();
-            let applied = self.log_state.state.last().map(|last| last.index);
-            let plan = self.upkeep.plan(applied, self.kept_for_members(&mut kept_for));
+            let held = self.kept_for_members(&mut kept_for);
+            let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, held);
             pause = plan.after;
             purged.update(&self.upkeep.log, plan.newest);
             // The resync needs this log, and a wrong state covers nothing.
             if *self.state.borrow() == NodeState::Quarantined {
                 continue;
             }
-            // The newest was found damaged and quarantined.
-            if plan.newest < std::mem::replace(&mut newest_before, plan.newest) {
+            // The newest was found damaged and quarantined, or the library has finished an older one and ignored the request.
+            if plan.newest != std::mem::replace(&mut newest_before, plan.newest) {
                 requested = Requested::default();
             }
             if plan.waits_for_space {
-                self.free_space(&plan, applied, &mut unreported, &mut logged).await;
+                self.free_space(&plan, &mut unreported, &mut logged).await;
                 continue;
             }
             if self.report(&unreported).await.is_err() {
@@ -122,7 +144,7 @@ impl Snapshotter {
             }
             let now = self.upkeep.clock.now();
             if plan.snapshot_is_due && !requested.is_awaited(plan.newest, now) {
-                requested = Requested(Some((applied, now)));
+                requested = Requested(Some((plan.applied, now)));
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -141,15 +163,9 @@ impl Snapshotter {
     }
 
     /// Follows the plan without the library.
-    async fn free_space(
-        &self,
-        plan: &Plan,
-        applied: Option<u64>,
-        unreported: &mut Unreported,
-        logged: &mut Repeated,
-    ) {
+    async fn free_space(&self, plan: &Plan, unreported: &mut Unreported, logged: &mut Repeated) {
         if plan.snapshot_is_due && !self.log_state.is_writing_snapshot() {
-            unreported.snapshot = applied;
+            unreported.snapshot = plan.applied;
             let log_state = self.log_state.clone();
             let mut stop = self.supervisor.stop_signal();
             // A separate task: it may wait for the space that the purge frees.
@@ -162,7 +178,7 @@ impl Snapshotter {
             });
         }
         // The newest snapshot may be one that was received and is not installed yet.
-        if let Some((newest, upto)) = plan.newest.zip(plan.purge_upto.min(applied))
+        if let Some((newest, upto)) = plan.newest.zip(plan.purge_upto.min(plan.applied))
             && self.upkeep.is_whole(newest, logged).await
         {
             let log = self.upkeep.log.clone();

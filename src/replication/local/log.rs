@@ -28,7 +28,7 @@ use crate::log_state::state::{AppliedState, EntryId};
 use crate::log_state::storage::{ReplicaStorage, continue_from};
 use crate::log_state::{
     AppliedLog, Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader,
-    LogHealth, Ordered, ProposeError, Refusal, Retention, SessionProposer,
+    LogHealth, Ordered, ProposeError, Refusal, RequestedSnapshot, Retention, SessionProposer,
 };
 use quorate_domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
 use quorate_domain::effect::CloseReason;
@@ -357,9 +357,15 @@ impl LocalLog {
         }
     }
 
+    /// Returns once there is a snapshot of what has been applied, without a time limit. Cancel-safe.
+    pub async fn request_snapshot(&self) -> RequestedSnapshot {
+        self.log_state.request_snapshot(&self.health).await
+    }
+
     /// Stops gracefully: accepts nothing new, and flushes.
     pub async fn stop(&self, patience: Duration) {
         self.log_state.pending.set_admission_state(AdmissionState::Stopped);
+        self.log_state.write_snapshot_if_shrunk().await;
         self.index.close();
         self.log_state.log.close();
         self.group.stop(patience).await;

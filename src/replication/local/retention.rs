@@ -12,6 +12,7 @@ use super::reserve::Reserve;
 use crate::log_state::AppliedLog;
 use crate::log_state::pending::AdmissionState;
 use crate::log_state::replay::journal_reader::History;
+use crate::log_state::shrinkage::Shrinkage;
 use crate::log_state::snapshot_and_purge_plan::{PurgeLog, Upkeep};
 use quorate_runtime::supervisor::StopSignal;
 use quorate_runtime::telemetry::event;
@@ -36,6 +37,7 @@ impl Keeper {
         // It waits for space, and the log may be purged meanwhile.
         let mut writing: Fuse<BoxFuture<'static, io::Result<Kept>>> = Fuse::terminated();
         let mut pause = Duration::ZERO;
+        let mut shrinkage = Shrinkage::default();
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
@@ -58,7 +60,7 @@ impl Keeper {
             }
             self.history.free_idle();
             self.reserve.keep();
-            let plan = self.upkeep.plan(self.log_state.state.last().map(|last| last.index), None);
+            let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, None);
             pause = plan.after;
             purged.update(&self.log_state.log, plan.newest);
             if let Some((newest, upto)) = plan.newest.zip(plan.purge_upto)

@@ -43,6 +43,8 @@ pub enum DiskTrouble {
 pub(crate) struct SpaceCheck {
     /// Free space that the log needs for its next snapshot, in bytes.
     pub(crate) needed: u64,
+    /// Length of its newest snapshot.
+    pub(crate) snapshot_bytes: u64,
     /// The log waits for space.
     pub(crate) is_full: bool,
     /// Files of the log can be removed, at once or after a snapshot.
@@ -167,7 +169,13 @@ impl LogHealth {
         self.other_space.get().map(|space| space.outlook().newest).unwrap_or_default()
     }
 
-    /// Returns when a log on this disk has run out of space. Cancel-safe; for one task.
+    /// Has this log checked before the next regular check.
+    pub(crate) fn wake_upkeep(&self) {
+        self.space.wanted.notify_one();
+    }
+
+    /// Returns when a log on this disk has run out of space, or after [`wake_upkeep`](Self::wake_upkeep). Cancel-safe; for
+    /// one task.
     pub(crate) async fn space_is_wanted(&self) {
         self.space.wanted.notified().await;
     }
@@ -190,7 +198,8 @@ mod tests {
 
     use super::*;
 
-    const NOTHING: SpaceCheck = SpaceCheck { needed: 0, is_full: true, can_be_shortened: false };
+    const NOTHING: SpaceCheck =
+        SpaceCheck { needed: 0, snapshot_bytes: 0, is_full: true, can_be_shortened: false };
     const SOMETHING: SpaceCheck = SpaceCheck { can_be_shortened: true, ..NOTHING };
     const SEGMENT_BYTES: usize = 4_096;
 

@@ -18,7 +18,9 @@ mod log_health;
 pub(crate) mod pending;
 pub(crate) mod replay;
 pub(crate) mod retention;
+pub(crate) mod shrinkage;
 pub(crate) mod snapshot_and_purge_plan;
+mod snapshot_request;
 pub(crate) mod snapshots;
 pub(crate) mod state;
 pub(crate) mod storage;
@@ -46,6 +48,7 @@ pub use replay::topic_history::{
     HistoryError, HistoryFrom, HistoryPage, HistoryRequest, PastValue,
 };
 pub use retention::Retention;
+pub use snapshot_request::RequestedSnapshot;
 
 use pending::{Basis, Pending};
 use quorate_domain::command::Command;

@@ -88,7 +88,7 @@ pub(crate) struct SnapshotInputs {
 }
 
 impl SnapshotInputs {
-    /// Whether a snapshot is due; `presses` if the disk lacks the space that it would free.
+    /// Whether a snapshot is due; `presses` if there is another reason than the length of the log.
     pub(crate) fn is_due(&self, presses: bool) -> bool {
         // Without a snapshot that the log continues from, no lagging node could catch up here.
         let uncovered = self.log.start > self.newest.map_or(0, |index| index + 1);

@@ -2,21 +2,24 @@
 //!
 //! The log leaves as much space free as the next snapshot may take, since without one it cannot be
 //! shortened. If there is less, entries that the newest snapshot covers are purged first, whatever the
-//! settings would keep; then older snapshots are removed; then another snapshot is taken. Two logs on one disk
-//! both leave what the larger of them needs.
+//! settings would keep; then another snapshot is taken. Two logs on one disk both leave what the larger of them needs.
+//!
+//! The snapshot before the newest one is removed last, when a log or a snapshot waits for its space. Until then it holds
+//! the room for the next snapshot, which other programs could take if it were free.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_storage::snapshot::{Catalogue, CatalogueError};
-use quorate_storage::{Log, LogState, RecordKind, SegmentSummary, SnapshotRoom};
+use quorate_storage::{Log, RecordKind, SegmentSummary, SnapshotRoom};
 
 use crate::log_state::log_health::SpaceCheck;
 use crate::log_state::retention::{
     Keep, SnapshotInputs, ended_at, log_bytes_after, purge_upto, snapshot_every,
 };
-use crate::log_state::snapshots::log_quarantined;
-use crate::log_state::{LogHealth, Retention};
+use crate::log_state::shrinkage::Shrinkage;
+use crate::log_state::snapshots::{log_quarantined, waits_for_space};
+use crate::log_state::{AppliedLog, LogHealth, Retention};
 use quorate_domain::command::entry::wall_time_of;
 use quorate_runtime::clock::{Clock, milliseconds};
 use quorate_runtime::supervisor::Supervisor;
@@ -32,6 +35,8 @@ const SNAPSHOTS_KEPT_MIN: usize = 2;
 const SEGMENTS_AHEAD: u64 = 3;
 /// A snapshot because of the space frees at least this part of its size, unless the disk is full.
 const GAIN_PART_MIN: u64 = 4;
+/// Space that even a log with little of it leaves to the node's other files, and to its next start.
+const OTHER_FILES_BYTES: u64 = 256 << 10;
 
 /// Decides for one log.
 #[derive(Debug, Clone)]
@@ -49,6 +54,8 @@ pub(crate) struct Upkeep {
 /// What is to be done now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Plan {
+    /// The newest applied entry.
+    pub(crate) applied: Option<u64>,
     /// Entry of the newest snapshot.
     pub(crate) newest: Option<u64>,
     pub(crate) snapshot_is_due: bool,
@@ -83,19 +90,53 @@ impl Space {
     fn needs_snapshot(&self) -> bool {
         self.missing() > self.covered.saturating_add(self.older)
     }
+
+    /// Bytes of log that a snapshot at `applied` would free. A log that `waits` ends its active segment once a snapshot
+    /// covers all of it, which is the last resort.
+    fn gain(
+        &self,
+        segments: &[SegmentSummary],
+        newest: Option<u64>,
+        applied: Option<u64>,
+        waits: bool,
+    ) -> u64 {
+        let sealed = sealed_bytes_upto(segments, applied).saturating_sub(self.covered);
+        let is_last_resort = waits && self.covered == 0 && self.free.max(self.older) > 0;
+        let active = segments.last().filter(|active| {
+            is_last_resort && ends_by(active, applied) && !ends_by(active, newest)
+        });
+        sealed + active.map_or(0, |active| active.bytes)
+    }
+}
+
+/// Whether a segment has no entry after `last`.
+fn ends_by(segment: &SegmentSummary, last: Option<u64>) -> bool {
+    last.is_some_and(|index| segment.next_index <= index + 1)
+}
+
+/// Bytes of the sealed segments that have no entry after `last`.
+fn sealed_bytes_upto(segments: &[SegmentSummary], last: Option<u64>) -> u64 {
+    let whole = segments.iter().filter(|segment| segment.sealed && ends_by(segment, last));
+    whole.map(|segment| segment.bytes).sum()
 }
 
 impl Upkeep {
-    /// Looks at the log, which has been applied up to `applied`, and tells it what to leave free. Entries after
-    /// `held` are kept for a member that needs them, unless there is no space.
-    pub(crate) fn plan(&self, applied: Option<u64>, held: Option<u64>) -> Plan {
+    /// Looks at the log and its state, and tells the log what to leave free. Entries after `held` are kept for a member
+    /// that needs them, unless there is no space.
+    pub(crate) fn plan(
+        &self,
+        log_state: &AppliedLog,
+        shrinkage: &mut Shrinkage,
+        held: Option<u64>,
+    ) -> Plan {
         let snapshots = self.catalogue.list();
         let newest_bytes = snapshots.first().map(|kept| kept.file_bytes);
         let newest = snapshots.first().map(|kept| kept.id.index);
+        let applied = log_state.state.last().map(|last| last.index);
         let segments = self.log.segments();
         let segment_bytes = self.retention.segment_bytes;
         let grown = log_bytes_after(&segments, newest);
-        let waits = matches!(self.log.state(), LogState::DiskFull(fault) if fault.lack().is_none());
+        let waits = waits_for_space(&self.log);
         let other_log = self.health.space_of_other_log();
         let is_full = waits || other_log.is_full;
         let inputs = SnapshotInputs {
@@ -107,32 +148,37 @@ impl Upkeep {
             at_start: self.at_start,
         };
         let snapshot_bytes = newest_bytes.unwrap_or(0);
-        let others = self.catalogue.free_min().saturating_add(2 * segment_bytes);
-        // Without a snapshot the space would help nobody, and a vote may be what the log has to write.
-        let room = SnapshotRoom { covered: newest, bytes: snapshot_bytes.saturating_add(others) };
-        self.log.leave_room(inputs.is_started().then_some(room));
-        let is_covered = |segment: &&SegmentSummary| {
-            segment.sealed && newest.is_some_and(|index| segment.next_index <= index + 1)
-        };
-        let needed =
-            room.bytes.saturating_add(grown).saturating_add(SEGMENTS_AHEAD * segment_bytes);
+        let margin = self.catalogue.free_min().saturating_add(2 * segment_bytes);
+        let parts = [snapshot_bytes, margin, grown, SEGMENTS_AHEAD * segment_bytes];
+        let needed = parts.into_iter().fold(0, u64::saturating_add);
         let space = Space {
             free: self.catalogue.free_bytes().unwrap_or(u64::MAX),
             needed: needed.max(other_log.needed),
-            covered: segments.iter().filter(is_covered).map(|segment| segment.bytes).sum(),
+            covered: sealed_bytes_upto(&segments, newest),
             older: snapshots.iter().skip(1).map(|kept| kept.file_bytes).sum(),
         };
-        let gains = segments.iter().filter(|segment| {
-            let is_applied = applied.is_some_and(|index| segment.next_index <= index + 1);
-            segment.sealed && is_applied && !is_covered(segment)
-        });
-        let gain: u64 = gains.map(|segment| segment.bytes).sum();
+        let gain = space.gain(&segments, newest, applied, waits);
         let removable = space.covered.saturating_add(space.older);
-        let fits = space.free.saturating_add(removable) >= snapshot_bytes.saturating_add(others);
-        let can_be_shortened = removable > 0 || (gain > 0 && fits);
-        self.health.report_space(SpaceCheck { needed, is_full: waits, can_be_shortened });
+        let can_be_shortened = removable > 0 || (gain > 0 && space.free > snapshot_bytes);
+        let check = SpaceCheck { needed, snapshot_bytes, is_full: waits, can_be_shortened };
+        self.health.report_space(check);
         let is_worth_it = gain > 0 && (is_full || gain >= snapshot_bytes / GAIN_PART_MIN);
         let presses = (is_full || space.needs_snapshot()) && is_worth_it;
+        let has_shrunk = inputs.is_started()
+            && shrinkage.is_due(log_state.state.size(), newest, self.clock.now());
+        let is_requested = log_state.state.lock().requested_snapshot > newest;
+        let snapshot_is_due = inputs.is_due(presses || has_shrunk || is_requested);
+        let keeps_one = is_full && space.missing() > space.covered;
+        let is_spare_taken = keeps_one || snapshot_is_due || log_state.is_writing_snapshot();
+        let room = SnapshotRoom {
+            covered: newest,
+            snapshot_bytes: snapshot_bytes.max(other_log.snapshot_bytes) + OTHER_FILES_BYTES,
+            spare: snapshots.get(1).filter(|_| !is_spare_taken).map_or(0, |kept| kept.file_bytes),
+            margin,
+            is_short: space.missing() > 0,
+        };
+        // Without a snapshot the space would help nobody, and a vote may be what the log has to write.
+        self.log.leave_room(inputs.is_started().then_some(room));
         let wanted = match space.missing() {
             _ if is_full => u64::MAX,
             0 => 0,
@@ -140,13 +186,10 @@ impl Upkeep {
             missing => missing.saturating_add(SEGMENTS_AHEAD * segment_bytes),
         };
         let keep = Keep { bytes: self.retention.retain_bytes, after: held, wanted };
-        let is_short = space.missing() > space.covered;
-        // A member that receives the one before the newest would begin anew with another.
-        let is_sending = self.catalogue.sent().iter().any(|sent| !sent.is_complete);
-        let keeps_one = is_short && (is_full || !is_sending);
         Plan {
+            applied,
             newest,
-            snapshot_is_due: inputs.is_due(presses),
+            snapshot_is_due,
             waits_for_space: waits,
             purge_upto: newest.and_then(|newest| self.last_to_purge(&segments, newest, keep)),
             snapshots_min: if keeps_one { 1 } else { SNAPSHOTS_KEPT_MIN },

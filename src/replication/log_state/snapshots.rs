@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::LogState;
 use quorate_storage::snapshot::{
     CatalogueError, Kept, QuarantinedSnapshot, SnapshotHead, SnapshotId, SnapshotReader,
 };
+use quorate_storage::{Log, LogState};
 
 use crate::log_state::AppliedLog;
 use crate::log_state::replay::replayer::restore;
@@ -25,6 +25,10 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 const FULL_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval at which the free space is checked during a pause.
 const SPACE_INTERVAL: Duration = Duration::from_millis(250);
+/// The largest state of which a stop takes a snapshot, and how long it waits for that. A service manager kills a node
+/// that takes much longer.
+const STOP_STATE_BYTES_MAX: u64 = 256 << 20;
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A snapshot in the catalogue of the node that holds this.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,11 +73,23 @@ impl AppliedLog {
         self.state.snapshot_turn.try_lock().is_err()
     }
 
+    /// Before a stop: writes a snapshot if the state has shrunk a lot since the newest one, and what is left is small.
+    pub(crate) async fn write_snapshot_if_shrunk(&self) {
+        let size = self.state.size();
+        let is_sound = self.log.state() == LogState::Writable && self.supervisor.exit().is_none();
+        if is_sound && size.has_shrunk() && size.now <= STOP_STATE_BYTES_MAX {
+            // Without it the next start applies the log, and takes the snapshot then.
+            let _written = tokio::time::timeout(STOP_PATIENCE, self.write_snapshot()).await;
+        }
+    }
+
     /// Writes a snapshot of the newest applied state, unless there is one of it already. One is written at a time.
     pub(crate) async fn write_snapshot(&self) -> io::Result<Kept> {
         let _turn = self.state.snapshot_turn.lock().await;
         let (machine, last, meta, resyncs) = {
-            let state = self.state.lock();
+            let mut state = self.state.lock();
+            let bytes = state.machine.state_bytes();
+            state.peak.snapshot_begins(bytes);
             (state.machine.clone(), state.last, state.meta.clone(), state.resyncs)
         };
         let Some(EntryId { term, index }) = last else {
@@ -122,6 +138,7 @@ impl AppliedLog {
             let newest = self.catalogue.newest();
             return newest.ok_or_else(|| io::Error::other("the state was found wrong"));
         }
+        self.state.lock().peak.snapshot_is_written();
         tracing::info!(
             event = event::SNAPSHOT_WRITTEN,
             entry = written.id.index,
@@ -135,22 +152,35 @@ impl AppliedLog {
     /// Writes a snapshot; waits while the disk is full, since nothing depends on this one. Removes
     /// all older ones but the newest intact one then.
     async fn write(&self, head: SnapshotHead, machine: Machine) -> io::Result<Kept> {
-        let mut pause = FULL_PAUSE;
+        let (mut pause, mut is_logged) = (FULL_PAUSE, false);
+        if self.catalogue.list().len() > 1 && self.free_bytes() < self.newest_bytes() {
+            self.keep_one_snapshot().await?;
+        }
         loop {
             let catalogue = Arc::clone(&self.catalogue);
             let (head, machine) = (head.clone(), machine.clone());
             let started = Clock::system().now();
             #[cfg(feature = "otlp")]
             let _span = quorate_runtime::telemetry::traces::operation("write snapshot");
-            let write = move || catalogue.write(head, machine.to_records());
+            let log_waits = waits_for_space(&self.log);
+            let write = move || {
+                let mut writer = catalogue.begin(head)?;
+                if log_waits {
+                    writer.use_all_space();
+                }
+                writer.extend(machine.to_records())?;
+                catalogue.finish(writer)
+            };
             let written = self.supervisor.blocking("snapshot", write).await;
             match written.map_err(io::Error::other)? {
                 Err(error) if error.is_full() => {
-                    if pause == FULL_PAUSE {
+                    if !std::mem::replace(&mut is_logged, true) {
                         tracing::warn!(event = event::DISK_FULL, %error, "no space for a snapshot");
-                        self.keep_one_snapshot().await?;
+                        if self.keep_one_snapshot().await? {
+                            continue;
+                        }
                     }
-                    self.await_space(pause).await;
+                    self.await_space(pause, log_waits).await;
                     pause = (2 * pause).min(FULL_PAUSE_MAX);
                 }
                 Ok(kept) => {
@@ -162,31 +192,46 @@ impl AppliedLog {
         }
     }
 
-    /// Waits until the disk has more space than now, but no longer than `pause`.
-    async fn await_space(&self, pause: Duration) {
+    fn free_bytes(&self) -> u64 {
+        self.catalogue.free_bytes().unwrap_or(u64::MAX)
+    }
+
+    fn newest_bytes(&self) -> u64 {
+        self.catalogue.newest().map_or(0, |newest| newest.file_bytes)
+    }
+
+    /// Waits until the disk has more space than now, but no longer than `pause`. A log that begins to wait frees the space
+    /// that it has reserved.
+    async fn await_space(&self, pause: Duration, log_waited: bool) {
         let clock = Clock::system();
         let began = clock.now();
-        let free = |log_state: &Self| log_state.catalogue.free_bytes().unwrap_or(0);
-        let enough = free(self).saturating_add(self.catalogue.free_min());
-        while clock.since(began) < pause && free(self) <= enough {
+        let (free, newest) = (self.free_bytes(), self.newest_bytes());
+        let more = free.saturating_add(self.catalogue.free_min());
+        let enough = if free < newest { more.min(newest) } else { more };
+        while clock.since(began) < pause
+            && self.free_bytes() <= enough
+            && (log_waited || !waits_for_space(&self.log))
+        {
             tokio::time::sleep(SPACE_INTERVAL).await;
         }
     }
 
-    /// Removes all snapshots but the newest intact one.
-    async fn keep_one_snapshot(&self) -> io::Result<()> {
+    /// Removes all snapshots but the newest intact one; false if there was no other.
+    async fn keep_one_snapshot(&self) -> io::Result<bool> {
+        self.log.forget_spare_room();
         let catalogue = Arc::clone(&self.catalogue);
         let pruning = move || {
             // It may have been damaged since it was verified.
             let damaged =
                 catalogue.newest().map(|newest| catalogue.check(newest.id)).transpose()?;
-            let (_, mut quarantined) = catalogue.prune(1)?;
+            let (removed, mut quarantined) = catalogue.prune(1)?;
             quarantined.extend(damaged.flatten());
-            Ok::<_, CatalogueError>(quarantined)
+            Ok::<_, CatalogueError>((removed, quarantined))
         };
         let pruned = self.supervisor.blocking("snapshot prune", pruning).await;
-        log_quarantined(&pruned.map_err(io::Error::other)?.map_err(io::Error::other)?);
-        Ok(())
+        let (removed, quarantined) = pruned.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        log_quarantined(&quarantined);
+        Ok(!removed.is_empty())
     }
 
     fn load(&self, reader: &SnapshotReader) -> io::Result<()> {
@@ -197,6 +242,11 @@ impl AppliedLog {
         self.journal.reset(index);
         Ok(())
     }
+}
+
+/// Whether a log cannot be written before space is freed.
+pub(super) fn waits_for_space(log: &Log) -> bool {
+    matches!(log.state(), LogState::DiskFull(fault) if fault.lack().is_none())
 }
 
 /// Logs snapshots that were found damaged.

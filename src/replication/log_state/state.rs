@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
+use crate::log_state::shrinkage::{Peak, StateSize};
 use quorate_domain::id::NodeId;
 use quorate_domain::machine::Machine;
 
@@ -47,13 +48,22 @@ pub(crate) struct State {
     /// Members whose removal was applied in this run without an operator's request. The machine does not record who asked.
     pub(crate) removed_unasked: Vec<NodeId>,
     hashes: Hashes,
+    pub(super) peak: Peak,
+    /// The entry that an operator wants a snapshot to include.
+    pub(super) requested_snapshot: Option<u64>,
 }
 
 impl State {
     /// Records that the entry `id` has been applied to the machine.
     pub(crate) fn applied(&mut self, id: EntryId) {
         self.hashes.push(id.index, self.machine.hash());
+        self.peak.record(self.machine.state_bytes());
         self.last = Some(id);
+    }
+
+    /// Notes that a snapshot is to include `entry`.
+    pub(super) fn request_snapshot(&mut self, entry: u64) {
+        self.requested_snapshot = self.requested_snapshot.max(Some(entry));
     }
 
     /// Replaces a wrong machine by one that has applied the same entries.
@@ -68,6 +78,7 @@ impl State {
     pub(crate) fn replace(&mut self, machine: Machine, last: EntryId, meta: Bytes) {
         self.hashes = Hashes::default();
         self.hashes.push(last.index, machine.hash());
+        self.peak = Peak::of(machine.state_bytes());
         self.machine = machine;
         self.last = Some(last);
         self.meta = meta;
@@ -90,6 +101,12 @@ impl AppliedState {
     /// The newest applied entry.
     pub(crate) fn last(&self) -> Option<EntryId> {
         self.lock().last
+    }
+
+    /// The memory of the state, now and at its peak since the newest snapshot.
+    pub(super) fn size(&self) -> StateSize {
+        let state = self.lock();
+        StateSize { now: state.machine.state_bytes(), peak: state.peak.bytes() }
     }
 
     /// The state hash after `entry`, if it is among the newest [`HASHES_KEPT`], or a multiple of

@@ -339,10 +339,17 @@ impl Log {
         self.shared.manifest.lock().unwrap_or_else(PoisonError::into_inner).current()
     }
 
-    /// Sets what a new segment leaves free, from now on. As long as there is less, the log reports a
+    /// Sets what the log leaves free, from now on. As long as a write would leave less, the log reports a
     /// full disk.
     pub fn leave_room(&self, room: Option<SnapshotRoom>) {
         self.shared.lock().room = room;
+    }
+
+    /// Stops counting [`SnapshotRoom::spare`] as free: those snapshots are about to be removed.
+    pub fn forget_spare_room(&self) {
+        if let Some(room) = &mut self.shared.lock().room {
+            room.spare = 0;
+        }
     }
 
     /// Refuses further changes; the writer flushes what is queued and then returns

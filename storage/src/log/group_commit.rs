@@ -15,11 +15,10 @@ use crate::disk::{DiskFault, NamedFile};
 use crate::format::read_u64;
 use crate::log::hard_state::HardStateFile;
 use crate::log::log_state::{LogState, Queued, Segment, SegmentSummary, SharedLog, Work};
+use crate::log::placement::{Placement, with_marks};
 use crate::log::visible::End;
-use crate::record::{
-    DURABLE_MARK_BYTES, Frame, NumberedState, Position, RecordKind, write_durable_mark,
-};
-use crate::segment::{ActiveSegment, FOOTER_BYTES};
+use crate::record::{Frame, NumberedState, Position, RecordKind, write_durable_mark};
+use crate::segment::ActiveSegment;
 
 /// How often in a row a group is retried when the process lacks a resource other than space. At the
 /// retry interval of a node's writer that takes half a minute.
@@ -70,6 +69,8 @@ pub struct Writer {
     mark_after: Duration,
     /// Consecutive attempts that failed for lack of a resource.
     lacking: u32,
+    /// Bytes of the groups since the log was opened.
+    pub(super) written_bytes: u64,
 }
 
 /// What recovery hands to the writer.
@@ -119,6 +120,7 @@ impl Writer {
             buffer: Vec::new(),
             mark_owed: false,
             lacking: 0,
+            written_bytes: 0,
         }
     }
 
@@ -304,19 +306,19 @@ impl Writer {
             return Ok((0, 0));
         }
         self.save_hard_state()?;
-        let options = &self.shared.options;
-        let (segment_bytes, buffer_bytes_max) =
-            (options.segment_bytes, 2 * options.group_bytes_max);
-        let encoded = if self.is_over(bytes) {
-            self.begin_next()?
+        let buffer_bytes_max = 2 * self.shared.options.group_bytes_max;
+        let Placement { begins_segment, reserved_bytes } = self.place(bytes)?;
+        let encoded = if begins_segment {
+            self.begin_next(reserved_bytes)?
         } else {
-            self.active.reserve(segment_bytes)?;
+            self.active.reserve(reserved_bytes)?;
             let encoded = self.encode_group();
             self.append_buffer(1 + encoded.positions.len() as u64)?;
             encoded
         };
         let Encoded { positions, end, hard_state } = encoded;
         let written = self.buffer.len();
+        self.written_bytes += written as u64;
         if self.buffer.capacity() > buffer_bytes_max {
             self.buffer = Vec::new();
         }
@@ -347,9 +349,9 @@ impl Writer {
     }
 
     /// Whether a group of this size has to go into the next segment.
-    fn is_over(&self, bytes: usize) -> bool {
-        let around = (2 * DURABLE_MARK_BYTES + FOOTER_BYTES + bytes) as u64;
-        !self.active.is_fresh() && self.active.end() + around > self.shared.options.segment_bytes
+    pub(super) fn is_over(&self, bytes: usize) -> bool {
+        let end = self.active.end() + with_marks(bytes);
+        !self.active.is_fresh() && end > self.shared.options.segment_bytes
     }
 
     /// Encodes a durable mark and the group into the buffer.

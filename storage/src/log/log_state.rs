@@ -50,15 +50,41 @@ pub struct SegmentSummary {
     pub sealed: bool,
 }
 
-/// Space that a log leaves free when it begins a segment: the next snapshot needs it, and without one
-/// the log cannot be shortened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Space that a log leaves free: the next snapshot needs it, and without one the log cannot be shortened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotRoom {
     /// The last entry that the newest snapshot covers. The next one may have to hold all that the log
     /// has after it.
     pub covered: Option<u64>,
-    /// Bytes to leave free besides: as much as the newest snapshot takes, and what others need.
-    pub bytes: u64,
+    /// Bytes that the next snapshot takes besides: as much as the newest one.
+    pub snapshot_bytes: u64,
+    /// Bytes of older snapshots that the next one may replace; they count as free.
+    pub spare: u64,
+    /// Bytes to leave free for others when a whole segment is reserved.
+    pub margin: u64,
+    /// The disk has little space: even a write into a reserved segment is checked.
+    pub is_short: bool,
+}
+
+/// A [`SnapshotRoom`], and the bytes of the segments that count for it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Demand {
+    pub(crate) room: SnapshotRoom,
+    /// Segments that reach past the newest snapshot.
+    grown: u64,
+    /// Sealed segments that the newest snapshot covers.
+    pub(crate) purgeable: u64,
+    /// All other segments.
+    pub(crate) kept: u64,
+}
+
+impl Demand {
+    /// Space that must be free before a segment of this length is reserved.
+    pub(crate) fn for_segment(&self, segment_bytes: u64) -> u64 {
+        let SnapshotRoom { snapshot_bytes, spare, margin, .. } = self.room;
+        let parts = [segment_bytes, self.grown, snapshot_bytes.saturating_sub(spare), margin];
+        parts.into_iter().fold(0, u64::saturating_add)
+    }
 }
 
 /// Called for each segment that is sealed, on the writer's thread; must not block.
@@ -129,9 +155,8 @@ impl Shared {
     /// # Errors
     /// A fault as of a full disk.
     pub(crate) fn check_room(&self) -> Result<(), DiskFault> {
-        let Some(needed) = self.lock().space_needed(self.options.segment_bytes) else {
-            return Ok(());
-        };
+        let Some(demand) = self.lock().demand() else { return Ok(()) };
+        let needed = demand.for_segment(self.options.segment_bytes);
         let path = self.folder.path();
         match self.folder.disk().free_bytes(path) {
             Ok(free) if free < needed => {
@@ -204,7 +229,7 @@ pub(crate) struct State {
     pub(crate) preallocated: Option<u64>,
     /// A repair flushes the active segment. The system may tell it alone that writes of the writer are lost.
     pub(crate) repair_flushes: bool,
-    /// What a new segment leaves free.
+    /// What the log leaves free.
     pub(crate) room: Option<SnapshotRoom>,
 }
 
@@ -226,19 +251,25 @@ impl State {
 }
 
 impl State {
-    /// Space that must be free before a segment of this length is begun; none without
-    /// [`SnapshotRoom`].
-    pub(crate) fn space_needed(&self, segment_bytes: u64) -> Option<u64> {
+    /// What the log has to leave free; none without [`SnapshotRoom`].
+    pub(crate) fn demand(&self) -> Option<Demand> {
         // A reset removes every segment, and waits for the entries before it.
         let is_reset_queued =
             self.queue.items.iter().any(|item| matches!(item.work, Work::Reset(_)));
-        let SnapshotRoom { covered, bytes } = self.room.filter(|_| !is_reset_queued)?;
-        let is_behind = |summary: &&SegmentSummary| {
-            covered.is_none_or(|index| summary.next_index > index.saturating_add(1))
-        };
-        let segments = self.segments.values().map(|segment| &segment.summary);
-        let grown: u64 = segments.filter(is_behind).map(|summary| summary.bytes).sum();
-        Some(segment_bytes.saturating_add(grown).saturating_add(bytes))
+        let room = self.room.filter(|_| !is_reset_queued)?;
+        let mut demand = Demand { room, grown: 0, purgeable: 0, kept: 0 };
+        for Segment { summary, .. } in self.segments.values() {
+            let is_covered =
+                room.covered.is_some_and(|index| summary.next_index <= index.saturating_add(1));
+            if !is_covered {
+                demand.grown += summary.bytes;
+            }
+            match is_covered && summary.sealed {
+                true => demand.purgeable += summary.bytes,
+                false => demand.kept += summary.bytes,
+            }
+        }
+        Some(demand)
     }
 
     /// The id of the segment after the active one.

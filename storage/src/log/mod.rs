@@ -9,6 +9,7 @@ pub mod mirrored_file;
 pub(crate) mod offset_index;
 pub mod open_files;
 pub mod options;
+mod placement;
 pub(crate) mod read_span;
 pub mod rotation;
 pub(crate) mod visible;

@@ -21,8 +21,9 @@ use crate::segment::{
 };
 
 impl Writer {
-    /// Begins the next segment with the current group. Can be repeated after a full disk.
-    pub(super) fn begin_next(&mut self) -> Result<Encoded, Failure> {
+    /// Begins the next segment with the current group, in a file with at least `reserved_bytes` reserved. Can be
+    /// repeated after a full disk.
+    pub(super) fn begin_next(&mut self, reserved_bytes: u64) -> Result<Encoded, Failure> {
         let shared = SharedLog::clone(&self.shared);
         let mut preallocated = shared.lock_preallocated();
         let header = self.next_header(self.end, self.active.end());
@@ -31,7 +32,7 @@ impl Writer {
             .filter(|preallocated| preallocated.id == header.segment)
             .map(|preallocated| preallocated.file);
         let (next, encoded) = self
-            .write_next(header, file)
+            .write_next(header, file, reserved_bytes)
             .inspect_err(|_| discard_file(&shared.folder, header.segment))?;
         // The new segment with the group in it is part of the log now: the write must not be
         // repeated.
@@ -46,18 +47,19 @@ impl Writer {
         &mut self,
         header: SegmentHeader,
         file: Option<NamedFile>,
+        reserved_bytes: u64,
     ) -> Result<(ActiveSegment, Encoded), DiskFault> {
-        let options = &self.shared.options;
-        let file = match file {
-            Some(file) => file,
-            None => {
-                self.shared.check_room()?;
-                make_file(&self.shared.folder, header.segment, options.segment_bytes)?
-            }
-        };
-        let mut next = ActiveSegment::begin(header, file, options.segment_bytes);
         let head = Head::new(&header, self.hard_state.as_ref(), &CarriedTail::default());
         let (bytes, records) = head.into_parts();
+        let segment_bytes = self.shared.options.segment_bytes;
+        let (file, allocated) = match file {
+            Some(file) => (file, segment_bytes),
+            None => {
+                let allocated = segment_bytes.min(bytes.len() as u64 + reserved_bytes);
+                (make_file(&self.shared.folder, header.segment, allocated)?, allocated)
+            }
+        };
+        let mut next = ActiveSegment::begin(header, file, allocated);
         self.buffer.clear();
         self.buffer.extend_from_slice(&bytes);
         let encoded = encode(&self.group, self.end, &next, &mut self.buffer);

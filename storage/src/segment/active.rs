@@ -163,6 +163,11 @@ impl ActiveSegment {
         self.end
     }
 
+    /// The offset up to which space is reserved.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.allocated
+    }
+
     /// The position `ahead` bytes after the end.
     pub(crate) fn place(&self, ahead: usize) -> Position {
         Position { segment: self.header.segment, offset: self.end + ahead as u64 }

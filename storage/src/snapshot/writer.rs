@@ -41,6 +41,7 @@ pub struct SnapshotWriter {
     page: PageBuilder,
     progress: Progress,
     hash: Xxh3Hasher,
+    leaves_space: bool,
 }
 
 #[derive(Debug, Default)]
@@ -101,9 +102,15 @@ impl SnapshotWriter {
             page: PageBuilder::default(),
             progress: Progress::default(),
             hash: Xxh3Hasher(Box::default()),
+            leaves_space: true,
         };
         writer.write(&header)?;
         Ok(writer)
+    }
+
+    /// Lets the snapshot take the space that it would leave to the log, for a log that waits for this snapshot.
+    pub fn use_all_space(&mut self) {
+        self.leaves_space = false;
     }
 
     /// Adds a record.
@@ -197,7 +204,9 @@ impl SnapshotWriter {
         if self.progress.offset - self.progress.flushed >= FLUSH_EVERY_BYTES {
             self.file.sync_data().map_err(refused)?;
             self.progress.flushed = self.progress.offset;
-            if self.disk.free_bytes(&self.dir).map_err(refused)? < free_min(&*self.disk, &self.dir)
+            if self.leaves_space
+                && self.disk.free_bytes(&self.dir).map_err(refused)?
+                    < free_min(&*self.disk, &self.dir)
             {
                 return Err(refused(rustix::io::Errno::NOSPC.into()));
             }

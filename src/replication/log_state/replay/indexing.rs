@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_storage::index::{
-    Index, IndexDamage, IndexLocation, IndexOptions, IndexReport, IndexStep, IndexWorker, Replay,
-    Replayed,
+    Index, IndexDamage, IndexLocation, IndexOptions, IndexReport, IndexState, IndexStep,
+    IndexWorker, Replay, Replayed,
 };
 use quorate_storage::snapshot::{Catalogue, Owner};
 use quorate_storage::{Log, Record, RecordKind};
@@ -21,6 +21,7 @@ use quorate_storage::{Log, Record, RecordKind};
 use crate::log_state::journal::Journal;
 use crate::log_state::replay::damage_reports::DamageReports;
 use crate::log_state::replay::replayer::{ReplayError, Replayer};
+use crate::log_state::retention::log_bytes_after;
 use quorate_domain::command::entry::commands_of;
 use quorate_domain::command::target::Target;
 use quorate_domain::command::{Command, RemoteChange};
@@ -37,6 +38,10 @@ const GATHER: Duration = Duration::from_secs(2);
 const REPLAYED_ENTRIES_MAX: usize = 4_096;
 /// How often it looks for work where it may not wait.
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
+/// Disk space that one step may take, and the same for a step that opens an existing index: sled fills the rest of its
+/// last segment with zeros then.
+const STEP_BYTES: u64 = 1 << 20;
+const OPENING_BYTES: u64 = 17 << 20;
 
 /// What the index reads from.
 #[derive(Debug)]
@@ -54,6 +59,11 @@ pub(crate) struct IndexSources {
 pub(crate) fn start(sources: IndexSources, supervisor: &Supervisor) -> Result<Index, SpawnError> {
     let IndexSources { place, log, catalogue, journal, owner, damage_reports } = sources;
     let is_new = log.last().is_none();
+    let mut space = matches!(place, IndexLocation::Folder(_)).then(|| IndexSpace {
+        log: log.clone(),
+        catalogue: Arc::clone(&catalogue),
+        is_logged: false,
+    });
     let options = IndexOptions {
         owner,
         keys: Arc::new(posting_keys),
@@ -73,9 +83,42 @@ pub(crate) fn start(sources: IndexSources, supervisor: &Supervisor) -> Result<In
         if stop.is_stopped() {
             driver.index.close();
         }
+        let bytes = match driver.index.status().state {
+            IndexState::Serving => STEP_BYTES,
+            IndexState::Opening if driver.is_new => STEP_BYTES,
+            _ => OPENING_BYTES,
+        };
+        if space.as_mut().is_some_and(|space| space.lacks(bytes)) {
+            return if stop.is_stopped() { Next::Done } else { Next::Pause(IDLE_PAUSE) };
+        }
         driver.step(waiting)
     })?;
     Ok(index)
+}
+
+/// Keeps an index on disk out of the space that the next snapshot needs: the index never frees any.
+struct IndexSpace {
+    log: Log,
+    catalogue: Arc<Catalogue>,
+    is_logged: bool,
+}
+
+impl IndexSpace {
+    /// Whether the next snapshot might not fit after the index has taken `bytes`, whatever the node removes.
+    fn lacks(&mut self, bytes: u64) -> bool {
+        let Some(free) = self.catalogue.free_bytes() else { return false };
+        let (snapshots, segments) = (self.catalogue.list(), self.log.segments());
+        let newest = snapshots.first();
+        let grown = log_bytes_after(&segments, newest.map(|kept| kept.id.index));
+        let covered = segments.iter().map(|segment| segment.bytes).sum::<u64>() - grown;
+        let older: u64 = snapshots.iter().skip(1).map(|kept| kept.file_bytes).sum();
+        let needed = bytes + grown + newest.map_or(0, |kept| kept.file_bytes);
+        let lacks = free.saturating_add(covered + older) < needed;
+        if lacks && !std::mem::replace(&mut self.is_logged, true) {
+            tracing::warn!(event = event::INDEX_TROUBLE, free, "the index waits for disk space");
+        }
+        lacks
+    }
 }
 
 /// Drives the worker, and remembers what was logged.

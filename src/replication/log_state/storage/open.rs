@@ -73,6 +73,23 @@ impl StorageOptions {
             );
         }
     }
+
+    /// Removes all snapshots but the newest intact one, for the next attempt to open the log on a full disk.
+    fn keep_one_snapshot(&self) {
+        let dir = self.dir.join("snapshots");
+        // If this fails, the start waits for other space.
+        let Ok((catalogue, damaged)) =
+            Catalogue::open(Arc::clone(&self.disk), &dir, Some(self.owner))
+        else {
+            return;
+        };
+        log_quarantined(&damaged);
+        if catalogue.list().len() > 1
+            && let Ok((_, damaged)) = catalogue.prune(1)
+        {
+            log_quarantined(&damaged);
+        }
+    }
 }
 
 /// The open files of a log state.
@@ -124,7 +141,12 @@ impl ReplicaStorage {
         let open_log = move || {
             measured.make_room();
             let (log_dir, log_options) = (measured.dir.join("log"), measured.log_options());
-            Log::open(measured.disk, &log_dir, log_options)
+            let opened = Log::open(Arc::clone(&measured.disk), &log_dir, log_options);
+            opened.map_err(StorageError::from).inspect_err(|error| {
+                if error.is_disk_full() {
+                    measured.keep_one_snapshot();
+                }
+            })
         };
         let opened = supervisor.blocking("log open", open_log).await;
         let (log, writer, report) = opened.map_err(|_| StorageError::Stopped)??;
