@@ -126,6 +126,7 @@ impl Gateway {
         session::calls::deliver::serve_members(&context);
         metrics::members::serve_members(&context);
         drain::serve_members(&context);
+        session::request::cluster::snapshots::serve_members(&context);
         let stop = || supervisor.stop_signal();
         let fan_out = |log| {
             for worker in 0..supervisor.worker_count() {

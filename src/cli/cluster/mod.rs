@@ -6,6 +6,7 @@ mod feed_tree;
 mod members;
 pub mod metrics;
 pub mod remotes;
+mod snapshot;
 mod status;
 
 use clap::Subcommand;
@@ -49,6 +50,13 @@ enum Subcommands {
         /// Its name; any other member without it.
         name: Option<String>,
     },
+    /// Have every member write a snapshot now, and wait for them. The exit code is 1 if a member is unreachable or
+    /// fails.
+    Snapshot {
+        /// Only this member.
+        #[arg(long, value_name = "NAME")]
+        node: Option<String>,
+    },
 }
 
 pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
@@ -62,6 +70,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Remove(removal) => members::remove(&client, removal, false, json).await,
             Subcommands::Replace(removal) => members::remove(&client, removal, true, json).await,
             Subcommands::Transfer { name } => members::transfer(&client, name.as_deref()).await,
+            Subcommands::Snapshot { node } => snapshot::take(&client, node.as_deref(), json).await,
             Subcommands::Status { .. } => Ok(ExitCode::DONE),
         };
         client.close().await;

@@ -26,12 +26,15 @@ use quorate_model::selector::Selector;
 use quorate_model::topic::headers::Headers;
 use quorate_model::topic::path::TopicPath;
 use quorate_model::topic::specification::TopicType;
+use quorate_protocol::read::snapshots::MemberSnapshot;
 use quorate_protocol::read::{
     Answer, Fetch, Level, NewPassword, Query, Read, ReadReply, SessionInfo,
 };
 
 /// Longest pause before a refused read is sent again.
 const RETRY_MAX: Duration = Duration::from_secs(1);
+/// How long members have to write their snapshots: the longest deadline that a node accepts.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(300);
 
 /// The items of a page, and the key of the next one.
 type Page<T> = (Vec<T>, Option<String>);
@@ -267,6 +270,24 @@ impl Client {
     /// serves clients.
     pub async fn drain_member(&self, name: &str) -> Result<(), RequestError> {
         self.configure(Query::DrainMember(name.to_owned())).await
+    }
+
+    /// Has the member named `node`, or all members if `node` is `None`, write a snapshot, and waits up to five minutes for
+    /// them. Each snapshot includes every change for which this session has received a reply. A member whose newest
+    /// snapshot is up to date writes no other. Requires the permission `CONTROL_SERVER`.
+    ///
+    /// The result has one entry per member, sorted by name. If a member is unreachable or does not finish in time, its
+    /// entry has `failure` set.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    pub async fn take_snapshots(
+        &self,
+        node: Option<&str>,
+    ) -> Result<Vec<MemberSnapshot>, RequestError> {
+        let query = Query::TakeSnapshots(node.map(str::to_owned));
+        let options = ReadOptions { level: Level::Stale, deadline: Some(SNAPSHOT_PATIENCE) };
+        self.ask(query, options, pick!(Answer::Snapshots { nodes } => nodes)).await
     }
 
     async fn configure(&self, query: Query) -> Result<(), RequestError> {

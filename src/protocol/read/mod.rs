@@ -17,6 +17,7 @@ pub mod security;
 pub mod series;
 pub mod session_trees;
 mod sessions;
+pub mod snapshots;
 pub mod views;
 
 pub use self::fetch::{Bound, DeepBranches, Fetch, INLINE_ROWS_MAX, Limit, Row};
@@ -42,6 +43,7 @@ use self::security::{
 };
 use self::series::{TimeSeriesPage, TimeSeriesRead};
 use self::session_trees::{ListedMapping, MAPPINGS_LISTED_MAX};
+use self::snapshots::MemberSnapshot;
 use self::views::{ListedView, TopicExplanation, VIEWS_LISTED_MAX, ViewPreview, ViewTrial};
 use super::codec::cbor::{self, blob};
 use super::codec::later_values::{known_items, known_option};
@@ -202,6 +204,9 @@ pub enum Query {
     /// and serves clients again after a restart.
     #[n(60)]
     DrainMember(#[n(0)] String),
+    /// Have the member of this name, or all members, write a snapshot.
+    #[n(61)]
+    TakeSnapshots(#[n(0)] Option<String>),
 }
 
 /// The new password of a principal.
@@ -481,5 +486,13 @@ pub enum Answer {
         #[n(1)]
         #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
         next: Option<String>,
+    },
+    /// The snapshots of the members that were asked for, by name.
+    #[n(61)]
+    #[cbor(map)]
+    Snapshots {
+        /// One for each member.
+        #[cbor(n(0), default, decode_with = "cbor::list::<_, _, MEMBERS_MAX>")]
+        nodes: Vec<MemberSnapshot>,
     },
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::authentication::{CredentialsVerdict, HandlerCall};
 use super::metrics::{MetricsCall, NodeMetrics};
 use super::requests::{CallOutcome, ForwardedCall};
+use super::snapshots::{MemberSnapshot, SnapshotCall};
 use crate::DecodeError;
 use crate::codec::cbor;
 
@@ -31,3 +32,4 @@ macro_rules! as_cbor {
 }
 
 as_cbor!(HandlerCall, CredentialsVerdict, MetricsCall, NodeMetrics, ForwardedCall, CallOutcome);
+as_cbor!(SnapshotCall, MemberSnapshot);

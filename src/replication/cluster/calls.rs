@@ -31,6 +31,8 @@ pub enum CallPurpose {
     Drain = 5,
     /// The other member stops, and names this one to its clients of MQTT.
     MqttAddresses = 6,
+    /// A client of the other member wants this one to write a snapshot.
+    Snapshot = 7,
 }
 
 /// Places for calls, by member, purpose and share.
@@ -42,7 +44,7 @@ impl CallPurpose {
     fn places(self) -> usize {
         match self {
             Self::Authenticate => 8,
-            Self::Metrics | Self::Details | Self::Drain | Self::MqttAddresses => 2,
+            Self::Metrics | Self::Details | Self::Drain | Self::MqttAddresses | Self::Snapshot => 2,
             Self::Call => 32,
         }
     }

@@ -10,6 +10,7 @@ mod requests;
 mod security;
 mod session_trees;
 mod sessions;
+mod snapshots;
 mod switches;
 mod time_series;
 mod upgrade;

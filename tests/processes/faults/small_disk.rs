@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate::client::{Patience, Pending, Value};
+use quorate::client::{Client, Patience, Pending, Value};
 use quorate::domain::topic::specification::TopicType;
 
 use crate::faults::{SmallDisk, add};
 use crate::harness::{is_full, say, wait};
-use crate::lone_node::{LoneNode, page_at};
+use crate::lone_node::{LoneNode, Running, page_at};
 
 const DISK_BYTES: usize = 64 << 20;
 const VALUE_BYTES: usize = 60_000;
@@ -155,4 +155,41 @@ async fn a_node_that_was_killed_with_a_full_local_log_serves_replicated_topics()
     let client = running.client(Patience::default()).await;
     add(&client, "shared", TopicType::Binary).await;
     client.set("shared", Value::Binary(b"after")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_keeps_the_room_for_its_snapshot_when_others_take_all_that_it_frees() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(&dir.path().join("small"), "64m");
+    let node = LoneNode::with(dir.path(), &disk.0, "");
+    let mut running = node.start(&[]).serves();
+    let patience = || Patience { request: UPDATE_PATIENCE, ..Patience::default() };
+    let write = async |client: &Client, running: &Running, numbers: std::ops::Range<usize>| {
+        for number in numbers {
+            let (topic, value) = (format!("t/{}", number % 20), [number as u8; VALUE_BYTES]);
+            let set = client.set(topic.as_str(), Value::Binary(&value)).await;
+            set.unwrap_or_else(|error| panic!("{number}: {error}\n{}", running.log()));
+        }
+    };
+    let client = running.client(patience()).await;
+    for number in 0..20 {
+        add(&client, &format!("t/{number}"), TopicType::Binary).await;
+    }
+    for numbers in [0..20, 20..40] {
+        write(&client, &running, numbers).await;
+        client.take_snapshots(None).await.unwrap();
+    }
+    fill(&disk);
+    let is_one_segment = || {
+        let files = std::fs::read_dir(node.dir.join("log")).unwrap().flatten();
+        files.filter(|file| file.path().extension().is_some_and(|end| end == "seg")).count() == 1
+    };
+    assert!(wait(UPDATE_PATIENCE, || is_one_segment().then_some(())).is_some());
+    fill(&disk);
+    // Three segments' worth, without the space for a second one.
+    write(&client, &running, 40..140).await;
+    running.signal("-KILL");
+    running.ends();
+    let running = node.start(&[]).serves();
+    write(&running.client(patience()).await, &running, 140..200).await;
 }

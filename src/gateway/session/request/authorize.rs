@@ -123,9 +123,10 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
             let Ok(filter) = SessionFilter::parse(filter) else { return Ok(()) };
             asker.may_filter(&filter)
         }
-        Query::RemoveMember(_) | Query::TransferLeadership(_) | Query::DrainMember(_) => {
-            globally(GlobalPermission::ControlServer)
-        }
+        Query::RemoveMember(_)
+        | Query::TransferLeadership(_)
+        | Query::DrainMember(_)
+        | Query::TakeSnapshots(_) => globally(GlobalPermission::ControlServer),
         Query::SecurityRules(_) | Query::SecurityRevisions | Query::Decide(_) | Query::Audit(_) => {
             globally(GlobalPermission::ViewSecurity)
         }

@@ -2,7 +2,7 @@
 
 mod authentication;
 pub(crate) mod authorize;
-mod cluster;
+pub(crate) mod cluster;
 mod constraint;
 pub(crate) mod fetch;
 mod history;

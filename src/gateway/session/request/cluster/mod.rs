@@ -1,6 +1,7 @@
 //! The cluster as operators see it and change it.
 
 pub(super) mod membership;
+pub(crate) mod snapshots;
 mod status_json;
 
 pub use status_json::{status_json, waiting_json};

@@ -15,7 +15,7 @@ use crate::context::GatewayContext;
 use crate::metrics::{definitions, members};
 use crate::remotes;
 use crate::session::calls::requests;
-use crate::session::request::cluster::{membership, status_json};
+use crate::session::request::cluster::{membership, snapshots, status_json};
 use crate::session::request::{authentication, authorize, locks, security, sessions, views};
 use quorate_domain::command::{Command, SetAnonymous, SetPassword};
 use quorate_domain::machine::Machine;
@@ -103,6 +103,9 @@ fn dispatch<'a>(
         Query::ClusterStatus => cluster_status(context, left).map(Ok).boxed(),
         Query::RemoveMember(name) => membership::remove(context, reader, name, view, left).boxed(),
         Query::DrainMember(name) => membership::drain(context, reader, name, view, left).boxed(),
+        Query::TakeSnapshots(node) => {
+            snapshots::take(context, session, node.as_deref(), left).boxed()
+        }
         Query::TransferLeadership(to) => {
             membership::transfer(context, reader, to.as_deref(), view, left).boxed()
         }

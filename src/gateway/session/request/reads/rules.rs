@@ -54,6 +54,8 @@ impl QueryRules {
             }
             // Only the request of a client without a session is treated as a read, and it is refused.
             Query::Request(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
+            // A large state takes minutes to write.
+            Query::TakeSnapshots(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
             Query::Ping
             | Query::SessionInfo
             | Query::Sessions(_)
