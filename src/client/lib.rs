@@ -130,6 +130,7 @@ pub use quorate_protocol::read::security::{
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
+pub use quorate_protocol::read::snapshots::{MemberSnapshot, SnapshotFailure, SnapshotSummary};
 pub use quorate_protocol::read::views::{
     ListedView, PreviewedTopic, TopicExplanation, ViewClaim, ViewPreview, ViewResult, ViewState,
     ViewTopic,

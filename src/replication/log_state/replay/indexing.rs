@@ -28,6 +28,8 @@ use quorate_domain::command::{Command, RemoteChange};
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::TopicId;
 use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::config::settings::LimitSettings;
+use quorate_runtime::memory::MemoryPlan;
 use quorate_runtime::supervisor::{Next, SpawnError, Supervisor, Waiting};
 use quorate_runtime::telemetry::event;
 use quorate_runtime::telemetry::repeated::Repeated;
@@ -64,10 +66,12 @@ pub(crate) fn start(sources: IndexSources, supervisor: &Supervisor) -> Result<In
         catalogue: Arc::clone(&catalogue),
         is_logged: false,
     });
+    let memory = MemoryPlan::of(&LimitSettings::default());
+    let state_bytes_max = memory.state_bytes.saturating_add(memory.reader_bytes);
     let options = IndexOptions {
         owner,
         keys: Arc::new(posting_keys),
-        replay: replay(log.clone(), catalogue, journal, damage_reports.clone()),
+        replay: replay(log.clone(), catalogue, journal, damage_reports.clone(), state_bytes_max),
     };
     let (index, worker) = IndexWorker::new(place, log, options);
     let mut driver = Driver {
@@ -254,11 +258,15 @@ pub(crate) fn ineffective(commands: usize, events: &[Event]) -> Vec<u8> {
 
 /// Applies entries again, for an index that was lost or that could not keep up. What cannot be read is
 /// reported, and logged once; the index waits for its repair.
+///
+/// A former state may be larger than `state_bytes_max`, and would end the process at every start. The index begins after
+/// the next snapshot then.
 fn replay(
     log: Log,
     catalogue: Arc<Catalogue>,
     journal: Journal,
     damage_reports: DamageReports,
+    state_bytes_max: u64,
 ) -> Replay {
     let mut replayer: Option<Replayer> = None;
     let mut logged: Option<String> = None;
@@ -284,9 +292,22 @@ fn replay(
         if entries.start >= end {
             return Replayed::NotNow;
         }
-        let ready = match replayer.take() {
-            Some(mut former) => former.seek(entries.start).map(|()| former),
-            None => Replayer::at(&log, &catalogue, entries.start),
+        let snapshots = catalogue.list();
+        let after_snapshot = |entry: u64| {
+            let mut indices = snapshots.iter().rev().map(|kept| kept.id.index);
+            indices.find(|index| *index >= entry).map(|index| Replayed::StartsAt(index + 1))
+        };
+        let base = snapshots.iter().find(|kept| kept.id.index < entries.start);
+        let ready = match replayer.take().filter(|former| former.next() == entries.start) {
+            Some(former) => Ok(former),
+            None => {
+                let is_large = base.is_some_and(|base| base.file_bytes > state_bytes_max);
+                if let Some(skipped) = after_snapshot(entries.start).filter(|_| is_large) {
+                    return skipped;
+                }
+                // The entries up to the start are applied below, where the memory is checked.
+                Replayer::at(&log, &catalogue, base.map_or(0, |base| base.id.index + 1))
+            }
         };
         let mut machine = match ready {
             Ok(machine) => machine,
@@ -296,14 +317,22 @@ fn replay(
         let mut left = REPLAYED_ENTRIES_MAX;
         while machine.next() < end && left > 0 {
             let stepped = machine.step(end, |entry, _, applied| {
-                each(entry, &ineffective(applied.outcomes.len(), &applied.events));
-                left -= 1;
+                if entry >= entries.start {
+                    each(entry, &ineffective(applied.outcomes.len(), &applied.events));
+                    left -= 1;
+                }
                 left > 0
             });
             match stepped {
                 Ok(()) => {}
                 Err(ReplayError::StartsAt { entry }) => return Replayed::StartsAt(entry),
                 Err(fault) => return unreadable(machine.next(), &fault),
+            }
+            if machine.state_bytes() > state_bytes_max
+                && machine.next() < end
+                && let Some(skipped) = after_snapshot(machine.next().max(entries.start))
+            {
+                return skipped;
             }
         }
         let done = machine.next();
@@ -398,6 +427,45 @@ mod tests {
     }
 
     #[test]
+    fn a_former_state_that_is_too_large_is_skipped() {
+        let disk = Arc::new(SimulatedDisk::new());
+        let (log, _writer, _) =
+            Log::open(disk.clone(), "log".as_ref(), LogOptions::new(1, 2)).unwrap();
+        let payload = Payload::default().encode();
+        let record =
+            |index| Record { kind: RecordKind::Commands, index, term: 1, payload: payload.clone() };
+        log.append((0..10).map(record).collect(), Box::new(drop)).unwrap();
+        let catalogue = Arc::new(Catalogue::open(disk, "snapshots".as_ref(), None).unwrap().0);
+        let mut machine = quorate_domain::machine::Machine::new();
+        for index in 0..7 {
+            machine.apply(index, &Payload::default());
+            if index == 2 || index == 6 {
+                let (state_hash, meta) = (machine.hash(), Bytes::new());
+                let head = quorate_storage::snapshot::SnapshotHead {
+                    lineage: 1,
+                    cluster_id: 2,
+                    index,
+                    term: 1,
+                    chain: 0,
+                    state_hash,
+                    meta,
+                };
+                catalogue.write(head, machine.clone().to_records()).unwrap();
+            }
+        }
+        let replayed = |entries, bytes_max| {
+            let (journal, (reports, _)) = (Journal::new(9, 1 << 20), DamageReports::new());
+            let mut replay =
+                replay(log.clone(), Arc::clone(&catalogue), journal, reports, bytes_max);
+            let mut offered = Vec::new();
+            (replay(entries, &mut |entry, _| offered.push(entry)), offered)
+        };
+        assert_eq!(replayed(5..8, u64::MAX), (Replayed::UpTo(8), vec![5, 6, 7]));
+        assert_eq!(replayed(5..8, 1), (Replayed::StartsAt(7), vec![]));
+        assert_eq!(replayed(8..10, 1), (Replayed::UpTo(10), vec![8, 9]), "the node has this state");
+    }
+
+    #[test]
     fn damage_that_the_index_finds_is_reported() {
         let disk = FaultyDisk::new(Arc::new(SimulatedDisk::new()));
         let options =
@@ -417,7 +485,8 @@ mod tests {
         let catalogue = Catalogue::open(Arc::new(disk.clone()), "snapshots".as_ref(), None);
         let (damage_reports, mut reported) = DamageReports::new();
         let journal = Journal::new(9, 1 << 20);
-        let mut replay = replay(log, Arc::new(catalogue.unwrap().0), journal, damage_reports);
+        let mut replay =
+            replay(log, Arc::new(catalogue.unwrap().0), journal, damage_reports, u64::MAX);
         let mut all = || replay(0..10, &mut |_, _| ());
         disk.flip(&segment, inside, 0x10);
         assert!(matches!(all(), Replayed::NotNow));

@@ -154,6 +154,11 @@ impl Replayer {
         self.machine.hash()
     }
 
+    /// The memory of its state.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.machine.state_bytes()
+    }
+
     /// The machine, for a node whose own is wrong.
     pub(crate) fn into_machine(self) -> Machine {
         self.machine
