@@ -10,7 +10,6 @@ mod requests;
 mod security;
 mod session_trees;
 mod sessions;
-mod snapshots;
 mod switches;
 mod time_series;
 mod upgrade;

@@ -1,5 +1,7 @@
 //! Transfer of snapshots, and the long-term size of what is kept on disk.
 
+mod snapshots;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
