@@ -16,6 +16,7 @@ use quorate_replication::{
     Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting,
 };
 use quorate_runtime::config::settings::{ClusterSettings, NodeRole, NodeSettings};
+use quorate_runtime::memory::MemoryPlan;
 use quorate_transport::EndpointLimits;
 
 /// Where a node keeps its logs.
@@ -108,6 +109,8 @@ fn retention(settings: &NodeSettings) -> Retention {
         retain_age: settings.log.retain_age,
         scrub_interval: settings.log.scrub_interval,
         journal_bytes: settings.limits.journal_bytes as usize,
+        // In whole mebibytes, since the memory of a machine differs slightly from boot to boot.
+        state_bytes: Some(MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20),
     }
 }
 

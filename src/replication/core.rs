@@ -227,6 +227,8 @@ impl Core {
             live: nodes.iter().filter(is_live_voter).count(),
             hash_index,
             feature_level: view.configuration().feature_level(),
+            state_bytes: view.state_bytes(),
+            state_limit_bytes: view.configuration().state_limit().map(|limit| limit.bytes),
             missing_links: self.missing_links(),
             waiting_for: self.waiting.now(self.clock).map(|(reason, _)| reason),
             nodes: by_name(nodes),

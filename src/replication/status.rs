@@ -180,6 +180,10 @@ pub struct ClusterStatus {
     pub hash_index: Option<u64>,
     /// The newest feature level that the log may contain.
     pub feature_level: FeatureLevel,
+    /// Estimated memory of the state on this node.
+    pub state_bytes: u64,
+    /// The cluster's limit for it, if it has one.
+    pub state_limit_bytes: Option<u64>,
     /// Live members that are not connected to each other.
     pub missing_links: Vec<(NodeName, NodeName)>,
     /// What this node waits for, if it is not ready.

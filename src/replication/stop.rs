@@ -53,7 +53,7 @@ impl Core {
         let way = self.peers.longest_round_trip() * 4;
         self.transfer_leadership(TRANSFER_PATIENCE + way).await;
         if !is_quarantined {
-            self.log_state.write_snapshot_if_shrunk().await;
+            Box::pin(self.log_state.write_snapshot_if_shrunk()).await;
         }
         self.groups.consensus.signal_stop();
         self.log_state.pending.set_admission_state(AdmissionState::Stopped);

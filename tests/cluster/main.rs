@@ -21,4 +21,5 @@ mod order;
 mod restart;
 mod resume;
 mod retention;
+mod state_limit;
 mod test_cluster;

@@ -284,7 +284,7 @@ async fn a_node_that_was_removed_for_its_silence_is_to_start_again_and_joins_ane
     let removed = cluster.up.remove("n4").unwrap();
     let exit = soon(removed.supervisor.exit_requested()).await;
     assert_eq!(exit.code, ExitCode::REMOVED, "{exit}");
-    soon(removed.node.stop(Duration::from_millis(200))).await;
+    soon(Box::pin(removed.node.stop(Duration::from_millis(200)))).await;
     drop(removed);
     cluster.start(&["n4"]).await;
     has_role(&cluster, "n1", "n4", Some(MemberRole::Voter)).await;

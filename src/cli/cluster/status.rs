@@ -144,6 +144,18 @@ fn feature_level(status: &Value) -> String {
     }
 }
 
+/// A line with the size of the state and its limit. Nodes of earlier versions report neither.
+fn state_size(status: &Value) -> String {
+    let mebibytes = |key: &str| Some(status.get(key)?.as_u64()? as f64 / f64::from(1 << 20));
+    match (mebibytes("state_bytes"), mebibytes("state_limit_bytes")) {
+        (Some(size), Some(limit)) => {
+            format!("state {size:.1} of {limit:.0} MiB ({:.0}%)\n", 100.0 * size / limit)
+        }
+        (Some(size), None) => format!("state {size:.1} MiB, no limit\n"),
+        (None, _) => String::new(),
+    }
+}
+
 /// The status as text. What a node does not report is a dash.
 fn render(status: &Value) -> String {
     let text = |object: &Value, key: &str| match object.get(key) {
@@ -187,12 +199,13 @@ fn render(status: &Value) -> String {
         .filter_map(|pair| Some((pair.get(0)?.as_str()?, pair.get(1)?.as_str()?)))
         .map(|(one, other)| format!("no connection between {one} and {other}\n"))
         .collect();
+    let size = state_size(status);
     let waits = match status.get("waiting_for").and_then(Value::as_str) {
         Some(reason) => format!("the node that answers waits for {reason}\n"),
         None => String::new(),
     };
     format!(
-        "cluster {}  lineage {}  term {}  leader {}\nquorum {} of {}, {} live  feature level {}  hashes at {}\n{missing}{waits}{}{}",
+        "cluster {}  lineage {}  term {}  leader {}\nquorum {} of {}, {} live  feature level {}  hashes at {}\n{size}{missing}{waits}{}{}",
         text(status, "cluster_id"),
         text(status, "lineage"),
         text(status, "term"),
@@ -220,6 +233,16 @@ mod tests {
         };
         assert_eq!(feature_level(&status(1, 1)), "1 (held back by n1)");
         assert_eq!(feature_level(&status(2, 2)), "2");
+    }
+
+    #[test]
+    fn the_size_of_the_state_is_shown_with_its_limit() {
+        let size = |limit: Option<u64>| {
+            state_size(&serde_json::json!({"state_bytes": 3 << 19, "state_limit_bytes": limit}))
+        };
+        assert_eq!(size(Some(6 << 20)), "state 1.5 of 6 MiB (25%)\n");
+        assert_eq!(size(None), "state 1.5 MiB, no limit\n");
+        assert_eq!(state_size(&serde_json::json!({})), "");
     }
 
     #[test]

@@ -30,6 +30,9 @@ impl Core {
             topics: report.topics,
             sessions: report.sessions,
         };
+        let view = self.log_state.state.view();
+        let limit = view.configuration().state_limit();
+        metrics::state_size(view.state_bytes(), limit.map(|limit| limit.bytes));
         metrics::peer_links_missing(self.missing_links().len());
         metrics::voters(self.peers.roster().voters().count(), self.peers.connected_voters().len());
         let states = NodeState::ALL.map(NodeState::as_str);

@@ -164,7 +164,12 @@ mod tests {
         let name = |number: u8| NodeName::parse(&format!("n{number}")).unwrap();
         let hello = |one: u8| {
             let others = (1..=4).filter(|other| *other != one && !missing.contains(&(one, *other)));
-            let link = |other| PeerLink { name: name(other), incarnation: 1, address: None };
+            let link = |other| PeerLink {
+                name: name(other),
+                incarnation: 1,
+                address: None,
+                reached_at: None,
+            };
             Hello { links: Some(others.map(link).collect()), ..Hello::new(name(one), 7, 1) }
         };
         let mut voters: Vec<Hello> = (1..=4).map(hello).collect();

@@ -305,7 +305,9 @@ impl RaftSnapshotBuilder<Types> for SuiteState {
 async fn suite_on(disk: Arc<dyn Disk>, dir: &Path) {
     let builder =
         Builder { disk, dir: dir.to_owned(), made: AtomicU64::new(0), catalogues: Arc::default() };
-    Suite::<Types, SuiteLog, SuiteState, Builder, Guard>::test_all(builder).await.unwrap();
+    Box::pin(Suite::<Types, SuiteLog, SuiteState, Builder, Guard>::test_all(builder))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,7 +30,9 @@ use crate::log_state::{
     AppliedLog, Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader,
     LogHealth, Ordered, ProposeError, Refusal, RequestedSnapshot, Retention, SessionProposer,
 };
-use quorate_domain::command::{BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession};
+use quorate_domain::command::{
+    BootstrapCluster, CloseSession, Command, NodeStarted, OpenSession, SetCapacity,
+};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{ClusterId, Index, LOCAL, Lineage, NodeId, Position, SessionId};
 use quorate_domain::limits::PAGE_ITEMS_MAX;
@@ -169,7 +171,7 @@ impl LocalLog {
         let forgetting = Arc::default();
         let local =
             Self { log_state, health, history, index, lineage, replicated, group, forgetting };
-        local.await_begin(start, feature_level).await?.map_err(fault)?;
+        local.await_begin(start, feature_level, retention.state_bytes).await?.map_err(fault)?;
         Ok(local)
     }
 
@@ -178,11 +180,12 @@ impl LocalLog {
         &self,
         start: LocalStart,
         feature_level: FeatureLevel,
+        state_bytes: Option<u64>,
     ) -> Result<io::Result<()>, LocalLogError> {
         let (local, (sender, begun)) = (self.clone(), oneshot::channel());
         self.group.spawn("local start", async move {
             // On a full disk the node's start has continued without the result.
-            let _unheard = sender.send(local.begin(start, feature_level).await);
+            let _unheard = sender.send(local.begin(start, feature_level, state_bytes).await);
         });
         tokio::select! {
             result = begun => result.map_err(|_| LocalLogError::Stopped),
@@ -199,8 +202,13 @@ impl LocalLog {
     }
 
     /// Records this start; on a full disk, once there is space.
-    async fn begin(&self, mut start: LocalStart, feature_level: FeatureLevel) -> io::Result<()> {
-        while let Err(error) = self.begin_run(start.number(), feature_level).await {
+    async fn begin(
+        &self,
+        mut start: LocalStart,
+        feature_level: FeatureLevel,
+        state_bytes: Option<u64>,
+    ) -> io::Result<()> {
+        while let Err(error) = self.begin_run(start.number(), feature_level, state_bytes).await {
             let refusal = error.get_ref().and_then(|error| error.downcast_ref::<ProposeError>());
             let is_refused = refusal == Some(&ProposeError::Refused(Refusal::DiskFull));
             if !is_refused && self.health.lacks().is_none() {
@@ -211,8 +219,13 @@ impl LocalLog {
         start.note_begun().map_err(io::Error::other)
     }
 
-    /// Records the node and what it can read, as a cluster of one.
-    async fn begin_run(&self, start: u64, feature_level: FeatureLevel) -> io::Result<()> {
+    /// Records the node and what it can read and hold, as a cluster of one.
+    async fn begin_run(
+        &self,
+        start: u64,
+        feature_level: FeatureLevel,
+        state_bytes: Option<u64>,
+    ) -> io::Result<()> {
         if self.view().configuration().identity().is_none() {
             let own = Member { name: "local".to_owned(), nonce: 1, role: MemberRole::Voter };
             let bootstrap = BootstrapCluster {
@@ -224,10 +237,20 @@ impl LocalLog {
             };
             self.own_command(&Command::BootstrapCluster(bootstrap)).await?;
         }
+        // A node that is pinned to a lower level may return to a version that cannot read a capacity.
+        let state_bytes = state_bytes.filter(|_| feature_level >= FeatureLevel::BUDGETS);
         // Roles and permissions are in the cluster's log: the gateway checks commands for this one.
         let feature_level = feature_level.min(FeatureLevel::SESSION_CONTROL);
         let started = NodeStarted { node: OWN, incarnation: start, feature_level };
-        self.own_command(&Command::NodeStarted(started)).await
+        self.own_command(&Command::NodeStarted(started)).await?;
+        let recorded = self.view().configuration().capacities().of(OWN);
+        match state_bytes.filter(|bytes| Some(*bytes) != recorded) {
+            Some(state_bytes) => {
+                self.own_command(&Command::SetCapacity(SetCapacity { node: OWN, state_bytes }))
+                    .await
+            }
+            None => Ok(()),
+        }
     }
 
     async fn own_command(&self, command: &Command) -> io::Result<()> {

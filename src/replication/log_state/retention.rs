@@ -31,6 +31,8 @@ pub struct Retention {
     pub scrub_interval: Duration,
     /// Recent events kept in memory.
     pub journal_bytes: usize,
+    /// The largest state that the node can hold; with `None` it reports no capacity.
+    pub state_bytes: Option<u64>,
 }
 
 impl Default for Retention {
@@ -42,6 +44,7 @@ impl Default for Retention {
             retain_age: Duration::from_secs(24 * 3600),
             scrub_interval: Duration::from_secs(24 * 3600),
             journal_bytes: RING_BYTES_DEFAULT,
+            state_bytes: None,
         }
     }
 }

@@ -137,6 +137,7 @@ impl Assembly {
             lineage_over,
             node_lost_timeout: self.timing.node_lost_timeout,
             dead_member_timeout: self.timing.dead_member_timeout,
+            state_bytes: self.retention.state_bytes,
             progress,
             clock: self.clock,
             supervisor: group.clone(),

@@ -463,6 +463,8 @@ impl Machine {
         };
         settings.node.workers = Some(plan.workers);
         settings.limits.journal_bytes = JOURNAL_BYTES;
+        // A seed must not depend on the machine that runs it.
+        settings.limits.memory_bytes = Some(2 << 30);
         if plan.local_branch {
             let branch = TopicPath::parse(LOCAL_BRANCH).unwrap();
             settings.replication.topics = ReplicatedTopics::all_but(vec![branch]);

@@ -148,6 +148,8 @@ declare namespace Answer {
     leader?: string;
     term: number;
     hash_index?: number;
+    state_bytes?: number;
+    state_limit_bytes?: number | null;
     missing_links: [string, string][];
   }
 

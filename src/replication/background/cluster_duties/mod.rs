@@ -1,6 +1,7 @@
-//! Commands that the cluster itself needs. Every node records its `start`; the leader looks after `members`,
+//! Commands that the cluster itself needs. Every node records its `start` and its `capacity`; the leader looks after `members`,
 //! `sessions`, `removals` and `views`.
 
+mod capacity;
 mod members;
 mod removals;
 mod sessions;
@@ -54,6 +55,8 @@ pub(crate) struct ClusterDuties {
     pub(crate) lineage_over: Marker,
     pub(crate) node_lost_timeout: Duration,
     pub(crate) dead_member_timeout: Option<Duration>,
+    /// The largest state that this node can hold.
+    pub(crate) state_bytes: Option<u64>,
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) clock: Clock,
     pub(crate) supervisor: Supervisor,
@@ -72,9 +75,15 @@ impl ClusterDuties {
         let drawn_password = self.await_bootstrap().await;
         self.await_start().await;
         self.await_lineage().await;
+        self.report_capacity().await;
         self.progress.send_replace(Progress::Started { drawn_password });
         // Removals may take long, and the other duties cannot wait.
-        tokio::join!(self.lead(), self.follow_removal_policies(), self.follow_views());
+        tokio::join!(
+            self.lead(),
+            self.follow_removal_policies(),
+            self.follow_views(),
+            self.follow_capacity()
+        );
     }
 
     /// Proposes what this node has concluded as leader, and apply cannot check again. It is never forwarded: under another

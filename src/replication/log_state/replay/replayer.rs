@@ -124,29 +124,11 @@ impl Replayer {
         Ok(Self { log, catalogue, machine, next: reader.head().index + 1, done })
     }
 
-    /// Advances to `entry`; starts over when it lies behind, or a snapshot is nearer to it.
-    pub(crate) fn seek(&mut self, entry: u64) -> Result<(), ReplayError> {
-        if !self.leads_to(entry) {
-            let done = self.done;
-            *self = Self::at(&self.log.clone(), &Arc::clone(&self.catalogue), entry)?;
-            self.done += done;
-        }
-        while self.next < entry {
-            self.step(entry, |_, _, _| true)?;
-        }
-        Ok(())
-    }
-
     /// Whether it is before `entry`, and no snapshot is nearer to that.
     pub(super) fn leads_to(&self, entry: u64) -> bool {
         let nearer = base(&self.log, &self.catalogue, entry)
             .is_ok_and(|base| base.is_some_and(|index| index >= self.next));
         self.next <= entry && !nearer
-    }
-
-    /// Estimated memory of its state, in bytes.
-    pub(super) fn state_bytes(&self) -> u64 {
-        self.machine.state_bytes()
     }
 
     /// The hash of its state, after the entry before the next.

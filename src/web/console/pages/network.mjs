@@ -44,10 +44,12 @@ export function network({ read, samples, refresh }) {
 
   function draw() {
     const { quorum: { live, needed, voters }, nodes, leader, term, hash_index: index } = status;
+    const { state_bytes: size, state_limit_bytes: limit } = status;
     const hashes = new Set(nodes.map((node) => node.state_hash).filter(Boolean));
     fill(summary, facts([
       ['Quorum', `${live} of ${voters} voters, ${needed} needed`], ['Spare voters', live < needed ? 'no quorum' : live - needed],
       ['Leader', leader], ['Term', term], ['State', index && `${hashes.size > 1 ? 'DIFFERS' : 'equal'} at entry ${index}`],
+      ['Memory of the state', size === undefined ? null : `${bytes(size)}${limit ? ` of ${bytes(limit)}` : ''}`],
     ]));
     members.show(nodes);
     fill(links, matrix(status, samples.nodes));

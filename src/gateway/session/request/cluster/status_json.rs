@@ -25,6 +25,8 @@ pub fn status_json(status: &ClusterStatus) -> String {
         },
         "hash_index": status.hash_index,
         "feature_level": status.feature_level.0,
+        "state_bytes": status.state_bytes,
+        "state_limit_bytes": status.state_limit_bytes,
         "missing_links": missing_links,
         "waiting_for": status.waiting_for,
         "nodes": nodes,
@@ -112,6 +114,8 @@ mod tests {
             live: 2,
             hash_index: Some(11),
             feature_level: FeatureLevel::OLDEST,
+            state_bytes: 300,
+            state_limit_bytes: Some(4_000),
             missing_links: vec![(NodeName::parse("n1").unwrap(), NodeName::parse("n2").unwrap())],
             waiting_for: Some("a leader".to_owned()),
             nodes: vec![
@@ -124,6 +128,10 @@ mod tests {
         assert_eq!(value["quorum"]["needed"], 2);
         assert_eq!(value["feature_level"], 1);
         assert_eq!(value["nodes"][0]["feature_level"], 2);
+        assert_eq!(
+            (&value["state_bytes"], &value["state_limit_bytes"]),
+            (&json!(300), &json!(4_000))
+        );
         assert_eq!(value["missing_links"], json!([["n1", "n2"]]));
         assert_eq!(value["waiting_for"], "a leader");
         assert_eq!(value["nodes"][0]["address"], "127.0.0.1:7400");

@@ -1,0 +1,93 @@
+//! Reports how large a state this node can hold, and logs when the state reaches the cluster's limit.
+
+use super::{ClusterDuties, PATIENCE, POLL_INTERVAL};
+use quorate_domain::command::{Command, SetCapacity};
+use quorate_domain::limits::VALUE_BYTES_MAX;
+use quorate_domain::node::capacity::StateLimit;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_runtime::telemetry::event;
+
+impl ClusterDuties {
+    /// Proposes this node's capacity once, if the cluster can read it and has recorded another one.
+    pub(super) async fn report_capacity(&self) {
+        let (node, Some(state_bytes)) = (self.core.member.id, self.state_bytes) else { return };
+        let is_due = {
+            let view = self.core.log_state.state.view();
+            let configuration = view.configuration();
+            configuration.feature_level() >= FeatureLevel::BUDGETS
+                && configuration.members().get(node).is_some()
+                && configuration.capacities().of(node) != Some(state_bytes)
+        };
+        if is_due {
+            let command = Command::SetCapacity(SetCapacity { node, state_bytes });
+            let _tried_again = self.core.log_state.propose(&command, PATIENCE).await;
+        }
+    }
+
+    /// Keeps the report up to date, since the feature level may rise at any time, and logs changes of the usage.
+    pub(super) async fn follow_capacity(&self) {
+        let Some(capacity_bytes) = self.state_bytes else { return };
+        let (mut was_full, mut was_too_small) = (false, false);
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.report_capacity().await;
+            let view = self.core.log_state.state.view();
+            let Some(limit) = view.configuration().state_limit() else { continue };
+            let (state_bytes, limit_bytes) = (view.state_bytes(), limit.bytes);
+            let is_full = is_full(was_full, state_bytes, limit);
+            match (std::mem::replace(&mut was_full, is_full), is_full) {
+                (false, true) => tracing::warn!(
+                    event = event::STATE_FULL,
+                    state_bytes,
+                    limit_bytes,
+                    "the state has reached the cluster's limit, so new topics and larger values are refused: \
+                     remove topics, or give every voter more memory"
+                ),
+                (true, false) => tracing::info!(
+                    event = event::STATE_HAS_ROOM,
+                    state_bytes,
+                    limit_bytes,
+                    "the state is well below the cluster's limit again"
+                ),
+                _ => {}
+            }
+            // Only a replica can be smaller than the limit for good. It is warned when the state comes near its capacity.
+            let is_too_small = capacity_bytes < limit_bytes && state_bytes > capacity_bytes / 2;
+            if is_too_small && !std::mem::replace(&mut was_too_small, true) {
+                tracing::warn!(
+                    event = event::STATE_LIMIT_TOO_HIGH,
+                    state_bytes,
+                    capacity_bytes,
+                    limit_bytes,
+                    "the cluster's state may grow beyond what this node can hold: give the node more memory"
+                );
+            }
+        }
+    }
+}
+
+/// A state is full when a large value no longer fits, and stays so until a quarter of the limit is free.
+fn is_full(was_full: bool, state_bytes: u64, limit: StateLimit) -> bool {
+    match was_full {
+        true => state_bytes > limit.bytes / 4 * 3,
+        false => {
+            state_bytes + limit.reserve_bytes().min(VALUE_BYTES_MAX as u64) > limit.topics_bytes()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_near_its_limit_is_not_logged_again_and_again() {
+        let limit = StateLimit { bytes: 1_600 };
+        let mut full = false;
+        let seen = [1_300, 1_450, 1_300, 1_450, 1_100, 1_300].map(|bytes| {
+            full = is_full(full, bytes, limit);
+            full
+        });
+        assert_eq!(seen, [false, true, true, true, false, false]);
+    }
+}
