@@ -166,7 +166,7 @@ async fn a_node_keeps_the_room_for_its_snapshot_when_others_take_all_that_it_fre
     let patience = || Patience { request: UPDATE_PATIENCE, ..Patience::default() };
     let write = async |client: &Client, running: &Running, numbers: std::ops::Range<usize>| {
         for number in numbers {
-            let (topic, value) = (format!("t/{}", number % 20), [number as u8; VALUE_BYTES]);
+            let (topic, value) = (format!("t/{}", number % 20), vec![number as u8; VALUE_BYTES]);
             let set = client.set(topic.as_str(), Value::Binary(&value)).await;
             set.unwrap_or_else(|error| panic!("{number}: {error}\n{}", running.log()));
         }
