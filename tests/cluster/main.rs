@@ -21,5 +21,4 @@ mod order;
 mod restart;
 mod resume;
 mod retention;
-mod state_limit;
 mod test_cluster;

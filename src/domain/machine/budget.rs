@@ -8,7 +8,7 @@
 
 use super::Machine;
 use crate::command::target::{Access, Target};
-use crate::command::{AnyUpdate, Command, Parts, Update, UpdateWith};
+use crate::command::{AnyUpdate, Command, Listen, Parts, Select, Update, UpdateWith};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{Effect, Event};
 use crate::id::{SessionId, TopicId};
@@ -17,9 +17,9 @@ use crate::node::capacity::StateLimit;
 use crate::outcome::Rejection;
 use crate::session::record::Session;
 
-/// The most that a command adds to the state beside a multiple of its own length, such as by compiled expressions.
+/// The most that a command adds to the state beside a multiple of its length, such as by compiled expressions.
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
-/// The most that a command adds to the state for each of its own bytes.
+/// The most that a command adds to the state for each of its bytes.
 const GROWTH_PER_BYTE_MAX: u64 = 4;
 
 /// The part of the state that a command may be refused for enlarging.
@@ -29,6 +29,8 @@ enum Claim {
     Topics { stream_of: Option<TopicId> },
     /// This session.
     Session(SessionId),
+    /// This session, by what an existing client cannot do without: it sets its will at each connection, and it deselects.
+    Upkeep(SessionId),
     /// Up to a page of sessions, each by as much as a command can add to one.
     Sessions,
 }
@@ -55,11 +57,13 @@ impl Claim {
             | Command::PutView(_) => Some(Self::Topics { stream_of: None }),
             Command::OpenSession(open) => Some(Self::Session(open.session)),
             Command::Subscribe(subscribe) if subscribe.wanted.is_none() => None,
+            Command::SetWill(_)
+            | Command::Select(Select { select: false, .. })
+            | Command::Listen(Listen { select: false, .. }) => Some(Self::Upkeep(sender)),
             Command::Subscribe(_)
             | Command::Select(_)
             | Command::Listen(_)
             | Command::AcquireLock(_)
-            | Command::SetWill(_)
             | Command::RegisterHandler(_) => Some(Self::Session(sender)),
             Command::ControlSessions(_) => Some(Self::Sessions),
             // Every command is listed, so that a new one cannot be forgotten.
@@ -176,20 +180,21 @@ impl Machine {
         match claim {
             Claim::Topics { .. } => {
                 // A price that gets one more digit is not refused because somebody else has filled the cluster.
-                let is_small = |event: &Event| match &event.effect {
+                let is_small_value = |event: &Event| match &event.effect {
                     Effect::Value { topic, .. } => {
                         self.topic(topic.id).is_some_and(|it| it.bytes() <= SMALL_TOPIC_BYTES_MAX)
                     }
                     _ => false,
                 };
-                let may_use_reserve = !events.is_empty() && events.iter().all(is_small);
+                let may_use_reserve = !events.is_empty() && events.iter().all(is_small_value);
                 self.topics_bytes() <= before.topics_bytes()
                     || bytes <= if may_use_reserve { limit.bytes } else { limit.topics_bytes() }
             }
             // Such sessions are bounded by the connections of the nodes. An administrator needs one to remove topics.
             Claim::Session(id) if self.session(id).is_some_and(is_small_and_transient) => true,
+            Claim::Upkeep(id) if self.session(id).is_some_and(is_small) => true,
             // Sessions have the reserve also if the topics alone are above the limit, as after an upgrade.
-            Claim::Session(_) | Claim::Sessions => {
+            Claim::Session(_) | Claim::Upkeep(_) | Claim::Sessions => {
                 let of_sessions = self.sessions_bytes();
                 of_sessions <= before.sessions_bytes().max(limit.reserve_bytes())
                     || bytes <= limit.bytes
@@ -199,5 +204,9 @@ impl Machine {
 }
 
 fn is_small_and_transient(session: &Session) -> bool {
-    session.reconnect_timeout_ms() == 0 && session.usage().bytes <= SMALL_SESSION_BYTES_MAX
+    session.reconnect_timeout_ms() == 0 && is_small(session)
+}
+
+fn is_small(session: &Session) -> bool {
+    session.usage().bytes <= SMALL_SESSION_BYTES_MAX
 }

@@ -158,6 +158,10 @@ fn a_time_series_that_has_its_length_continues_in_a_full_cluster() {
 #[test]
 fn a_cluster_that_is_above_a_new_limit_loses_nothing_and_admits_sessions() {
     let mut fixture = limited(4 << 20);
+    let selection = |selector: &str, select| {
+        Command::Select(Select { scope: String::new(), selector: selector.to_owned(), select })
+    };
+    fixture.send(ONE, selection("?a//", true));
     fill(&mut fixture);
     let (paths, node) = (fixture.paths(), member(&fixture, "n1"));
     report(&mut fixture, node, 1 << 20);
@@ -173,9 +177,9 @@ fn a_cluster_that_is_above_a_new_limit_loses_nothing_and_admits_sessions() {
     let refused = (100..1_000).find(|id| open(&mut fixture, *id, 60_000) == FULL).unwrap();
     assert!(refused > 110, "{refused}");
     assert_eq!(open(&mut fixture, refused, 0), Outcome::Session { epoch: 1 });
-    let select = Select { scope: String::new(), selector: "?fill//".to_owned(), select: true };
-    assert_eq!(fixture.send(SessionId(refused), Command::Select(select.clone())).0, Outcome::Done);
-    assert_eq!(fixture.send(ONE, Command::Select(select)).0, FULL);
+    assert_eq!(fixture.send(SessionId(refused), selection("?fill//", true)).0, Outcome::Done);
+    assert_eq!(fixture.send(ONE, selection("?fill//", true)).0, FULL);
+    assert_eq!(fixture.send(ONE, selection(">a/b", false)).0, Outcome::Done);
 }
 
 #[test]

@@ -205,6 +205,7 @@ fn reread(machine: &Machine) -> Machine {
     let restored = restored.expect("a machine can be restored from its own records");
     assert_eq!(restored.hash(), machine.hash());
     assert_eq!(restored.applied(), machine.applied());
+    assert_eq!(restored.state_bytes(), machine.state_bytes(), "outcomes depend on it");
     assert_eq!(invariants::check(&restored), Ok(()));
     restored
 }

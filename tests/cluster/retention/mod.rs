@@ -1,6 +1,7 @@
 //! Transfer of snapshots, and the long-term size of what is kept on disk.
 
 mod snapshots;
+mod state_limit;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -66,6 +66,7 @@ pub(crate) fn start(sources: IndexSources, supervisor: &Supervisor) -> Result<In
         catalogue: Arc::clone(&catalogue),
         is_logged: false,
     });
+    // What the machine has decides here, whatever the settings plan with.
     let memory = MemoryPlan::of(&LimitSettings::default());
     let state_bytes_max = memory.state_bytes.saturating_add(memory.reader_bytes);
     let options = IndexOptions {
@@ -259,14 +260,14 @@ pub(crate) fn ineffective(commands: usize, events: &[Event]) -> Vec<u8> {
 /// Applies entries again, for an index that was lost or that could not keep up. What cannot be read is
 /// reported, and logged once; the index waits for its repair.
 ///
-/// A former state may be larger than `state_bytes_max`, and would end the process at every start. The index begins after
-/// the next snapshot then.
+/// A former state and the present one may together be larger than `states_bytes_max`, which would end the process at every
+/// start. The index begins after the next snapshot then.
 fn replay(
     log: Log,
     catalogue: Arc<Catalogue>,
     journal: Journal,
     damage_reports: DamageReports,
-    state_bytes_max: u64,
+    states_bytes_max: u64,
 ) -> Replay {
     let mut replayer: Option<Replayer> = None;
     let mut logged: Option<String> = None;
@@ -292,6 +293,8 @@ fn replay(
         if entries.start >= end {
             return Replayed::NotNow;
         }
+        let present_bytes = journal.view().map_or(0, |view| view.state_bytes());
+        let state_bytes_max = states_bytes_max.saturating_sub(present_bytes);
         let snapshots = catalogue.list();
         let after_snapshot = |entry: u64| {
             let mut indices = snapshots.iter().rev().map(|kept| kept.id.index);
