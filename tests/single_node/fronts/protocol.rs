@@ -102,6 +102,8 @@ fn rejections_are_wire_error_codes() {
         (R::RemoteBranchTaken, ErrorCode::RemoteBranchTaken),
         (R::RemoteTopic, ErrorCode::RemoteTopic),
         (R::RemoteMoved, ErrorCode::RemoteMoved),
+        (R::TooExpensive, ErrorCode::TooExpensive),
+        (R::StateLimit, ErrorCode::StateLimit),
     ];
     for (rejection, code) in pairs {
         assert_eq!(rejection.code(), code.number(), "{rejection:?}");
