@@ -40,7 +40,7 @@ fn a_bundle_has_every_node_and_no_secret_and_needs_no_quorum() {
     }
 
     let files = bundle(&cluster, 0);
-    assert!(text("n1/node.log").contains("private") && files["status.json"].contains("leader"));
+    assert!(!text("n1/node.log").contains("private") && files["status.json"].contains("leader"));
     for node in ["n1", "n2", "n3"] {
         for (file, part) in [
             ("settings.json", "client.listen"),

@@ -38,9 +38,14 @@ fn sessions_spread_again_after_a_rolling_restart_and_miss_nothing() {
         writer.set_json("counter", &END).await.unwrap();
         written
     });
-    NODES.iter().for_each(|node| restart(&mut cluster, node));
-    let (began, before, moved) = (Instant::now(), counts(&clients), moves(&clients));
-    assert!(before[2] < 70, "{before:?}");
+    let (mut began, mut before, mut moved) = (Instant::now(), [0; 3], 0);
+    for (at, node) in NODES.into_iter().enumerate() {
+        cluster.stop(node);
+        // On a busy machine the node would be back before its clients have moved, and many would return to it.
+        let left = wait(PATIENCE, || Some(counts(&clients)).filter(|counts| counts[at] == 0));
+        (began, before, moved) = (Instant::now(), left.expect("all leave"), moves(&clients));
+        start(&mut cluster, node);
+    }
     let spread = wait(PATIENCE, || counts(&clients).iter().all(|count| *count >= 70).then_some(()));
     let (took, after, moved) = (began.elapsed(), counts(&clients), moves(&clients) - moved);
     assert!(spread.is_some(), "{before:?} became {after:?}\n{}", cluster.logs());
@@ -148,6 +153,10 @@ fn follow(runtime: &Runtime, client: &Client) -> JoinHandle<Vec<i64>> {
 
 fn restart(cluster: &mut Cluster, node: &str) {
     cluster.stop(node);
+    start(cluster, node);
+}
+
+fn start(cluster: &mut Cluster, node: &str) {
     cluster.run_node(node);
     let ready = wait(PATIENCE, || {
         let status = cluster.status()?;
