@@ -35,7 +35,8 @@ const SNAPSHOTS_KEPT_MIN: usize = 2;
 const SEGMENTS_AHEAD: u64 = 3;
 /// A snapshot because of the space frees at least this part of its size, unless the disk is full.
 const GAIN_PART_MIN: u64 = 4;
-/// Space that even a log with little of it leaves to the node's other files, and to its next start.
+/// Space that even a log with little of it leaves to the node's other files, and to its next start. It is less on a
+/// disk of which this would be a large part.
 const OTHER_FILES_BYTES: u64 = 256 << 10;
 
 /// Decides for one log.
@@ -170,9 +171,10 @@ impl Upkeep {
         let snapshot_is_due = inputs.is_due(presses || has_shrunk || is_requested);
         let keeps_one = is_full && space.missing() > space.covered;
         let is_spare_taken = keeps_one || snapshot_is_due || log_state.is_writing_snapshot();
+        let other_files = OTHER_FILES_BYTES.min(self.catalogue.free_min());
         let room = SnapshotRoom {
             covered: newest,
-            snapshot_bytes: snapshot_bytes.max(other_log.snapshot_bytes) + OTHER_FILES_BYTES,
+            snapshot_bytes: snapshot_bytes.max(other_log.snapshot_bytes) + other_files,
             spare: snapshots.get(1).filter(|_| !is_spare_taken).map_or(0, |kept| kept.file_bytes),
             margin,
             is_short: space.missing() > 0,
