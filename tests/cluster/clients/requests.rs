@@ -15,7 +15,7 @@ use quorate::domain::session::handlers::HandlerKind;
 use quorate::domain::session::state::SessionState;
 use quorate::supervisor::Supervisor;
 
-use super::{Gateways, soon};
+use super::{Gateways, pause, soon};
 use crate::test_cluster::{PATIENCE, TestCluster, Writer, path, until};
 
 /// Answers each request with this name and the text that it asks.
@@ -412,4 +412,33 @@ async fn a_request_that_waits_is_refused_when_the_right_to_send_it_is_revoked() 
     assert_eq!(revoked, Ok(1));
     assert_eq!(by_handler, Err(ErrorCode::PermissionDenied));
     assert_eq!(text_of(by_session), Err(ErrorCode::PermissionDenied));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_is_found_by_a_node_that_has_not_applied_its_registration() {
+    let mut cluster = TestCluster::new(3, &["n1", "n2", "n3"]);
+    // Longer than the pause: the node loses neither the quorum nor its sessions.
+    cluster.timing.quorum_timeout = PATIENCE;
+    cluster.timing.node_lost_timeout = PATIENCE;
+    cluster.start_all().await;
+    let behind = cluster.follower().await;
+    let own = cluster.restart_apart(&behind).await;
+    cluster.settle().await;
+    // Its gateway continues while the node applies nothing.
+    let gateways = Gateways::open(&cluster);
+    let other = cluster.up.keys().find(|node| **node != behind).unwrap();
+    let (sender, handler) = (gateways.client(&[&behind]).await, gateways.client(&[other]).await);
+    let supervisor = Supervisor::new("handler");
+
+    let release = pause(&own).await;
+    let requests = soon(handler.handle_requests("new", HandlerOptions::default())).await.unwrap();
+    answer(&supervisor, "found", requests);
+    let releasing = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        drop(release);
+    };
+    let (answered, ()) = tokio::join!(ask(&sender, "new"), releasing);
+    assert_eq!(answered.as_deref(), Ok("found ?"));
+    drop((gateways, cluster));
+    own.shutdown_background();
 }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::choice::{Choice, PassedOver, PathCall, choose};
 use crate::context::{GatewayContext, REQUEST_TIMEOUT_MAX};
+use crate::session::credentials::authenticate::catch_up;
 use crate::session::credentials::rights_cache::RightsCache;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
@@ -52,6 +53,7 @@ pub(super) async fn to_handler(
 ) -> Handled {
     let mut passed_over = PassedOver::default();
     let mut is_busy = false;
+    let mut may_be_behind = asked.kind == HandlerKind::Requests;
     loop {
         let choice = {
             let view = context.replication.view();
@@ -72,6 +74,13 @@ pub(super) async fn to_handler(
         let (handler, call) = match choice {
             Choice::Handler { session, path, properties } => {
                 (session, (asked.call)(&path, properties))
+            }
+            Choice::NoHandler if std::mem::take(&mut may_be_behind) => {
+                // Another node may have acknowledged a registration that this one has not applied. After half of the time
+                // that is left, or without a quorum, what this node knows decides.
+                let patience = deadline.saturating_duration_since(context.clock.now()) / 2;
+                let _late = tokio::time::timeout(patience, Box::pin(catch_up(context))).await;
+                continue;
             }
             Choice::NoHandler => return Handled::NoHandler,
             Choice::TooManyProperties => return Handled::TooManyProperties,

@@ -1,4 +1,4 @@
-//! The read barrier before credentials are refused. Anybody can cause one, so concurrent attempts share it.
+//! The read barrier before credentials, or a request without a handler, are refused. Anybody can cause one, so concurrent attempts share it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
