@@ -204,7 +204,7 @@ events! {
     HTTP_OPEN = "Q-410";
     /// A listener for MQTT is open.
     MQTT_OPEN = "Q-411";
-    /// A log-in, will, message or filter of an MQTT client was refused (each once per connection), or it violated the protocol.
+    /// A login, will, message or filter of an MQTT client was refused (each once per connection), or it violated the protocol.
     MQTT_REFUSED = "Q-412";
     /// The topics of a remote server have been copied, and are followed.
     REMOTE_COPIED = "Q-420";

@@ -316,7 +316,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_readers_displaced_total",
         &[],
-        "Times that a reader lost a former state of the topics, or could not read the past, for lack of memory.",
+        "Times that a reader lost a previous state of the topics, or could not read the past, for lack of memory.",
     ),
     counter("quorate_wills_published_total", &[], "Wills that this node has had published."),
     // MQTT
