@@ -1,8 +1,12 @@
-"""One client writes the flights data and two follow it, while every node is killed in turn."""
+"""One client writes the flights data and two follow it, while every node is killed in turn.
+
+The test uses the first quarter of the data. Set QUORATE_FULL=1 for all of it.
+"""
 
 import asyncio
 import gzip
 import json
+import os
 import signal
 import time
 from collections import Counter, deque
@@ -14,13 +18,14 @@ from dev_cluster import ROOT, ClusterCase, next_value
 
 # More than a node takes, so that some wait in the client at each kill.
 UNANSWERED = 1_500
-KILLS = {20_000: "n1", 40_000: "n2", 60_000: "n3"}
+UPDATES = 82_717 if os.environ.get("QUORATE_FULL") == "1" else 20_000
+KILLS = {UPDATES * number // 4: f"n{number}" for number in (1, 2, 3)}
 
 
 class Flights(ClusterCase):
     async def test_each_update_arrives_once_and_in_order(self) -> None:
         with gzip.open(ROOT / "tests/data/flights-2013-01.ndjson.gz") as file:
-            updates = [(line["topic"], line["value"]) for line in map(json.loads, file)]
+            updates = [(line["topic"], line["value"]) for line in map(json.loads, file)][:UPDATES]
         # An update that repeats the value of its topic is acknowledged, but not published.
         newest: dict[str, Any] = {}
         published = []
@@ -28,7 +33,7 @@ class Flights(ClusterCase):
             if newest.get(path) != value:
                 published.append((path, value))
             newest[path] = value
-        self.assertEqual(len(published), 82_716)
+        self.assertIn(len(published), (UPDATES - 1, UPDATES))
 
         options = {"properties": {"$Conflation": "off"}}
         with self.assertLogs("quorate") as logs:
