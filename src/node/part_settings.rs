@@ -109,8 +109,9 @@ fn retention(settings: &NodeSettings) -> Retention {
         retain_age: settings.log.retain_age,
         scrub_interval: settings.log.scrub_interval,
         journal_bytes: settings.limits.journal_bytes as usize,
-        // In whole mebibytes, since the memory of a machine differs slightly from boot to boot.
-        state_bytes: Some(MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20),
+        // The default is in whole mebibytes, since the memory of a machine differs slightly from boot to boot.
+        state_bytes: (settings.limits.state_bytes)
+            .or_else(|| Some(MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20)),
     }
 }
 

@@ -58,6 +58,10 @@ impl Resolver {
     #[must_use]
     pub fn system() -> Self {
         static SYSTEM: LazyLock<Resolver> = LazyLock::new(|| Resolver::new(ask_system));
+        #[cfg(feature = "simulation")]
+        if let Some(own) = crate::simulated_host::Host::current().and_then(|host| host.resolver()) {
+            return own;
+        }
         SYSTEM.clone()
     }
 

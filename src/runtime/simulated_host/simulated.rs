@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
+use crate::resolver::{LookUp, Resolver};
+
 thread_local! {
     static CURRENT: RefCell<Option<Host>> = const { RefCell::new(None) };
 }
@@ -44,6 +46,7 @@ struct State {
     swept_at: usize,
     /// Shortest and longest duration of one step of blocking work.
     step: (Duration, Duration),
+    resolver: Option<Resolver>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -140,6 +143,15 @@ impl Host {
     /// Sets the shortest and the longest duration of one step of blocking work, such as a flush.
     pub fn set_step_time(&self, least: Duration, most: Duration) {
         self.state().step = (least, most);
+    }
+
+    /// Replaces the operating system's look-ups of host names on this host.
+    pub fn set_look_up(&self, start: impl Fn(&str) -> LookUp + Send + Sync + 'static) {
+        self.state().resolver = Some(Resolver::new(start));
+    }
+
+    pub(crate) fn resolver(&self) -> Option<Resolver> {
+        self.state().resolver.clone()
     }
 
     /// Draws the duration of the next step of blocking work.

@@ -109,6 +109,11 @@ impl Network {
         self.with(|world| world.links.rates.insert(host, bytes_per_s.max(1)));
     }
 
+    /// Ends all limits of [`set_rate`](Self::set_rate), also for the bytes that are waiting.
+    pub fn clear_rates(&self) {
+        self.with(|world| world.clear_rates(now()));
+    }
+
     /// Drops the link from one host to another.
     pub fn cut(&self, from: IpAddr, to: IpAddr) {
         self.with(|world| world.links.cut(from, to));

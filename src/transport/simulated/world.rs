@@ -381,6 +381,24 @@ impl World {
         self.post_at(due, Packet { connection: id, towards, payload: Payload::Segment(stream) });
     }
 
+    pub(super) fn clear_rates(&mut self, now: Instant) {
+        self.links.rates.clear();
+        let streams = self.connections.values_mut().flat_map(|it| it.streams.values_mut());
+        for directions in streams {
+            (directions.dialer.sent_at, directions.acceptor.sent_at) = (None, None);
+        }
+        // A packet carries the oldest segment of its stream, so the order of the bytes is kept.
+        for (key @ (due, _), packet) in std::mem::take(&mut self.queue) {
+            let arrival =
+                now + self.links.conditions.latency_max + self.distance(packet.connection);
+            if due > arrival && matches!(packet.payload, Payload::Segment(_)) {
+                self.post_at(arrival, packet);
+            } else {
+                self.queue.insert(key, packet);
+            }
+        }
+    }
+
     pub(super) fn restore(&mut self, now: Instant) {
         self.links.restore();
         for packet in std::mem::take(&mut self.stalled) {

@@ -10,6 +10,7 @@
 
 mod consensus;
 mod devices;
+mod health;
 mod logs;
 mod operations;
 mod recorder;
@@ -22,6 +23,7 @@ mod values;
 
 pub(crate) use self::consensus::{Leading, Progress, Vote};
 pub(crate) use self::devices::{DeviceEnd, Fleet, OFFLINE, ONLINE};
+pub(crate) use self::health::{Sample, Trial, TrialEnd};
 pub(crate) use self::logs::{Body, Entry, LogView};
 pub(crate) use self::operations::{Action, LocalAction, LocalOperation, Operation, Outcome, Seen};
 pub(crate) use self::recorder::{Recorder, StreamId};
@@ -30,11 +32,12 @@ pub(crate) use self::series::{Append, Appended, SeriesEvent, SeriesRead};
 pub(crate) use self::sessions::{Guarded, SessionEnd};
 pub(crate) use self::states::{FinalState, StateHash, content_of};
 pub(crate) use self::streams::{Delivered, Delivery, Stream};
-pub(crate) use self::values::{number_of, text_of};
+pub(crate) use self::values::{number_of, padded_text_of, text_of};
 
 use std::fmt;
 
 use self::consensus::Consensus;
+use self::health::Health;
 use self::states::StateHistory;
 
 /// Microseconds since the run began.
@@ -97,6 +100,8 @@ pub(crate) struct History {
     pub(crate) states: StateHistory,
     /// Roles and votes of the nodes in consensus.
     pub(crate) consensus: Consensus,
+    /// Memory, readiness and safe stops of the nodes.
+    pub(crate) health: Health,
     /// Faults, starts and stops.
     pub(crate) incidents: Vec<Incident>,
     /// The highest level of each queue.

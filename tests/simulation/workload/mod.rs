@@ -21,7 +21,9 @@
 //! | `v/…` | that of their sources | views | with their views or sources |
 //! | `e/0` | a time series | all, one event at a time each | never |
 //! | `d/<device>/…` | `conflate` | a [device](devices) and its will | with the device's session |
+//! | `h/<k>` | `off` | the client that [fills the cluster](ballast) | again and again |
 
+mod ballast;
 mod control;
 mod devices;
 mod feeds;
@@ -34,6 +36,7 @@ mod shared_topics;
 mod streams;
 mod views;
 
+pub(crate) use ballast::Ballast;
 pub(crate) use local::LOCAL_BRANCH;
 
 use std::sync::Arc;

@@ -10,6 +10,7 @@ use quorate::domain::id::TopicId;
 use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::{Specification, TopicType};
 
+use super::ballast::BALLAST;
 use super::{ClientFault, Session};
 use crate::history::{Action, Operation, Outcome, Seen, number_of};
 
@@ -149,9 +150,9 @@ pub(super) fn specification(topic: &str) -> Specification {
         .expect("the workload's specifications are legal")
 }
 
-/// Every third feed has its numbers as long texts.
+/// Every third feed has its numbers as long texts, and so has the ballast.
 pub(super) fn is_text(topic: &str) -> bool {
-    topic.starts_with("f/") && topic.ends_with("/1")
+    topic.starts_with("f/") && topic.ends_with("/1") || topic.starts_with(BALLAST)
 }
 
 pub(super) fn value_of(value: Option<i64>) -> Value<'static> {

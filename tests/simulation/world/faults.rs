@@ -142,6 +142,7 @@ pub(super) enum Later {
 #[derive(Debug)]
 pub(crate) struct Faults {
     rates: Vec<(Kind, u64)>,
+    rarity: u64,
     pub(super) agenda: BTreeMap<(Instant, u64), Later>,
     number: u64,
     pub(crate) begun: BTreeMap<&'static str, u64>,
@@ -162,10 +163,16 @@ impl Faults {
         Self { rates, ..Self::none() }
     }
 
+    /// The same kinds, each rarer by this factor.
+    pub(crate) fn rarer(self, rarity: u64) -> Self {
+        Self { rarity, ..self }
+    }
+
     /// No faults occur at random.
     pub(crate) fn none() -> Self {
         Self {
             rates: Vec::new(),
+            rarity: 1,
             agenda: BTreeMap::new(),
             number: 0,
             begun: BTreeMap::new(),
@@ -184,7 +191,7 @@ impl World {
             self.end_due_faults().await;
             for (kind, per_minute) in self.faults.rates.clone() {
                 let ticks = 60_000 / TICK.as_millis() as u64;
-                if self.random.below(ticks) < per_minute {
+                if self.random.below(ticks * self.faults.rarity) < per_minute {
                     self.strike(kind).await;
                 }
             }
@@ -324,7 +331,7 @@ impl World {
     }
 
     /// Stops a node gracefully. The others continue meanwhile, so they are observed.
-    async fn stop(&mut self, place: usize) {
+    pub(super) async fn stop(&mut self, place: usize) {
         let node = self.machines[place].node;
         if let Some((host, mut stopping)) = self.machines[place].begin_stop() {
             while tokio::time::timeout(TICK, &mut stopping).await.is_err() {
@@ -351,7 +358,7 @@ impl World {
         }
     }
 
-    async fn strike(&mut self, kind: Kind) {
+    pub(super) async fn strike(&mut self, kind: Kind) {
         let place = self.random.below(self.machines.len() as u64) as usize;
         let needs_node = !matches!(
             kind,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use argon2::Params;
 use quorate::clock::Clock;
 use quorate::config::RunFlags;
-use quorate::config::settings::{ClusterSettings, LogSettings, NodeSettings};
+use quorate::config::settings::{ClusterSettings, LogSettings, NodeRole, NodeSettings};
 use quorate::domain::node::address::NodeAddress;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::name::NodeName;
@@ -31,6 +31,7 @@ use tokio::sync::watch;
 
 use super::Pace;
 use super::disks::{Disks, Mounted, SMALL_DISK_BYTES};
+use super::names::{NameServer, host_name_of};
 use crate::history::{Happening, Node, Recorder};
 use crate::workload::LOCAL_BRANCH;
 
@@ -65,6 +66,8 @@ pub(crate) struct Machine {
     pub(crate) is_rotten: bool,
     /// Changes its settings from those of the plan.
     pub(crate) configure: fn(&mut ClusterSettings),
+    /// With one, it knows the other nodes by their host names.
+    pub(crate) names: Option<NameServer>,
     /// Speed of its clock, in hundredths: its timeouts are longer or shorter.
     speed: u32,
     power: Option<Powered>,
@@ -173,6 +176,10 @@ pub(crate) struct Plan {
     pub(crate) local_branch: bool,
     pub(crate) workers: u32,
     pub(crate) disks: Disks,
+    /// The state limit, if it is not the default.
+    pub(crate) state_bytes: Option<u64>,
+    /// The node that joins as a replica.
+    pub(crate) replica: Option<Node>,
 }
 
 /// Small, so that within a minute segments are sealed, snapshots are taken and logs are purged.
@@ -273,6 +280,7 @@ impl Machine {
             tail,
             is_rotten: false,
             configure: |_| {},
+            names: None,
             speed,
             power: None,
         }
@@ -353,6 +361,7 @@ impl Machine {
         self.life += 1;
         let host = Host::new(self.node.to_string(), address_of(self.node));
         host.set_step_time(plan.pace.flush.0, plan.pace.flush.1);
+        self.names.iter().for_each(|names| names.serve(&host));
         recorder.happened(Happening::Started { node: self.node, life: self.life });
         let (slot, replication) = watch::channel(None);
         let (settings, environment) = (self.settings(plan), self.environment(plan, slot));
@@ -441,8 +450,15 @@ impl Machine {
         let text = format!("name = '{}'\ndir = '{DIRECTORY}'", self.node);
         let parsed = NodeSettings::parse(&text, Path::new("node.toml"), &RunFlags::default());
         let mut settings = parsed.unwrap();
-        let seed =
-            |k| NodeAddress::from_socket(SocketAddr::new(address_of(Node(k)), PEER_PORT)).unwrap();
+        let seed = |k| match self.names {
+            Some(_) => {
+                NodeAddress::parse(&format!("{}:{PEER_PORT}", host_name_of(Node(k)))).unwrap()
+            }
+            None => {
+                NodeAddress::from_socket(SocketAddr::new(address_of(Node(k)), PEER_PORT)).unwrap()
+            }
+        };
+        settings.peer.advertise = self.names.is_some().then(|| seed(self.node.0));
         settings.dir = DIRECTORY.into();
         settings.client.listen = SocketAddr::new(address_of(self.node), CLIENT_PORT);
         settings.peer.listen = SocketAddr::new(address_of(self.node), PEER_PORT);
@@ -465,6 +481,10 @@ impl Machine {
         settings.limits.journal_bytes = JOURNAL_BYTES;
         // A seed must not depend on the machine that runs it.
         settings.limits.memory_bytes = Some(2 << 30);
+        settings.limits.state_bytes = plan.state_bytes;
+        if plan.replica == Some(self.node) {
+            settings.cluster.role = NodeRole::Replica;
+        }
         if plan.local_branch {
             let branch = TopicPath::parse(LOCAL_BRANCH).unwrap();
             settings.replication.topics = ReplicatedTopics::all_but(vec![branch]);

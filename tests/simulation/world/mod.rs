@@ -4,8 +4,10 @@ mod disks;
 mod faults;
 mod machine;
 mod membership;
+mod names;
 mod pace;
 mod sequences;
+mod stops;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ pub(crate) use machine::{
     ADMIN_PASSWORD, Machine, Plan, Seeds, address_of, authority, client_address_of,
 };
 use membership::Removal;
+pub(crate) use names::NameServer;
 pub(crate) use pace::Pace;
 use witness::Witness;
 
@@ -130,6 +133,8 @@ pub(crate) fn turn<T>(seed: u64, shape: Shape, live: impl AsyncFnOnce(World) -> 
             local_branch,
             workers,
             disks,
+            state_bytes: None,
+            replica: None,
         };
         let mut machine = |k| {
             let speed = SPEEDS.0 + random.below(SPEEDS.1 - SPEEDS.0 + 1);
@@ -194,7 +199,11 @@ impl World {
     /// Lets time pass, so that no committed entry is purged unseen meanwhile.
     async fn sleep(&mut self, span: Duration) {
         let end = Instant::now() + span;
-        while self.plan.disks == Disks::Small && Instant::now() < end {
+        // With little retention, large values and a state that shrinks cause purges as early as a full disk does.
+        let has_ballast = self.plan.state_bytes.is_some() || self.plan.replica.is_some();
+        let purges_early =
+            self.plan.disks == Disks::Small || (has_ballast && self.plan.small_retention);
+        while purges_early && Instant::now() < end {
             tokio::time::sleep_until(end.min(Instant::now() + SMALL_LOG_POLL)).await;
             for machine in &self.machines {
                 self.witness.read_log(machine, &self.recorder);
@@ -272,7 +281,7 @@ impl World {
     }
 
     /// Why it has not settled, as text.
-    fn unsettled(&self) -> String {
+    pub(crate) fn unsettled(&self) -> String {
         let one = |machine: &Machine| match machine.running() {
             Some(running) => {
                 let state = *running.replication.state().borrow();

@@ -57,6 +57,8 @@ impl World {
             }
             Kind::DamagedTail | Kind::Rot => are_on() && are_sound(),
             Kind::Successors => self.machines.len() == 5 && are_on() && are_sound(),
+            // No commit depends on what a replica has acknowledged.
+            Kind::OlderState if self.plan.replica == Some(self.machines[place].node) => false,
             Kind::OlderState => are_on() && are_sound(),
             Kind::Removed | Kind::NewDisk => are_sound() && self.is_whole(),
             _ => true,

@@ -5,18 +5,23 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate::domain::id::NodeId;
+use quorate::domain::machine::Machine as State;
+use quorate::replication::Replication;
+use quorate::simulated_host::Host;
 use quorate_storage::{Log, LogOptions, RecordKind};
 
 use super::machine::Machine;
 use crate::history::{
-    Body, Entry, FinalState, Leading, LogView, Node, Progress, QueueLevel, Recorder, StateHash,
-    Time, Vote,
+    Body, Entry, FinalState, Leading, LogView, Node, Progress, QueueLevel, Recorder, Sample,
+    StateHash, Time, Vote,
 };
 
 /// Bytes of log per read.
 const READ_BYTES: usize = 4 << 20;
 /// Length of a hard state's record: version u8 · term u64 · node u64 · committed u8.
 const VOTE_BYTES: usize = 18;
+/// Between two recounts of a node's state.
+const RECOUNT_INTERVAL_US: u64 = 1_000_000;
 
 /// The members of the cluster, once known.
 #[derive(Debug, Default)]
@@ -33,6 +38,10 @@ pub(crate) struct Witness {
     read: BTreeMap<Node, u64>,
     /// The newest entry that a node has held.
     newest: u64,
+    /// Whether each observation also records a [`Sample`].
+    pub(crate) samples_health: bool,
+    /// When the state of each life of a node was recounted last, and after which entry.
+    recounted: BTreeMap<(Node, u32), (Time, u64)>,
 }
 
 impl Witness {
@@ -74,6 +83,38 @@ impl Witness {
             let level = QueueLevel { node, queue: "unanswered", level: unanswered, bound, at };
             history.queues.push(level);
         });
+        if self.samples_health {
+            let sample = self.sample(machine, &running.replication, at);
+            recorder.write(|history| history.health.samples.push(sample));
+        }
+    }
+
+    fn sample(&mut self, machine: &Machine, replication: &Replication, at: Time) -> Sample {
+        let (node, life) = (machine.node, machine.life);
+        let (view, status) = (replication.view(), replication.consensus_status());
+        let applied = view.applied();
+        let is_due = self
+            .recounted
+            .get(&(node, life))
+            .is_none_or(|(last, entry)| last.0 + RECOUNT_INTERVAL_US <= at.0 && *entry != applied);
+        let recount = is_due.then(|| {
+            self.recounted.insert((node, life), (at, applied));
+            let restored = State::from_records(view.to_records());
+            restored.expect("a state can be restored from its records").state_bytes()
+        });
+        Sample {
+            node,
+            life,
+            at,
+            is_paused: !machine.host().is_some_and(Host::runs),
+            state: *replication.state().borrow(),
+            term: status.term,
+            leads: status.leads,
+            committed: status.committed,
+            applied,
+            state_bytes: view.state_bytes(),
+            recount,
+        }
     }
 
     /// The node's former membership ends: from now on its disk may hold that of another identifier.

@@ -122,6 +122,17 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_at_the_state_limit_has_changed_nothing() {
+        let first = operation(1, Some(1), (10, 20), set(1), DONE);
+        let refused = operation(1, Some(2), (30, 40), set(2), Outcome::Refused { code: 515 });
+        let then_reads = |value| {
+            let last = operation(2, None, (50, 60), READ, read(value));
+            explained(vec![first.clone(), refused.clone(), last])
+        };
+        assert_eq!([1, 2].map(then_reads), [true, false]);
+    }
+
+    #[test]
     fn unknown_outcomes() {
         let first = operation(1, Some(1), (10, 20), set(1), DONE);
         let unknown = operation(2, Some(1), (30, 0), set(2), Outcome::Unknown);

@@ -71,6 +71,7 @@ fn outages(history: &History) -> Vec<(u64, u64)> {
             | Happening::Ended { node, .. } => on.insert(node, false),
             Happening::Fault { .. } | Happening::Calm => continue,
         };
+        on.retain(|node, _| Some(*node) != history.health.replica);
         let at_ms = incident.at.0 / 1_000;
         let is_quorum = on.values().filter(|on| **on).count() > on.len() / 2;
         if !is_quorum {

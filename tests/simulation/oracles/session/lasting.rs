@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::history::{Guarded, History};
 use crate::oracles::Violation;
 
-const NAME: &str = "sessions last";
+pub(crate) const NAME: &str = "sessions last";
 const LOCKS: &str = "locks have one holder";
 /// A node may notice a lost connection this much earlier than the client.
 const SLACK_US: u64 = 6_000_000;

@@ -7,6 +7,8 @@
 //!
 //! `QUORATE_FIRST` is the first seed of many. Seeds that found a fault are kept in `regressions.txt`.
 
+pub(crate) mod scarcity;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -44,16 +46,27 @@ const THREADS: u64 = 2;
 /// Newest deliveries that a failure shows.
 const TAIL: usize = 60;
 
+/// How often conditions were met and oracles had something to judge.
+type Exercised = BTreeMap<&'static str, u64>;
+
+/// Counts an event if it has happened, and lists its kind in any case.
+fn count(exercised: &mut Exercised, what: &'static str, has_happened: bool) {
+    *exercised.entry(what).or_default() += u64::from(has_happened);
+}
+
 /// Result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Report {
     seed: u64,
+    /// The test that runs this seed again.
+    test: &'static str,
     /// Hash of every delivery; two runs of a seed have the same.
     hash: u64,
     operations: usize,
     simulated: Duration,
     faults: BTreeMap<&'static str, u64>,
     network: Counts,
+    exercised: Exercised,
     pub(crate) violations: Vec<String>,
     /// The incidents, and the newest deliveries.
     trace: Vec<String>,
@@ -64,11 +77,13 @@ impl Report {
     fn broken(seed: u64, what: String) -> Self {
         Self {
             seed,
+            test: "replay",
             hash: 0,
             operations: 0,
             simulated: Duration::ZERO,
             faults: BTreeMap::new(),
             network: Counts::default(),
+            exercised: Exercised::new(),
             violations: vec![what],
             trace: Vec::new(),
         }
@@ -77,7 +92,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, hash, operations, .. } = self;
+        let Self { seed, test, hash, operations, .. } = self;
         for line in &self.trace {
             writeln!(formatter, "{line}")?;
         }
@@ -87,7 +102,7 @@ impl fmt::Display for Report {
         writeln!(formatter, "seed {seed}: {operations} operations, trace {hash:016x}")?;
         write!(
             formatter,
-            "QUORATE_SEED={seed} cargo test --release --test simulation -- replay --ignored --nocapture"
+            "QUORATE_SEED={seed} cargo test --release --test simulation -- {test} --ignored --nocapture"
         )
     }
 }
@@ -152,8 +167,12 @@ fn run(seed: u64) -> Report {
 pub(crate) fn run_with(seed: u64, planted: Planted) -> Report {
     let extras = if planted == Planted::Nothing { Extras::of(seed) } else { Extras::default() };
     let living = async |world: World| report(&live(world, planted, extras).await);
-    let running = AssertUnwindSafe(|| turn(seed, shape_of(seed), living));
-    let outcome = std::panic::catch_unwind(running);
+    caught(seed, || turn(seed, shape_of(seed), living))
+}
+
+/// The report of a run, also if it panics.
+fn caught(seed: u64, run: impl FnOnce() -> Report) -> Report {
+    let outcome = std::panic::catch_unwind(AssertUnwindSafe(run));
     outcome.map_or_else(
         |panic| {
             let words = panic.downcast_ref::<String>().cloned();
@@ -280,6 +299,7 @@ fn report(world: &World) -> Report {
     trace.extend(tail.into_iter().rev().take(TAIL).rev());
     Report {
         seed: 0,
+        test: "replay",
         hash: world.network.trace_hash(),
         operations: history.operations.len()
             + history.local.len()
@@ -289,6 +309,7 @@ fn report(world: &World) -> Report {
         simulated: Duration::from_micros(world.recorder.now().0),
         faults: world.faults_begun(),
         network: world.network.counts(),
+        exercised: Exercised::new(),
         violations,
         trace,
     }
@@ -299,8 +320,13 @@ fn incidents(history: &History) -> Vec<String> {
     history.incidents.iter().map(line).collect()
 }
 
-/// Runs seeds concurrently and prints their combined statistics; returns those that failed.
+/// Runs seeds, and returns those that failed.
 fn run_all(seeds: &[u64], check_twice: bool) -> Vec<u64> {
+    run_each(seeds, check_twice, run).failed
+}
+
+/// Runs seeds concurrently and prints their combined statistics.
+fn run_each(seeds: &[u64], check_twice: bool, run: fn(u64) -> Report) -> Total {
     let next = AtomicU64::new(0);
     let (reports, finished) = mpsc::sync_channel::<Report>(THREADS as usize);
     let mut total = Total::default();
@@ -335,7 +361,7 @@ fn run_all(seeds: &[u64], check_twice: bool) -> Vec<u64> {
         }
     });
     println!("{total}");
-    total.failed
+    total
 }
 
 /// Combined statistics of many runs.
@@ -346,6 +372,7 @@ struct Total {
     simulated: Duration,
     faults: BTreeMap<&'static str, u64>,
     network: Counts,
+    exercised: Exercised,
     failed: Vec<u64>,
 }
 
@@ -356,6 +383,9 @@ impl Total {
         self.simulated += report.simulated;
         for (kind, count) in &report.faults {
             *self.faults.entry(kind).or_default() += count;
+        }
+        for (what, count) in &report.exercised {
+            *self.exercised.entry(what).or_default() += count;
         }
         self.network.add(&report.network);
         if !report.violations.is_empty() {
@@ -372,6 +402,9 @@ impl fmt::Display for Total {
         write!(formatter, "{seeds} seeds, {hours:.2} simulated hours, {operations} operations;")?;
         let faults = self.faults.iter().map(|(kind, count)| format!(" {count} × {kind}"));
         write!(formatter, "{};", faults.collect::<Vec<_>>().join(","))?;
+        for (what, count) in &self.exercised {
+            write!(formatter, " {count} × {what};")?;
+        }
         write!(formatter, " {network}; {} failed", failed.len())?;
         if failed.is_empty() { Ok(()) } else { write!(formatter, ": {failed:?}") }
     }
@@ -413,7 +446,7 @@ fn two_runs_of_a_seed_are_identical() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "whole runs are slow in a debug build: test with --release")]
 fn regressions() {
-    let failed = run_all(&listed(include_str!("regressions.txt")), false);
+    let failed = run_all(&listed(include_str!("../regressions.txt")), false);
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
 }
 
