@@ -11,6 +11,9 @@ const MIB: u64 = 1 << 20;
 const BASE_BYTES: u64 = 192 * MIB;
 /// The least that the state and the readers get, however little memory there is.
 const SHARE_BYTES_MIN: u64 = 16 * MIB;
+/// Address space that `ulimit -d` and `ulimit -v` count beside the base, although it is not resident: the stacks of threads,
+/// and what the allocator has returned to the system.
+const RESERVED_BYTES: u64 = 96 * MIB;
 
 /// How a node divides its memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,8 +48,12 @@ impl MemoryPlan {
 fn available_bytes() -> u64 {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
     let rlimits = [Resource::Data, Resource::As].map(|resource| getrlimit(resource).current);
-    let limits = rlimits.into_iter().chain([machine_bytes(&read), control_group_bytes(&read)]);
-    limits.flatten().min().unwrap_or(u64::MAX)
+    smallest_limit(rlimits, [machine_bytes(&read), control_group_bytes(&read)])
+}
+
+fn smallest_limit(of_address_space: [Option<u64>; 2], of_resident: [Option<u64>; 2]) -> u64 {
+    let usable = of_address_space.map(|limit| Some(limit?.saturating_sub(RESERVED_BYTES)));
+    usable.into_iter().chain(of_resident).flatten().min().unwrap_or(u64::MAX)
 }
 
 fn machine_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -110,6 +117,14 @@ mod tests {
         let machine = files(&[("/proc/meminfo", "MemTotal:        2048 kB\nMemFree: 1 kB\n")]);
         assert_eq!(machine_bytes(&machine), Some(2 * MIB));
         assert!((BASE_BYTES..u64::MAX).contains(&available_bytes()));
+    }
+
+    #[test]
+    fn a_limit_of_the_address_space_gives_less_than_the_same_limit_of_resident_memory() {
+        let limit = Some(512 * MIB);
+        assert_eq!(smallest_limit([None, None], [Some(900 * MIB), limit]), 512 * MIB);
+        assert_eq!(smallest_limit([limit, None], [Some(900 * MIB), limit]), 416 * MIB);
+        assert_eq!(smallest_limit([None, Some(MIB)], [None, None]), 0);
     }
 
     /// The examples of the sizing table in `docs/deploy.md`.
