@@ -5,6 +5,7 @@
 //! any byte being written); they are tested on the faulty disk, `storage/tests/log/faults.rs`.
 
 mod dead_clients;
+mod memory;
 mod small_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
