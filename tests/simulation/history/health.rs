@@ -50,7 +50,7 @@ pub(crate) struct Trial {
 pub(crate) enum TrialEnd {
     /// The nodes kept changing, so their answers may have been outdated.
     Unsteady,
-    /// No node was safe to stop.
+    /// No voter was safe to stop.
     NoneIsSafe,
     /// A node was stopped, and the others acknowledged a write.
     Written,

@@ -1,4 +1,4 @@
-//! An operator who stops a node that says it is safe to stop, and then tries to write.
+//! An operator who stops a voter that says it is safe to stop, and then tries to write.
 //!
 //! No answer can foresee the next fault, and each rests on reports that are some seconds old. So no fault begins or ends
 //! during a trial, and the operator asks only after the nodes have been unchanged for longer than those reports are valid.
@@ -42,7 +42,6 @@ const LASTING: [Kind; 7] = [
 /// What an earlier fault can still change about a serving node: a flush fails, a full disk is noticed, a removal continues.
 #[derive(Debug, PartialEq, Eq)]
 struct Condition {
-    is_disk_down: bool,
     cannot_write: bool,
     members: Vec<(NodeId, MemberRole)>,
 }
@@ -54,7 +53,6 @@ impl Condition {
         let view = replication.view();
         let members = view.configuration().members().iter().map(|(id, member)| (id, member.role));
         Some(Self {
-            is_disk_down: machine.disk.is_down(),
             cannot_write: replication.disk_trouble().is_some()
                 || matches!(state, NodeState::ReadOnly | NodeState::Quarantined),
             members: members.collect(),
@@ -65,6 +63,13 @@ impl Condition {
 impl World {
     /// Runs one trial and records it. `is_reckless` is a planted fault: every node counts as safe to stop.
     pub(crate) async fn try_stop(&mut self, is_reckless: bool) {
+        // With all the faults of a storm, few stops would be safe.
+        if self.random.below(3) > 0 {
+            for later in std::mem::take(&mut self.faults.agenda).into_values() {
+                self.later(Duration::ZERO, later);
+            }
+            self.end_due_faults().await;
+        }
         if let Some(kind) = LASTING.get(self.random.below(LASTING.len() as u64 + 2) as usize) {
             self.strike(*kind).await;
         }
@@ -77,7 +82,8 @@ impl World {
         let is_safe = |place: &usize| {
             let machine = &self.machines[*place];
             let running = machine.running().filter(|_| machine.host().is_some_and(Host::runs));
-            running.is_some_and(|running| is_reckless || running.replication.is_safe_to_stop())
+            self.plan.replica != Some(machine.node)
+                && running.is_some_and(|it| is_reckless || it.replication.is_safe_to_stop())
         };
         let safe: Vec<usize> = (0..self.machines.len()).filter(is_safe).collect();
         let end = match safe.get(self.random.below(safe.len() as u64) as usize) {
@@ -93,10 +99,17 @@ impl World {
         self.machines.iter().map(Condition::of).collect()
     }
 
-    /// Lets a tick pass in which no fault begins or ends.
+    /// Lets a tick pass in which no new fault begins, and none ends.
     async fn hold(&mut self) {
         self.sleep(TICK).await;
         self.observe();
+        for place in 0..self.machines.len() {
+            // The crash in a write that an earlier fault has prepared.
+            if self.machines[place].is_on() && self.machines[place].disk.is_down() {
+                self.power_cut(place);
+                self.start_soon(place);
+            }
+        }
     }
 
     async fn become_steady(&mut self) -> bool {
