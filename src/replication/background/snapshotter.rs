@@ -22,7 +22,7 @@ use crate::consensus::state_store::Raft;
 use crate::handle::Replication;
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::retention::log_bytes_after;
-use crate::log_state::shrinkage::Shrinkage;
+use crate::log_state::shrinkage::{JournalRelease, Shrinkage};
 use crate::log_state::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
 use crate::log_state::{AppliedLog, RequestedSnapshot};
 use crate::status::NodeState;
@@ -106,7 +106,7 @@ impl Snapshotter {
         let mut requested = Requested::default();
         let mut unreported = Unreported::default();
         let mut newest_before = None;
-        let mut shrinkage = Shrinkage::default();
+        let (mut shrinkage, mut release) = (Shrinkage::default(), JournalRelease::default());
         let mut quarantined = tokio::time::interval(QUARANTINE_EVERY);
         let mut reported_at = QUARANTINE_BYTES_REPORTED;
         let (mut logged, mut kept_for) = (Repeated::default(), Repeated::default());
@@ -123,6 +123,7 @@ impl Snapshotter {
                 () = self.upkeep.health.space_is_wanted() => {}
             }
             self.history.free_idle();
+            release.poll(&self.log_state, self.upkeep.clock.now());
             let held = self.kept_for_members(&mut kept_for);
             let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, held);
             pause = plan.after;

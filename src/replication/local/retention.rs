@@ -12,7 +12,7 @@ use super::reserve::Reserve;
 use crate::log_state::AppliedLog;
 use crate::log_state::pending::AdmissionState;
 use crate::log_state::replay::journal_reader::History;
-use crate::log_state::shrinkage::Shrinkage;
+use crate::log_state::shrinkage::{JournalRelease, Shrinkage};
 use crate::log_state::snapshot_and_purge_plan::{PurgeLog, Upkeep};
 use quorate_runtime::supervisor::StopSignal;
 use quorate_runtime::telemetry::event;
@@ -37,7 +37,7 @@ impl Keeper {
         // It waits for space, and the log may be purged meanwhile.
         let mut writing: Fuse<BoxFuture<'static, io::Result<Kept>>> = Fuse::terminated();
         let mut pause = Duration::ZERO;
-        let mut shrinkage = Shrinkage::default();
+        let (mut shrinkage, mut release) = (Shrinkage::default(), JournalRelease::default());
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
@@ -59,6 +59,7 @@ impl Keeper {
                 continue;
             }
             self.history.free_idle();
+            release.poll(&self.log_state, self.upkeep.clock.now());
             self.reserve.keep();
             let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, None);
             pause = plan.after;

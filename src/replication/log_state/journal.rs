@@ -239,6 +239,18 @@ impl Journal {
         }
     }
 
+    /// Drops the events of `entry` and of all entries below it, as if the ring had no room for them.
+    pub(super) fn release_upto(&self, entry: u64) {
+        let mut ring = self.lock();
+        let count = ring.blocks.partition_point(|block| block.entry <= entry);
+        let gone: Vec<_> = ring.blocks.drain(..count).collect();
+        ring.blocks.shrink_to_fit();
+        ring.bytes -= gone.iter().map(|block| block.bytes).sum::<usize>();
+        ring.gone = gone.last().map_or(ring.gone, |block| block.entry);
+        // Readers do not wait while the blocks are freed.
+        drop(ring);
+    }
+
     /// Drops everything: the state was replaced by a snapshot at `entry`, so there are no events
     /// between what readers have seen and what follows.
     pub(crate) fn reset(&self, entry: u64) {
@@ -292,6 +304,18 @@ mod tests {
             Read::Blocks(blocks) => blocks.iter().map(|block| block.entry).collect(),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn released_events_are_gone_and_later_ones_stay() {
+        let journal = Journal::new(4, RING_BYTES_DEFAULT);
+        for entry in [5, 6, 8] {
+            journal.push(entry, Some(block(entry, &[0])));
+        }
+        journal.release_upto(7);
+        assert_eq!(journal.after(Position::end_of_entry(5), 10), Read::Gone { oldest: 6 });
+        assert_eq!(entries(journal.after(Position::end_of_entry(6), 10)), [8]);
+        assert_eq!(journal.bytes(), block(8, &[0]).bytes);
     }
 
     #[test]

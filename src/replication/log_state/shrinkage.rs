@@ -1,4 +1,4 @@
-//! When a snapshot is due because the state has shrunk.
+//! What follows when the state has shrunk: a snapshot, and the release of the journal's events.
 //!
 //! A start loads the newest snapshot and applies the log after it, so it needs the memory of the largest state since that
 //! snapshot, however little is left.
@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::log_state::AppliedLog;
 
 /// The state has shrunk if it has lost at least this part of its peak,
 const SHRUNK_PART_MIN: u64 = 4;
@@ -17,6 +19,8 @@ const SETTLING_TIME: Duration = Duration::from_secs(2);
 const SETTLED_BYTES_MAX: u64 = 1 << 20;
 /// Least time between two snapshots for this reason: a workload may fill and empty a branch all day.
 const SHRUNK_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(300);
+/// The time that subscribers have for the events of a large removal. Afterwards they read them from the log.
+const RELEASE_DELAY: Duration = Duration::from_secs(30);
 
 /// The memory of the state, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,6 +100,39 @@ impl Shrinkage {
     }
 }
 
+/// Empties the journal after a removal that has left it larger than the state. Only newer events displace older ones, so
+/// an idle node would keep the values of removed topics for ever.
+#[derive(Debug, Default)]
+pub(crate) struct JournalRelease {
+    /// The largest size of the state since the last step of a removal, in bytes.
+    peak: u64,
+    /// When that step was noticed, and the applied entry then.
+    removal: Option<(Instant, u64)>,
+}
+
+impl JournalRelease {
+    /// Called at intervals that are short against [`RELEASE_DELAY`].
+    pub(crate) fn poll(&mut self, log_state: &AppliedLog, now: Instant) {
+        let (journal, state_bytes) = (&log_state.journal, log_state.state.size().now);
+        if let Some(entry) = self.due(state_bytes, journal.applied_now(), now)
+            && journal.bytes() as u64 > state_bytes
+        {
+            journal.release_upto(entry);
+        }
+    }
+
+    /// The last entry of a large removal, once, when its subscribers have had their time.
+    fn due(&mut self, state_bytes: u64, applied: u64, now: Instant) -> Option<u64> {
+        self.peak = self.peak.max(state_bytes);
+        let continues = self.removal.is_some_and(|(at, _)| now < at + SETTLING_TIME)
+            && self.peak - state_bytes > SETTLED_BYTES_MAX;
+        if continues || (StateSize { now: state_bytes, peak: self.peak }).has_shrunk() {
+            (self.peak, self.removal) = (state_bytes, Some((now, applied)));
+        }
+        self.removal.take_if(|(at, _)| now >= *at + RELEASE_DELAY).map(|(_, entry)| entry)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -103,6 +140,18 @@ mod tests {
 
     fn mebibytes(now: u64, peak: u64) -> StateSize {
         StateSize { now: now << 20, peak: peak << 20 }
+    }
+
+    #[test]
+    fn the_journal_is_released_once_and_well_after_the_last_step_of_a_large_removal() {
+        let (mut release, began) = (JournalRelease::default(), Clock::system().now());
+        // The entry that is applied has the number of the second.
+        let mut due = |second, mebibytes: u64| {
+            release.due(mebibytes << 20, second, began + Duration::from_secs(second))
+        };
+        assert_eq!([due(0, 400), due(1, 380), due(100, 380)], [None; 3]);
+        assert_eq!([due(101, 30), due(102, 10), due(110, 5), due(131, 5)], [None; 4]);
+        assert_eq!([due(132, 5), due(200, 5)], [Some(102), None]);
     }
 
     #[test]
