@@ -291,6 +291,11 @@ impl Feeder {
         match answer {
             Err(error) if error.code() == Some(ErrorCode::ExistsMismatch) => {}
             Err(error) => {
+                // The refusal of the topic's update may have been counted first, and only says that the topic is missing.
+                self.refused.take_if(|refused| {
+                    let code = refused.downcast_ref().and_then(RequestError::code);
+                    code == Some(ErrorCode::NoSuchTopic)
+                });
                 let refused = || anyhow::Error::from(error).context(format!("cannot add {path}"));
                 self.refused.get_or_insert_with(refused);
             }

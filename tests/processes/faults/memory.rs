@@ -130,3 +130,21 @@ fn metric(running: &Running, name: &str) -> Option<u64> {
     let line = page.lines().find(|line| line.starts_with(name) && !line.contains("local"))?;
     Some(line.rsplit(' ').next()?.parse::<f64>().ok()? as u64)
 }
+
+#[test]
+fn a_load_into_a_full_node_names_the_limit_and_not_the_missing_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = LoneNode::with(dir.path(), dir.path(), "[limits]\nstate_bytes = \"1MiB\"\n");
+    let running = node.start(&[]).serves();
+    let has_limit = || metric(&running, "quorate_state_limit_bytes") == Some(MIB);
+    assert!(wait(PATIENCE, || has_limit().then_some(())).is_some(), "{}", running.log());
+    let (profile, updates) = (dir.path().join("client.toml"), dir.path().join("updates"));
+    let login = "ca = \"n1/tls/ca.pem\"\nprincipal = \"admin\"\npassword_file = \"password\"\n";
+    fs::write(&profile, format!("addresses = [\"{}\"]\n{login}", running.door("client"))).unwrap();
+    let line = |number| format!("{{\"topic\":\"{number:0900}\",\"value\":1}}\n");
+    fs::write(&updates, (0..1_000).map(line).collect::<String>()).unwrap();
+    let mut load = std::process::Command::new(crate::harness::BINARY);
+    let output = load.args(["topics", "load"]).arg(updates).env("QUORATE_PROFILE", profile);
+    let errors = String::from_utf8(output.output().unwrap().stderr).unwrap();
+    assert!(errors.contains("(515)"), "{errors}");
+}
