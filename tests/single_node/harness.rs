@@ -151,14 +151,39 @@ impl Node {
         Self::build(GatewayLimits::default(), PERMITS, retention, front).await
     }
 
+    /// One on a directory that may have the files of an earlier run.
+    pub(crate) async fn start_in(
+        dir: tempfile::TempDir,
+        limits: GatewayLimits,
+        retention: Retention,
+    ) -> Self {
+        Self::build_in(dir, limits, PERMITS, retention, &Handle::current()).await
+    }
+
+    /// Stops the node, and returns its directory.
+    pub(crate) async fn stop(self) -> tempfile::TempDir {
+        self.gateway.stop(PATIENCE).await;
+        self.replication.stop(PATIENCE).await;
+        self._dir
+    }
+
     async fn build(
         limits: GatewayLimits,
         permits: usize,
         retention: Retention,
         front: &Handle,
     ) -> Self {
+        Self::build_in(tempfile::tempdir().unwrap(), limits, permits, retention, front).await
+    }
+
+    async fn build_in(
+        dir: tempfile::TempDir,
+        limits: GatewayLimits,
+        permits: usize,
+        retention: Retention,
+        front: &Handle,
+    ) -> Self {
         recorder();
-        let dir = tempfile::tempdir().unwrap();
         let ca = make_ca("test").unwrap();
         let name = NodeName::parse("n1").unwrap();
         let certificate = make_node(&ca, &name, &[]).unwrap();

@@ -50,6 +50,8 @@ mod kind {
     pub(super) const SET_BY_PATH: u8 = 3;
     pub(super) const REFUSED: u8 = 4;
     pub(super) const ARCHIVE: u8 = 128;
+    /// The kind of archive of [`PublishMessage`](super::PublishMessage).
+    pub(super) const MESSAGE: u16 = 48;
 }
 
 impl Command {
@@ -158,6 +160,17 @@ impl Command {
             }
             kind::REFUSED | kind::ARCHIVE => Err(CommandError::Flags { flags }),
             kind => Err(CommandError::Kind { kind }),
+        }
+    }
+
+    /// Whether these bytes are an update by identifier or by path, or a message. These commands publish their value to at most
+    /// one topic that clients write. Only the kind is looked at.
+    #[must_use]
+    pub fn is_publication(bytes: &[u8]) -> bool {
+        match *bytes {
+            [kind::UPDATE | kind::STREAM_UPDATE | kind::SET_BY_PATH, ..] => true,
+            [kind::ARCHIVE, _, low, high, ..] => u16::from_le_bytes([low, high]) == kind::MESSAGE,
+            _ => false,
         }
     }
 

@@ -350,6 +350,18 @@ impl Sums {
 }
 
 impl ScopeChange {
+    /// The change with these [`parts`](Self::parts).
+    #[must_use]
+    pub fn of_parts(dropped: Vec<(u32, Selection)>, appended: bool) -> Self {
+        Self { dropped, appended }
+    }
+
+    /// The removed entries with their former positions, and whether the last entry is new.
+    #[must_use]
+    pub fn parts(&self) -> (&[(u32, Selection)], bool) {
+        (&self.dropped, self.appended)
+    }
+
     /// The change that removed all of these entries.
     #[must_use]
     pub fn removal<'a>(entries: impl IntoIterator<Item = &'a Selection>) -> Self {

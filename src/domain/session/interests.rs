@@ -226,6 +226,12 @@ impl InterestChange {
         &self.part
     }
 
+    /// What has changed in that part.
+    #[must_use]
+    pub fn scope_change(&self) -> &ScopeChange {
+        &self.change
+    }
+
     /// The selections and listeners before the change; `after` is the state right after it.
     #[must_use]
     pub fn undone(&self, after: &Selected) -> Selected {

@@ -119,7 +119,8 @@ pub enum ProfileChangeError {
 
 impl Profile {
     /// The profile of a new session.
-    pub(crate) fn new(
+    #[must_use]
+    pub fn new(
         principal: String,
         roles: Vec<String>,
         properties: BTreeMap<String, String>,

@@ -134,6 +134,7 @@ impl LocalLog {
             feature_level,
         };
         restore(&log_state, has_begun).await.map_err(fault)?;
+        log_state.open_outline(&disk, &dir, retention).await.map_err(fault)?;
         let (damage_reports, _reported) = DamageReports::new();
         let index = indexing::start(
             IndexSources {

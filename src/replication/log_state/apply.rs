@@ -83,7 +83,7 @@ impl AppliedLog {
                 }
                 Content::Other { meta } => {
                     state.machine.pass(index);
-                    outline.record(&state.machine, &[], &[]);
+                    outline.record(index, &[], &[]);
                     if let Some(meta) = meta {
                         state.meta = meta;
                     }
@@ -121,7 +121,7 @@ fn apply_commands(
     let payload = Payload::decode(bytes).map_err(io::Error::other)?;
     let applied = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(index, &payload)))
         .map_err(|panic| io::Error::other(format!("apply panicked: {}", panic_text(&*panic))))?;
-    outline.record(machine, &payload.proposals, &applied.events);
+    outline.record(index, &payload.proposals, &applied.events);
     let configures =
         applied.events.iter().any(|event| matches!(event.effect, Effect::Configuration));
     let removed_unasked = if configures {

@@ -78,7 +78,7 @@ impl Block {
 }
 
 /// Memory that only the event keeps alive, once the state has changed.
-pub(super) fn content_bytes(effect: &Effect) -> usize {
+fn content_bytes(effect: &Effect) -> usize {
     match effect {
         Effect::Value { value, headers, dealt, .. } => {
             let dealt = dealt.as_ref().map_or(0, |dealt| size_of_val(&dealt[..]));
@@ -116,7 +116,7 @@ pub struct Journal {
     bytes_max: usize,
     written: Arc<AtomicU64>,
     outline: Outline,
-    /// The state whose events these are, from the first applied entry on.
+    /// The state whose events these are, from the opening of the outline on.
     state: Arc<OnceLock<AppliedState>>,
 }
 
@@ -168,12 +168,12 @@ impl Journal {
         &self.outline
     }
 
-    /// The outline, to be read.
-    pub(super) fn outline(&self) -> &Outline {
+    /// The outline, to be read and maintained.
+    pub(crate) fn outline(&self) -> &Outline {
         &self.outline
     }
 
-    /// The newest state; `None` before an entry has been applied.
+    /// The newest state; `None` before the outline has been opened.
     pub(super) fn view(&self) -> Option<Machine> {
         self.state.get().map(AppliedState::view)
     }
@@ -254,7 +254,6 @@ impl Journal {
     /// Drops everything: the state was replaced by a snapshot at `entry`, so there are no events
     /// between what readers have seen and what follows.
     pub(crate) fn reset(&self, entry: u64) {
-        self.outline.clear();
         self.written.fetch_add(RESET_BYTES, Ordering::Relaxed);
         {
             let mut ring = self.lock();

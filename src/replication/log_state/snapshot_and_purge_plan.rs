@@ -5,7 +5,8 @@
 //! settings would keep; then another snapshot is taken. Two logs on one disk both leave what the larger of them needs.
 //!
 //! The snapshot before the newest one is removed last, when a log or a snapshot waits for its space. Until then it holds
-//! the room for the next snapshot, which other programs could take if it were free.
+//! the room for the next snapshot, which other programs could take if it were free. The files of the outline
+//! leave the same space free as the log, are purged with it, and are all removed together with that snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use quorate_storage::snapshot::{Catalogue, CatalogueError};
 use quorate_storage::{Log, RecordKind, SegmentSummary, SnapshotRoom};
 
 use crate::log_state::log_health::SpaceCheck;
+use crate::log_state::replay::outline::{OutlineRoom, files_bytes_max};
 use crate::log_state::retention::{
     Keep, SnapshotInputs, ended_at, log_bytes_after, purge_upto, snapshot_every,
 };
@@ -122,7 +124,7 @@ fn sealed_bytes_upto(segments: &[SegmentSummary], last: Option<u64>) -> u64 {
 }
 
 impl Upkeep {
-    /// Looks at the log and its state, and tells the log what to leave free. Entries after `held` are kept for a member
+    /// Looks at the log and its state, and tells the log and the outline what to leave free. Entries after `held` are kept for a member
     /// that needs them, unless there is no space.
     pub(crate) fn plan(
         &self,
@@ -159,7 +161,19 @@ impl Upkeep {
             older: snapshots.iter().skip(1).map(|kept| kept.file_bytes).sum(),
         };
         let gain = space.gain(&segments, newest, applied, waits);
-        let removable = space.covered.saturating_add(space.older);
+        let keeps_one = is_full && space.missing() > space.covered;
+        let outline = log_state.journal.outline();
+        let outline_bytes = if keeps_one { outline.files_bytes() } else { 0 };
+        let log_bytes = log_bytes_after(&segments, None).max(self.retention.retain_bytes);
+        outline.keep_within(OutlineRoom {
+            first_entry: inputs.log.start,
+            bytes_max: if keeps_one { 0 } else { files_bytes_max(log_bytes) },
+            free_min: match is_full {
+                true => u64::MAX,
+                false => space.needed.saturating_sub(SEGMENTS_AHEAD * segment_bytes),
+            },
+        });
+        let removable = space.covered.saturating_add(space.older).saturating_add(outline_bytes);
         let can_be_shortened = removable > 0 || (gain > 0 && space.free > snapshot_bytes);
         let check = SpaceCheck { needed, snapshot_bytes, is_full: waits, can_be_shortened };
         self.health.report_space(check);
@@ -169,7 +183,6 @@ impl Upkeep {
             && shrinkage.is_due(log_state.state.size(), newest, self.clock.now());
         let is_requested = log_state.state.lock().requested_snapshot > newest;
         let snapshot_is_due = inputs.is_due(presses || has_shrunk || is_requested);
-        let keeps_one = is_full && space.missing() > space.covered;
         let is_spare_taken = keeps_one || snapshot_is_due || log_state.is_writing_snapshot();
         let other_files = OTHER_FILES_BYTES.min(self.catalogue.free_min());
         let room = SnapshotRoom {

@@ -90,6 +90,7 @@ impl AppliedLog {
             let mut state = self.state.lock();
             let bytes = state.machine.state_bytes();
             state.peak.snapshot_begins(bytes);
+            self.journal.outline().seal();
             (state.machine.clone(), state.last, state.meta.clone(), state.resyncs)
         };
         let Some(EntryId { term, index }) = last else {
@@ -163,7 +164,10 @@ impl AppliedLog {
             #[cfg(feature = "otlp")]
             let _span = quorate_runtime::telemetry::traces::operation("write snapshot");
             let log_waits = waits_for_space(&self.log);
+            let outline = self.journal.outline().clone();
             let write = move || {
+                // No start records the entries again that the snapshot covers.
+                outline.flush();
                 let mut writer = catalogue.begin(head)?;
                 if log_waits {
                     writer.use_all_space();

@@ -234,8 +234,10 @@ impl StateResync {
                 // Nothing was applied since, and earlier events are in the journal.
                 if replayer.next() == last + 1 && journal.applied_now() == last {
                     state.resync(replayer.into_machine());
+                    journal.outline().clear();
                     journal.reset(last);
                     drop(state);
+                    journal.outline().flush();
                     // A snapshot of the wrong state may have been completed meanwhile.
                     catalogue.keep_only(id)?;
                     return Ok::<_, Obstacle>(last);

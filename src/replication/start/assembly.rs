@@ -184,6 +184,9 @@ impl Assembly {
         }
         self.restore(&log_state, streams).await?;
         switches::accept(&self.directory, &self.switches, &log_state.state.view())?;
+        let (disk, dir) = (&self.directory.disk, &self.directory.dir);
+        let opened = log_state.open_outline(disk, dir, self.retention).await;
+        opened.map_err(|source| StartError::State { dir: dir.clone(), source })?;
         let known = committed.newest_in(log, catalogue).map(|known| known.index);
         let (damage_reports, reported) = DamageReports::new();
         let damage = log_repairer.handler();

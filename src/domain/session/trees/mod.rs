@@ -129,6 +129,15 @@ impl SessionTrees {
         Ok(true)
     }
 
+    /// Undoes the newest change. `former` is the mapping that it has replaced, without rows if there was none.
+    pub fn undo(&mut self, former: BranchMapping) {
+        self.remove(former.branch());
+        if !former.rows().is_empty() {
+            self.insert(former);
+        }
+        self.version = self.version.wrapping_sub(1);
+    }
+
     /// Memory that these mappings alone keep alive when that of a branch has changed, estimated in bytes.
     pub(crate) fn bytes_after_change(&self, branch: &TopicPath) -> usize {
         COPIED_BYTES + self.get(branch).map_or(0, BranchMapping::bytes)

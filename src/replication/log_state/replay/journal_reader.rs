@@ -1,6 +1,6 @@
 //! A reader of the journal that continues from disk where the ring has dropped events.
 //!
-//! Events are derived from the log where the outline covers them, which takes the memory of one page. Older ones need a
+//! Events are derived from the log where the outline covers them, which takes the memory of one page. Others need a
 //! replayer, which is as large as the state was. A reader for which the budget has no room finds its events gone.
 
 use std::io;
@@ -31,6 +31,8 @@ use quorate_runtime::telemetry::metrics;
 const BLOCKS_PER_TURN: usize = 1_024;
 /// and their bytes, except for the last block: the memory that a reader holds.
 const BYTES_PER_TURN: usize = 1024 * 1024;
+/// Commands after which a turn with the outline takes no further entry. Their events fill a page.
+const COMMANDS_PER_TURN: usize = 8_192;
 /// Pages that are derived with the outline at once.
 const DERIVATIONS_MAX: usize = 2;
 /// The assumed largest ratio between the memory of a state and the length of its snapshot.
@@ -121,7 +123,7 @@ impl History {
         let bytes = self.too_large.bytes.load(Ordering::Relaxed);
         let is_refused = start <= self.too_large.entry.load(Ordering::Relaxed)
             && bytes > outline.budget().room_for_replayers()
-            && !outline.covers(start);
+            && (!outline.covers(start) || start == self.too_large.failed.load(Ordering::Relaxed));
         is_refused.then_some(bytes)
     }
 }
@@ -132,6 +134,8 @@ impl History {
 struct TooLarge {
     entry: AtomicU64,
     bytes: AtomicU64,
+    /// The entry that was refused last. The outline may cover it, and still lack a topic that was removed in a later gap.
+    failed: AtomicU64,
 }
 
 /// The first entry that may hold events after `position`.
@@ -200,6 +204,7 @@ impl JournalReader {
             tracing::debug!(%error, start, "the journal on disk does not reach that far");
             if let ReplayError::NoRoom { bytes } = error {
                 self.history.too_large.entry.fetch_max(start, Ordering::Relaxed);
+                self.history.too_large.failed.store(start, Ordering::Relaxed);
                 self.history.too_large.bytes.fetch_max(bytes, Ordering::Relaxed);
                 metrics::reader_gave_way();
             }
@@ -247,24 +252,29 @@ impl History {
         }
     }
 
-    /// Reads a page with the outline; `None` if that no longer covers it. Reads the disk.
+    /// Reads a page with the outline; `None` if that lacks something for it. Reads the disk.
     fn derive(&self, start: u64, last: u64) -> Result<Option<Page>, ReplayError> {
         let records = self.log.read(start..last.saturating_add(1), BYTES_PER_TURN);
         let records = records.map_err(io::Error::other)?;
         let Some(view) = self.journal.view() else { return Ok(None) };
-        let (mut blocks, mut next) = (Blocks::default(), start);
+        let (mut payloads, mut commands) = (Vec::new(), 0);
         for record in records {
-            if record.kind == RecordKind::Commands {
-                let payload = Payload::decode(record.payload).map_err(io::Error::other)?;
-                let events = self.journal.outline().events(record.index, &payload.proposals, &view);
-                let Some(events) = events else { break };
-                blocks.push(record.index, payload.log_time_ms, events);
-            }
-            next = record.index + 1;
-            if blocks.is_full() {
+            let payload = match record.kind == RecordKind::Commands {
+                true => Payload::decode(record.payload).map_err(io::Error::other)?,
+                false => Payload::default(),
+            };
+            commands += payload.proposals.len();
+            payloads.push(payload);
+            if commands >= COMMANDS_PER_TURN {
                 break;
             }
         }
+        let mut blocks = Blocks::default();
+        let next =
+            self.journal.outline().derive(start, &payloads, &view, |entry, payload, events| {
+                blocks.push(entry, payload.log_time_ms, events);
+                !blocks.is_full()
+            });
         Ok((next > start).then(|| blocks.into_page(start..next, &self.journal.outline().budget())))
     }
 

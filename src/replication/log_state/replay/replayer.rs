@@ -72,6 +72,12 @@ pub(crate) fn reaches(log: &Log, catalogue: &Catalogue, entry: u64) -> bool {
     base(log, catalogue, entry).is_ok()
 }
 
+/// The first entry that can be applied again.
+pub(super) fn first_reachable(log: &Log, catalogue: &Catalogue) -> u64 {
+    let first = log.first_index();
+    base(log, catalogue, first).err().unwrap_or(first)
+}
+
 /// The length of the snapshot from which a replayer for `entry` starts; `None` if it needs none.
 pub(super) fn snapshot_bytes(log: &Log, catalogue: &Catalogue, entry: u64) -> Option<u64> {
     let index = base(log, catalogue, entry).ok()??;
@@ -163,6 +169,15 @@ impl Replayer {
         end: u64,
         mut each: impl FnMut(u64, u64, Applied) -> bool,
     ) -> Result<(), ReplayError> {
+        self.step_with(end, |entry, payload, applied| each(entry, payload.log_time_ms, applied))
+    }
+
+    /// As [`step`](Self::step), with the content of each entry.
+    pub(super) fn step_with(
+        &mut self,
+        end: u64,
+        mut each: impl FnMut(u64, &Payload, Applied) -> bool,
+    ) -> Result<(), ReplayError> {
         let records = self.log.read(self.next..end, PAGE_BYTES).map_err(|error| {
             // Purged meanwhile: the entries are no longer available.
             let first = self.log.first_index();
@@ -174,17 +189,18 @@ impl Replayer {
         })?;
         for record in records {
             let entry = record.index;
-            let applied = if record.kind == RecordKind::Commands {
+            let (payload, applied) = if record.kind == RecordKind::Commands {
                 let payload = Payload::decode(record.payload).map_err(io::Error::other)?;
                 let applied = self.machine.apply(entry, &payload);
-                (payload.log_time_ms, applied)
+                (payload, applied)
             } else {
                 self.machine.pass(entry);
-                (self.machine.log_time_ms(), Applied::default())
+                let log_time_ms = self.machine.log_time_ms();
+                (Payload { log_time_ms, ..Payload::default() }, Applied::default())
             };
             self.next = entry + 1;
             self.done += 1;
-            if !each(entry, applied.0, applied.1) {
+            if !each(entry, &payload, applied) {
                 return Ok(());
             }
         }

@@ -12,6 +12,7 @@ use quorate_storage::{
 };
 
 use crate::log_state::error::StorageError;
+use crate::log_state::replay::outline;
 use crate::log_state::snapshots::log_quarantined;
 use crate::log_state::storage::measured_disk::{Flushes, MeasuredDisk};
 use quorate_runtime::supervisor::{Exit, ExitCode, Next, StopSignal, Supervisor, Waiting};
@@ -74,8 +75,9 @@ impl StorageOptions {
         }
     }
 
-    /// Removes all snapshots but the newest intact one, for the next attempt to open the log on a full disk.
+    /// Removes the outline and all snapshots but the newest intact one, for the next attempt to open the log on a full disk.
     fn keep_one_snapshot(&self) {
+        outline::remove_files(&*self.disk, &self.dir);
         let dir = self.dir.join("snapshots");
         // If this fails, the start waits for other space.
         let Ok((catalogue, damaged)) =

@@ -4,6 +4,7 @@
 mod device;
 mod encryption;
 mod limits;
+mod restart;
 mod sessions;
 
 use std::time::Duration;
