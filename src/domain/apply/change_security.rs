@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
+use super::close_session::end;
 use super::withdraw::{all_concerned, withdraw};
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
@@ -14,7 +15,7 @@ use crate::command::target::Target;
 use crate::command::{CommandError, ControlSessions, Sender, SessionControl};
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
-use crate::effect::Effect;
+use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
 use crate::limits;
 use crate::node::feature_level::FeatureLevel;
@@ -23,8 +24,10 @@ use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::GlobalPermission;
 use crate::security::revisions::Revision;
-use crate::security::store::SecurityStore;
+use crate::security::script::{Script, Statement};
+use crate::security::store::{PRINCIPAL_REMOVED, SecurityStore};
 use crate::session::profile::ProfileChange;
+use crate::session::state::SessionInput;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 
@@ -163,6 +166,11 @@ impl ChangeSecurity {
         let before = configuration.security().clone();
         let outcome = self.change(configuration, context, effects)?;
         let now = configuration.security();
+        if context.feature_level >= FeatureLevel::BUDGETS
+            && let Some(revision) = now.revisions().next_back().filter(|_| outcome == Outcome::Done)
+        {
+            follow_removals(before.store(), now.store(), &revision.script, sessions, effects);
+        }
         let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
         if has_roles || before.rights_version() != now.rights_version() {
             withdraw(&all_concerned(sessions), topics, sessions, configuration, effects);
@@ -199,6 +207,54 @@ impl ChangeSecurity {
         })?;
         effects.push(Effect::Configuration);
         Ok(Outcome::Done)
+    }
+}
+
+/// Marks the sessions of principals that a script has removed, and ends marked sessions, without their wills, when their
+/// principal's name is added again. Otherwise they would get the roles of the new principal, which could also resume them.
+/// Sessions that an authentication handler has opened under a new principal's name have no mark, and continue.
+fn follow_removals(
+    before: &SecurityStore,
+    now: &SecurityStore,
+    script: &str,
+    sessions: &mut SessionTable,
+    effects: &mut Effects<'_>,
+) {
+    // A script can remove a principal and add it again. A long one is only read if it may have such a statement.
+    let read = script.contains("remove principal").then(|| Script::parse(script).ok()).flatten();
+    let named: BTreeSet<String> = (read.unwrap_or_default().statements.into_iter())
+        .filter_map(|line| match line.statement {
+            Statement::RemovePrincipal(name) => Some(name),
+            _ => None,
+        })
+        .collect();
+    let existence = |name: &str| (before.principal(name).is_some(), now.principal(name).is_some());
+    let is_changed = |name: &&Arc<str>| {
+        let (existed, exists) = existence(name);
+        existed != exists || named.contains(&***name)
+    };
+    let changed: BTreeSet<Arc<str>> = sessions.principals().filter(is_changed).cloned().collect();
+    if changed.is_empty() {
+        return;
+    }
+    let concerned: Vec<_> = (sessions.iter())
+        .filter(|session| changed.contains(session.principal()))
+        .map(|session| (session.id(), session.profile().clone()))
+        .collect();
+    let set = [(PRINCIPAL_REMOVED.to_owned(), "true".to_owned())].into();
+    let mark = ProfileChange { set, ..ProfileChange::default() };
+    for (id, before) in concerned {
+        let (existed, exists) = existence(&before.principal);
+        if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED)) {
+            // Deleting frees memory, so there is always room for it.
+            let _deleted = sessions.set_will(id, None);
+            end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
+        } else if existed && let Some(marked) = before.changed(&mark) {
+            sessions.change(id, |session| session.set_profile(marked));
+            if let Some(session) = sessions.get(id) {
+                effects.push(Effect::of_session(session, SessionChange::Changed { before }));
+            }
+        }
     }
 }
 
@@ -316,8 +372,33 @@ mod tests {
         fixture.cluster(change(2, "set \"OPERATOR\" path \"x\" permissions []"));
         assert!(has_will(&fixture), "it may still write there");
         let removed = fixture.cluster(change(3, "remove principal \"principal 1\"")).1;
-        assert_eq!(removed.len(), 2, "{removed:?}");
+        assert_eq!(removed.len(), 3, "{removed:?}");
         assert!(roles(&fixture).is_empty() && !has_will(&fixture));
+    }
+
+    #[test]
+    fn a_principal_that_is_added_again_has_no_session_and_no_will_of_its_predecessor() {
+        let add = "add principal \"principal 1\" hash \"$argon2id$x\" [\"TOPIC_CONTROL\"]";
+        let remove = "remove principal \"principal 1\"";
+        let at_once = format!("{remove}\n{add}");
+        let keeps_session = |level, scripts: &[&str]| {
+            let mut fixture = Fixture::of_level(level);
+            // Its will is permitted without the principal too.
+            let first = format!("set roles for named sessions [\"TOPIC_CONTROL\"]\n{add}");
+            assert_eq!(fixture.cluster(change(0, &first)).0, Outcome::Done);
+            assert_eq!(fixture.send(ONE, Command::SetWill(SetWill::sample())).0, Outcome::Done);
+            for (version, script) in (1..).zip(scripts) {
+                assert_eq!(fixture.cluster(change(version, script)).0, Outcome::Done);
+            }
+            let sessions = fixture.machine.sessions();
+            assert_eq!(sessions.wills().get(ONE).is_some(), sessions.get(ONE).is_some());
+            sessions.get(ONE).is_some()
+        };
+        assert!(keeps_session(FeatureLevel::BUDGETS, &[remove]));
+        for scripts in [&[remove, add][..], &[&at_once]] {
+            assert!(!keeps_session(FeatureLevel::BUDGETS, scripts), "{scripts:?}");
+            assert!(keeps_session(FeatureLevel::CORRECTIONS, scripts), "{scripts:?}");
+        }
     }
 
     #[test]

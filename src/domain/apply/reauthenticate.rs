@@ -17,6 +17,8 @@ use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::store::PRINCIPAL_REMOVED;
+use crate::session::profile::ProfileChange;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 
@@ -130,6 +132,10 @@ impl Reauthenticate {
         let before = session.profile().clone();
         let roles: Vec<String> = self.roles.iter().cloned().collect();
         let profile = before.reauthenticated(self.principal.clone(), roles, &self.properties);
+        // The session now belongs to whoever has shown these credentials.
+        let remove = [PRINCIPAL_REMOVED.to_owned()].into();
+        let unmarked = profile.changed(&ProfileChange { remove, ..ProfileChange::default() });
+        let profile = unmarked.unwrap_or(profile);
         if *before == profile {
             return Ok(Outcome::Done);
         }

@@ -15,7 +15,7 @@
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
 //! | `lock "R" role by principal "N"` | only this principal can change the role |
 //! | `add principal "N" "PASSWORD" ["R" …] locked by "M"` | the last two parts may be left out |
-//! | `remove principal "N"` | its open sessions continue until they are closed |
+//! | `remove principal "N"` | its open sessions continue until they are closed, or the name is added again |
 //! | `assign roles "N" ["R" …]` | in place of all that the principal had |
 //! | `set password "N" "PASSWORD"` | |
 //! | `verify password "N" "PASSWORD"` | the script fails if it is wrong |

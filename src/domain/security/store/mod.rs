@@ -23,6 +23,9 @@ pub const ROLE_CLIENT: &str = "CLIENT";
 pub const ROLE_TOPIC_CONTROL: &str = "TOPIC_CONTROL";
 /// The handler that checks the passwords of this store.
 pub const SYSTEM_HANDLER: &str = "system";
+/// The property of a session whose principal has been removed from this store. Such a session ends when a principal of the
+/// same name is added. It is set from [`FeatureLevel::BUDGETS`](crate::node::feature_level::FeatureLevel) on.
+pub const PRINCIPAL_REMOVED: &str = "$PrincipalRemoved";
 
 /// The rules of a new cluster, without principals.
 const DEFAULTS: &str = r#"

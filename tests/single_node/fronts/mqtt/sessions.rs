@@ -1,6 +1,8 @@
 //! Sessions that outlast their connections, and shared subscriptions.
 
-use quorate::client::ScriptOptions;
+use std::time::Duration;
+
+use quorate::client::{ConnectionState, Credentials, ScriptOptions};
 
 use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
 use crate::harness::{Node, soon};
@@ -186,4 +188,45 @@ async fn a_shared_message_goes_to_one_member_and_waits_if_none_is_connected() {
     assert_eq!(all, (0..60).map(|number| format!("jobs/1 {number:02} 1")).collect::<Vec<_>>());
     sender.publish("jobs/2", "later", false).await;
     assert_eq!(Device::connect(address, LASTING).await.receive().await.line, "jobs/2 later 1");
+}
+
+#[tokio::test]
+async fn a_principal_that_is_added_again_inherits_no_session_message_will_or_token() {
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    let apply = async |script: &str| {
+        soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
+    };
+    // The will stays permitted while the principal does not exist.
+    apply("set roles for named sessions [\"TOPIC_CONTROL\"]\nadd principal \"ann\" \"secret\"")
+        .await;
+    let token = soon(admin.add_token("ann", Duration::from_secs(600))).await.unwrap();
+    let native = node.client_with(|config| config.password("ann", "secret")).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("will", 1, &[]).await;
+    let login = Login { user: "ann", ..LASTING };
+    let mut absent = Device::connect(address, login).await;
+    absent.subscribe("private", 1, &[]).await;
+    absent.leave().await;
+    let with_will = Login { client_id: "valve", will: Some(("will", false)), ..login };
+    let mut present = Device::connect(address, with_will).await;
+    assert_eq!(watcher.publish("private", "for the predecessor", false).await, 0);
+
+    apply("remove principal \"ann\"").await;
+    present.expect_nothing().await;
+    apply("add principal \"ann\" \"another\"").await;
+    assert_eq!(present.disconnected().await, 0x98);
+    let has_ended = |state: &ConnectionState| matches!(state, ConnectionState::Ended(_));
+    soon(native.states().wait_for(has_ended)).await.unwrap();
+    for login in [login, Login { will: None, ..with_will }] {
+        let mut successor = Device::connect(address, Login { password: "another", ..login }).await;
+        assert!(!successor.is_present);
+        successor.expect_nothing().await;
+    }
+    watcher.expect_nothing().await;
+    let by_token = node.try_client(|mut config| {
+        config.credentials = Credentials::Token(token.token);
+        config
+    });
+    assert!(by_token.await.is_err());
 }
