@@ -211,6 +211,24 @@ fn pruning_keeps_the_newest_intact_ones() {
 }
 
 #[test]
+fn two_threads_can_prune_at_the_same_time() {
+    let disk = FaultyDisk::new(Arc::new(SimulatedDisk::new()));
+    let (catalogue, _) = Catalogue::open(Arc::new(disk.clone()), dir(), None).unwrap();
+    for index in 1..=3 {
+        catalogue.write(head(index), records(2, 2)).unwrap();
+    }
+    std::thread::scope(|scope| {
+        let held = disk.hold(DiskOperation::Remove);
+        let overtaken = scope.spawn(|| catalogue.prune(1));
+        assert!(held.has_begun());
+        catalogue.prune(1).unwrap();
+        drop(held);
+        overtaken.join().unwrap().unwrap();
+    });
+    assert_eq!(disk.list(dir()).unwrap(), [catalogue.newest().unwrap().id.file_name()]);
+}
+
+#[test]
 fn a_writer_that_is_dropped_leaves_nothing() {
     let disk = SimulatedDisk::new();
     let catalogue = open(&disk);

@@ -507,7 +507,7 @@ impl Catalogue {
         let refused = |source| CatalogueError::Disk { path: self.dir.clone(), source };
         for name in self.disk.list(&self.dir).map_err(refused)? {
             if partial_id(&name).is_some_and(|(id, _)| id.index < index) {
-                self.disk.remove(&self.dir.join(&name)).map_err(refused)?;
+                self.remove_file(self.dir.join(&name))?;
             }
         }
         Ok(())
@@ -567,8 +567,17 @@ impl Catalogue {
             shared.kept.remove(&id);
             shared.generation += 1;
         }
-        let path = self.path(id);
-        self.disk.remove(&path).map_err(|source| CatalogueError::Disk { path, source })
+        self.remove_file(self.path(id))
+    }
+
+    /// Another thread that prunes at the same time may have removed the file already.
+    fn remove_file(&self, path: PathBuf) -> Result<(), CatalogueError> {
+        match self.disk.remove(&path) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                Err(CatalogueError::Disk { path, source })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn prune_partials(&self) -> Result<(), CatalogueError> {

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -31,6 +32,12 @@ fn fill(disk: &SmallDisk) -> PathBuf {
     let filled = file.write_all(&vec![1; DISK_BYTES]).unwrap_err();
     assert_eq!(filled.kind(), std::io::ErrorKind::StorageFull);
     filler
+}
+
+/// The sizes of the files on the disk and the node's log, for the message of a failure.
+fn report(disk: &SmallDisk, running: &Running) -> String {
+    let sizes = Command::new("du").arg("-ak").arg(&disk.0).output().unwrap();
+    format!("{}{}", String::from_utf8_lossy(&sizes.stdout), running.log())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -168,7 +175,7 @@ async fn a_node_keeps_the_room_for_its_snapshot_when_others_take_all_that_it_fre
         for number in numbers {
             let (topic, value) = (format!("t/{}", number % 20), vec![number as u8; VALUE_BYTES]);
             let set = client.set(topic.as_str(), Value::Binary(&value)).await;
-            set.unwrap_or_else(|error| panic!("{number}: {error}\n{}", running.log()));
+            set.unwrap_or_else(|error| panic!("{number}: {error}\n{}", report(&disk, running)));
         }
     };
     let client = running.client(patience()).await;
@@ -177,19 +184,23 @@ async fn a_node_keeps_the_room_for_its_snapshot_when_others_take_all_that_it_fre
     }
     for numbers in [0..20, 20..40] {
         write(&client, &running, numbers).await;
-        client.take_snapshots(None).await.unwrap();
+        let taken = client.take_snapshots(None).await;
+        taken.unwrap_or_else(|error| panic!("{error}\n{}", report(&disk, &running)));
     }
     fill(&disk);
     let is_one_segment = || {
         let files = std::fs::read_dir(node.dir.join("log")).unwrap().flatten();
         files.filter(|file| file.path().extension().is_some_and(|end| end == "seg")).count() == 1
     };
-    assert!(wait(UPDATE_PATIENCE, || is_one_segment().then_some(())).is_some());
+    let is_purged = wait(UPDATE_PATIENCE, || is_one_segment().then_some(())).is_some();
+    assert!(is_purged, "{}", report(&disk, &running));
     fill(&disk);
     // Three segments' worth, without the space for a second one.
     write(&client, &running, 40..140).await;
     running.signal("-KILL");
     running.ends();
+    // The next start replaces this log. The test runner shows the output only after a failure.
+    eprintln!("before the restart:\n{}", report(&disk, &running));
     let running = node.start(&[]).serves();
     write(&running.client(patience()).await, &running, 140..200).await;
 }
