@@ -14,8 +14,8 @@ use super::copier::{Copier, IGNORED_MAX, StartOver, Step, Taken};
 use super::credentials;
 use crate::files::with_causes;
 use quorate_client::{
-    Client, ConnectFailed, ConnectionState, Event, EventStream, Fetch, PathBound, ReadLevel,
-    RequestError, StartFrom,
+    Client, ClientConfig, ConnectFailed, ConnectionState, Event, EventStream, Fetch, PathBound,
+    ReadLevel, RequestError, StartFrom,
 };
 use quorate_domain::command::{ApplyRemote, Command};
 use quorate_domain::id::{Index, Position};
@@ -67,6 +67,10 @@ enum Trouble {
     /// The next session begins with the present topics.
     #[error(transparent)]
     StartOver(#[from] StartOver),
+    /// The next attempt frees what it can, and then begins with the present topics. A session that continued at the
+    /// position would repeat the refused step, even if the other cluster has removed its topics since.
+    #[error("a step was refused: {}", Rejection::StateLimit)]
+    NoRoom,
 }
 
 impl From<RequestError> for Trouble {
@@ -98,11 +102,13 @@ impl RemoteLink {
     pub(super) async fn run(self) {
         let mut pause = RETRY_PAUSE;
         let mut logged = String::new();
+        let mut lacks_room = false;
         self.note(LinkState::Idle, None);
         loop {
             let mut progress = Progress { next: 0, is_complete: false };
             let files = self.last_changes().await;
-            let Err(trouble) = Box::pin(self.follow(&mut progress)).await;
+            let Err(trouble) = Box::pin(self.follow(lacks_room, &mut progress)).await;
+            lacks_room = matches!(trouble, Trouble::NoRoom);
             if progress.is_complete {
                 (pause, logged) = (RETRY_PAUSE, String::new());
             }
@@ -116,7 +122,7 @@ impl RemoteLink {
                 );
                 logged.clone_from(&error);
             }
-            let is_lasting = matches!(trouble, Trouble::Lasting(_));
+            let is_lasting = lacks_room || matches!(trouble, Trouble::Lasting(_));
             let state = if is_lasting { LinkState::Failed } else { LinkState::Retrying };
             self.note(state, Some(error));
             pause = pause.min(if is_lasting { FAILED_PAUSE_MAX } else { RETRY_PAUSE_MAX });
@@ -158,37 +164,78 @@ impl RemoteLink {
         remote.cloned().ok_or_else(is_gone)
     }
 
-    /// Copies what happens in one session.
-    async fn follow(&self, progress: &mut Progress) -> Result<Infallible, Trouble> {
+    /// Copies what happens in one session. `lacks_room`: the last one has ended at the state limit.
+    async fn follow(
+        &self,
+        lacks_room: bool,
+        progress: &mut Progress,
+    ) -> Result<Infallible, Trouble> {
         let (dir, definition) = (self.dir.clone(), Arc::clone(&self.definition));
         let reading = move || credentials::configuration(&dir, &definition);
         let config = self.supervisor.blocking("remote credentials", reading).await;
         let mut config = config
             .map_err(|lost| Trouble::Passing(lost.to_string()))?
             .map_err(|error| Trouble::Lasting(with_causes(&error)))?;
-        let remote = self.begin().await?;
+        let mut remote = self.begin().await?;
         progress.next = remote.steps;
+        if lacks_room {
+            let client = self.connect(config.clone(), progress).await?;
+            let made = self.make_room(&client, progress).await;
+            client.close().await;
+            made?;
+            remote.position = None;
+        }
         config.from = remote
             .position
             .map(|at| StartFrom { lineage: Some(at.lineage), position: at.position });
-        let client = match Box::pin(Client::connect(config)).await {
-            Ok(client) => client,
-            // The other cluster was restored to an older state.
-            Err(ConnectFailed::Refused { code: ErrorCode::BeyondEnd, .. }) => {
-                self.forget_position(progress).await?;
-                return Err(StartOver::Reset.into());
-            }
-            Err(error @ (ConnectFailed::TimedOut { .. } | ConnectFailed::Bind(_))) => {
-                return Err(Trouble::Passing(with_causes(&error)));
-            }
-            Err(error) => return Err(Trouble::Lasting(with_causes(&error))),
-        };
+        let client = self.connect(config, progress).await?;
         let Err(trouble) = self.copy(&client, &remote, progress).await;
         client.close().await;
         if let Trouble::StartOver(_) = &trouble {
             self.forget_position(progress).await?;
         }
         Err(trouble)
+    }
+
+    /// Opens a session in the other cluster.
+    async fn connect(
+        &self,
+        config: ClientConfig,
+        progress: &mut Progress,
+    ) -> Result<Client, Trouble> {
+        match Box::pin(Client::connect(config)).await {
+            Ok(client) => Ok(client),
+            // The other cluster was restored to an older state.
+            Err(ConnectFailed::Refused { code: ErrorCode::BeyondEnd, .. }) => {
+                self.forget_position(progress).await?;
+                Err(StartOver::Reset.into())
+            }
+            Err(error @ (ConnectFailed::TimedOut { .. } | ConnectFailed::Bind(_))) => {
+                Err(Trouble::Passing(with_causes(&error)))
+            }
+            Err(error) => Err(Trouble::Lasting(with_causes(&error))),
+        }
+    }
+
+    /// Compares the copies with the present topics of the other cluster, and applies only the differences that free memory.
+    /// The remaining differences all take memory, so they fit in any order if the present topics fit.
+    async fn make_room(&self, client: &Client, progress: &mut Progress) -> Result<(), Trouble> {
+        let mut events = client.subscribe(&self.definition.selector).await?;
+        self.forget_position(progress).await?;
+        let mut copier = Copier::new(self.definition.branch.clone(), client.lineage(), None);
+        loop {
+            let event = events.next().await.ok_or_else(|| end_of(&events))?;
+            let all_named = self.take(event, &mut events, &mut copier)?;
+            let steps = {
+                let view = self.replication.view();
+                let steps = copier.take_steps().into_iter();
+                steps.filter_map(|step| step.shrinking(view.topics())).collect()
+            };
+            self.apply(steps, progress).await?;
+            if all_named.is_some() {
+                return self.remove_unnamed(&mut copier, progress).await;
+            }
+        }
     }
 
     /// Begins a run of the link. The steps of earlier runs, here or on other nodes, are in the state then, or are never
@@ -235,11 +282,7 @@ impl RemoteLink {
                     continue;
                 }
             };
-            let Some(event) = event else {
-                let reason = events.ended().map(|ended| ended.to_string());
-                let reason = reason.unwrap_or_else(|| "the session has ended".to_owned());
-                return Err(Trouble::Passing(reason));
-            };
+            let event = event.ok_or_else(|| end_of(&events))?;
             let all_named = self.take(event, &mut events, &mut copier)?;
             self.apply(copier.take_steps(), progress).await?;
             if let Some(position) = all_named {
@@ -411,7 +454,10 @@ impl RemoteLink {
                 if let Ok((Outcome::Rejected(reason), _)) = answer
                     && *reason != Rejection::RemoteMoved
                 {
-                    return Err(Trouble::Lasting(format!("a step was refused: {reason}")));
+                    return Err(match reason {
+                        Rejection::StateLimit => Trouble::NoRoom,
+                        _ => Trouble::Lasting(format!("a step was refused: {reason}")),
+                    });
                 }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -427,6 +473,12 @@ impl RemoteLink {
         }
         Ok(())
     }
+}
+
+/// Why no more events come.
+fn end_of(events: &EventStream) -> Trouble {
+    let reason = events.ended().map(|ended| ended.to_string());
+    Trouble::Passing(reason.unwrap_or_else(|| "the session has ended".to_owned()))
 }
 
 fn continued_elsewhere() -> Trouble {

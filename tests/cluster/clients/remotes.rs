@@ -547,3 +547,44 @@ async fn a_session_that_continues_another_starts_over_if_its_tree_changes_before
     let first = soon(events.next()).await;
     assert!(matches!(first, Some(Event::Reset { .. })), "{first:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_at_the_state_limit_recovers_when_its_source_has_shrunk() {
+    let mut source = TestCluster::new(1, &["n1"]);
+    source.start_all().await;
+    let mut target = TestCluster::new(1, &["n1"]);
+    target.retention.state_bytes = Some(1 << 20);
+    target.start_all().await;
+    let node = target.node("n1");
+    until("the limit is set", || node.view().configuration().state_limit().is_some()).await;
+    let (there, here) = (Gateways::open(&source), Gateways::open(&target));
+    give_credentials(&target, &there);
+    let mut links = Links::start(&target);
+    let writer = there.client(&["n1"]).await;
+    let set = async |at: &str, bytes: usize| {
+        soon(writer.add_topic(at, TopicType::Binary)).await.unwrap();
+        soon(writer.set(at, Value::Binary(&vec![7; bytes]))).await.unwrap();
+    };
+    let sizes = || {
+        let view = node.view();
+        ["a/1", "a/2", "a/3", "a/4"].map(|at| {
+            let copy = view.topic_at(&path(&format!("remote/source/{at}")))?;
+            copy.value().map(|value| value.len())
+        })
+    };
+    set("a/3", 400_000).await;
+    set("a/4", 400_000).await;
+    assert_eq!(soon(here.client(&["n1"]).await.put_remote(remote(&there))).await, Ok(true));
+    until("both are copied", || sizes() == [None, None, Some(400_000), Some(400_000)]).await;
+    set("a/1", 700_000).await;
+    let link = || node.remote_links().get("source");
+    until("the link fails", || link().is_some_and(|it| it.state == RemoteLinkState::Failed)).await;
+
+    // The new topic fits only after both changes, which follow it in the log and in the order of paths.
+    set("a/3", 10).await;
+    assert_eq!(soon(writer.remove(">a/4")).await, Ok(1));
+    until("the link recovers", || sizes() == [Some(700_000), None, Some(10), None]).await;
+    set("a/2", 20).await;
+    until("it follows again", || sizes() == [Some(700_000), Some(20), Some(10), None]).await;
+    links.stop_all().await;
+}

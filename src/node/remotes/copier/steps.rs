@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_domain::command::RemoteChange;
 use quorate_domain::limits::PAGE_ITEMS_MAX;
 use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::tree::TopicTree;
 use quorate_domain::topic::tree::remotes::SourcePosition;
 
 /// Bytes of the changes of one step; a single larger value is a step alone.
@@ -26,6 +27,31 @@ pub(in crate::remotes) struct Step {
     pub(super) bytes: usize,
     /// The topics that it sets.
     set: BTreeSet<TopicPath>,
+}
+
+impl Step {
+    /// The part of the step that frees memory in these topics, if there is one. A copy that it would replace is removed.
+    pub(in crate::remotes) fn shrinking(self, topics: &TopicTree) -> Option<Self> {
+        let shrinking = |change: RemoteChange| {
+            let copy = topics.written_at(change.path())?;
+            match &change {
+                RemoteChange::Add { path, specification, is_empty } => {
+                    let is_replaced = *copy.info().specification != *specification
+                        || *is_empty && copy.value().is_some();
+                    is_replaced.then(|| RemoteChange::Remove { path: path.clone() })
+                }
+                RemoteChange::Set { value, options, .. } => {
+                    let held = copy.value().map_or(0, Bytes::len) + copy.headers().as_bytes().len();
+                    let bytes = value.bytes.as_ref().map_or(0, Bytes::len)
+                        + options.headers.as_bytes().len();
+                    (!options.transient && bytes < held).then_some(change)
+                }
+                RemoteChange::Remove { .. } => Some(change),
+            }
+        };
+        let changes: Vec<_> = self.changes.into_iter().filter_map(shrinking).collect();
+        (!changes.is_empty()).then(|| Self { changes, ..Self::default() })
+    }
 }
 
 /// The steps that have not been taken yet.
