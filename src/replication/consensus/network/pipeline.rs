@@ -16,7 +16,7 @@ use super::{
 use crate::cluster::{Lane, PeerFault};
 use crate::consensus::append_frame::{append_head_bytes, take_accepted};
 use crate::consensus::log_agreement::{LogAgreement, TailProbe};
-use crate::consensus::raft_types::Types;
+use crate::consensus::raft_types::{LogId, Types};
 use crate::members::feed::leader::without_fed_entries;
 use crate::peer::{ABANDONED, FrameReceiver, FrameSender, transfer_time_max};
 use quorate_domain::id::NodeId;
@@ -235,10 +235,8 @@ impl Pipeline<'_> {
         request: AppendEntriesRequest<Types>,
     ) -> Result<Option<AppendResult<Types>>, crate::peer::SendError> {
         if self.unanswered.count() == 0 {
-            // The library takes any answer for a sign that the follower follows this leader now, and would confirm a
-            // waiting read by it. The answers to the questions may be older than that read.
-            if !self.unanswered.is_read_waiting()
-                && let Some(last) = self.agreement.answer(&request, self.run)
+            if let Some(last) =
+                answer_for_follower(&self.unanswered, self.agreement, &request, self.run)
             {
                 return Ok(Some(Ok(Some(last))));
             }
@@ -277,10 +275,60 @@ impl Pipeline<'_> {
     }
 }
 
+/// The answer to a request that need not be sent, because the follower's run `run` is known to hold its entries.
+///
+/// The library takes any answer for a sign that the follower follows this leader now, and would confirm a waiting read by
+/// it. The answers to the questions may be older than that read, so the request is sent then.
+fn answer_for_follower(
+    unanswered: &Unanswered,
+    agreement: &mut LogAgreement,
+    request: &AppendEntriesRequest<Types>,
+    run: Option<u64>,
+) -> Option<LogId> {
+    if unanswered.is_read_waiting() { None } else { agreement.answer(request, run) }
+}
+
 /// Waits until `time`; for ever if it is `None`.
 async fn until(time: Option<tokio::time::Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use openraft::entry::RaftEntry;
+    use quorate_storage::disk::SimulatedDisk;
+    use quorate_storage::{Log, LogOptions};
+
+    use super::super::unanswered::WaitingReads;
+    use super::*;
+    use crate::consensus::raft_types::{Entry, Leader, Vote, log_id};
+
+    #[test]
+    fn no_request_is_answered_for_the_follower_while_a_read_waits() {
+        let disk = Arc::new(SimulatedDisk::new());
+        let (log, _writer, _) = Log::open(disk, Path::new("log"), LogOptions::new(1, 2)).unwrap();
+        let request = AppendEntriesRequest {
+            vote: Vote { leader_id: Leader { term: 2, voted_for: 1 }, committed: true },
+            prev_log_id: Some(log_id(1, 9)),
+            entries: vec![Entry::new_blank(log_id(1, 10))],
+            leader_commit: None,
+        };
+        let (mut agreement, run) = (LogAgreement::new(log), Some(7));
+        agreement.questions(&request);
+        agreement.answered(&Ok(Some(log_id(1, 50))), run);
+
+        // The follower may have voted for another leader between its answer and this read.
+        let reads = WaitingReads::default();
+        let lane = Unanswered::new(None, reads.clone());
+        let read = reads.begin();
+        assert_eq!(answer_for_follower(&lane, &mut agreement, &request, run), None);
+        drop(read);
+        assert_eq!(answer_for_follower(&lane, &mut agreement, &request, run), Some(log_id(1, 9)));
     }
 }
