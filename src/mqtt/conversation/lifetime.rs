@@ -83,7 +83,7 @@ impl Conversation {
         if let Some(Plan { addition, action }) = plan {
             // From the will on, no message removes its topic.
             self.commands.push(action, Purpose::Will);
-            self.add_topic(addition);
+            self.add_topic(addition, Purpose::WillTopic);
         }
         self.in_turn(purpose);
     }
@@ -120,7 +120,7 @@ impl Conversation {
         result: Result<(), Refusal>,
         output: &mut BytesMut,
     ) -> Result<(), Exit> {
-        // The cluster takes a retained will whose topic is missing, and would never publish it.
+        // The cluster takes a retained will whose topic is missing, and would never retain it.
         if let Some(Refusal { code, text }) = self.refusal.take().or_else(|| result.err()) {
             self.incoming.log_refusal(&format!("the will of CONNECT: {text}"));
             let reason = reasons::of_connect(code);

@@ -25,6 +25,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::topic::path::TopicPath;
 use quorate_gateway::context::GatewayContext;
+use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::milliseconds;
 
 /// How a connection ends once its commands have been answered.
@@ -71,6 +72,8 @@ pub(super) enum Purpose {
     Will,
     /// Nothing yet: a message to this new topic follows, or CONNACK.
     Addition(TopicPath),
+    /// Adds the topic of the will.
+    WillTopic(TopicPath),
     /// PUBACK or PUBREC, if any.
     Message {
         qos: Qos,
@@ -187,9 +190,13 @@ impl Conversation {
         self.commands.push(Action::Decided(Ok(())), purpose);
     }
 
-    fn add_topic(&mut self, addition: Option<(TopicPath, Action)>) {
+    fn add_topic(
+        &mut self,
+        addition: Option<(TopicPath, Action)>,
+        purpose: fn(TopicPath) -> Purpose,
+    ) {
         if let Some((path, addition)) = addition {
-            self.commands.push(addition, Purpose::Addition(path));
+            self.commands.push(addition, purpose(path));
         }
     }
 
@@ -206,7 +213,7 @@ impl Conversation {
         }
         let is_own = self.outgoing.subscriptions.has_no_local(&message.name);
         let Plan { addition, action } = self.incoming.publish(&message, view, now_ms, is_own);
-        self.add_topic(addition);
+        self.add_topic(addition, Purpose::Addition);
         self.commands.push(action, Purpose::Message { qos, packet_id, clears: clears(&message) });
         Ok(())
     }
@@ -251,7 +258,12 @@ impl Conversation {
     ) -> Result<(), Exit> {
         match (purpose, result) {
             (Purpose::Connect(answer), result) => return self.connected(&answer, result, output),
-            (Purpose::Addition(path), result) => {
+            // A full cluster keeps no device out. Its will is delivered without a topic, and so is not retained.
+            (Purpose::WillTopic(path), Err(Refusal { code: ErrorCode::StateLimit, text })) => {
+                self.incoming.added(&path);
+                self.incoming.log_refusal(&format!("the will of CONNECT is not retained: {text}"));
+            }
+            (Purpose::Addition(path) | Purpose::WillTopic(path), result) => {
                 self.incoming.added(&path);
                 let refusal =
                     result.err().map(|it| self.incoming.quotas().explain_addition(it, &path));

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
-use quorate::client::Value as TopicValue;
+use quorate::client::{ErrorCode, TopicType, Value as TopicValue};
+use quorate::domain::command::{Command, SetCapacity};
 use quorate::gateway::{Gateway, WebListener};
 use quorate::protocol::handshake::NodeAddress;
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-use crate::harness::{Node, path, soon};
+use crate::harness::{Node, PATIENCE, path, soon};
 
 const PROTOCOL: &str = "quorate.json.1";
 
@@ -99,6 +100,37 @@ impl Page {
             }
         }
     }
+}
+
+/// A node whose state is at its limit for topics. The topics below `filler` fill it.
+pub(super) async fn full_node() -> Node {
+    let node = Node::start().await;
+    let capacity = SetCapacity { node: node.replication.member().id, state_bytes: 256 << 10 };
+    node.replication.propose(&Command::SetCapacity(capacity), PATIENCE).await.unwrap();
+    let client = node.client().await;
+    let mut paths = (0..).map(|number| format!("filler/{number}"));
+    let small: Vec<String> = paths.by_ref().take(8).collect();
+    for path in &small {
+        soon(client.add_topic(path.as_str(), TopicType::Binary)).await.unwrap();
+    }
+    for bytes in [50_000, 3_000] {
+        for path in paths.by_ref().take(100) {
+            let added = async {
+                client.add_topic(path.as_str(), TopicType::Binary).await?;
+                client.set(path.as_str(), TopicValue::Binary(&vec![7; bytes])).await
+            };
+            if let Err(error) = soon(added).await {
+                assert_eq!(error.code(), Some(ErrorCode::StateLimit));
+                break;
+            }
+        }
+    }
+    // Small values can use the reserve. They take the rest, and what this session will free.
+    for path in &small {
+        soon(client.set(path.as_str(), TopicValue::Binary(&[7; 1_000]))).await.unwrap();
+    }
+    client.close().await;
+    node
 }
 
 /// What a browser is sent for this address.
@@ -256,4 +288,19 @@ async fn other_pages_and_protocols_are_refused() {
         tokio::join!(gateway.stop(Duration::from_secs(5)), page.next_with("close"));
     assert_eq!((left, &closed["close"]["code"]), (Vec::new(), &json!(505)));
     assert!(TcpStream::connect(address).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_is_refused_at_the_state_limit_and_continues_after_a_removal() {
+    let node = full_node().await;
+    let (_gateway, address) = serve_web(&node).await;
+    let (mut page, _) = Page::log_in(address, None).await;
+    page.send(&[set(1, "one")]).await;
+    let answer = page.next_with("n").await;
+    assert_eq!(answer["refused"]["code"], 515, "{answer}");
+    page.send(&[select(2)]).await;
+    page.next_with("bulk_end").await;
+    soon(node.client().await.remove("?filler//")).await.unwrap();
+    page.send(&[set(3, "two")]).await;
+    assert_eq!(page.next_with("v").await["v"], "two");
 }

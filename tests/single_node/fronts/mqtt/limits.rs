@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::device::{Device, FIVE, Login, THREE, packet, serve_mqtt, text};
+use crate::fronts::web_socket::full_node;
 use crate::harness::{Counter, Node, soon};
 use crate::unread::budget::{limits_for_readers, stall_until_within};
 
@@ -316,4 +317,50 @@ async fn a_client_that_repeats_violations_waits_and_others_at_its_address_do_not
     assert_eq!(soon(unknown.read(&mut [0])).await.unwrap(), 0);
     assert_eq!(successor.publish("b", "1", false).await, 0);
     watcher.expect_nothing().await;
+}
+
+#[tokio::test]
+async fn a_full_cluster_refuses_new_retained_messages_and_delivers_all_others() {
+    let node = full_node().await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    assert_eq!(watcher.subscribe("new/#", 0, &[]).await, 0);
+    let mut five = Device::connect(address, FIVE).await;
+    assert_eq!(five.publish("new/a", "refused", true).await, 0x97);
+    assert_eq!(five.publish("filler/0", &"x".repeat(5_000), true).await, 0x97);
+    five.send(&five.message(4 | 1, 1, "new/a", &[], "refused")).await;
+    assert_eq!(five.acknowledgement(0x50, 1).await, 0x97);
+    // Version 3.1.1 has no reason codes.
+    for qos in [2, 4] {
+        let mut three = Device::connect(address, THREE).await;
+        three.send(&three.message(qos | 1, 1, "new/a", &[], "refused")).await;
+        assert_eq!(three.next().await, None);
+    }
+    for login in [FIVE, THREE] {
+        let mut device = Device::connect(address, login).await;
+        device.send(&device.message(1, 0, "new/a", &[], "dropped")).await;
+        device.send(&device.message(0, 0, "new/b", &[], "0")).await;
+        assert_eq!(device.publish("new/b", "1", false).await, 0);
+        device.send(&device.message(4, 1, "new/b", &[], "2")).await;
+        assert_eq!(device.acknowledgement(0x50, 1).await, 0);
+        for line in ["new/b 0 0", "new/b 1 0", "new/b 2 0"] {
+            assert_eq!(watcher.receive().await.line, line);
+        }
+    }
+    soon(node.client().await.remove("?filler//")).await.unwrap();
+    assert_eq!(five.publish("new/a", "kept", true).await, 0);
+    assert_eq!(watcher.receive().await.line, "new/a kept 0");
+}
+
+#[tokio::test]
+async fn a_full_cluster_admits_devices_with_wills_and_delivers_the_wills() {
+    let node = full_node().await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("will", 0, &[]).await;
+    for (login, retain) in [(FIVE, false), (FIVE, true), (THREE, true)] {
+        drop(Device::connect(address, Login { will: Some(("will", retain)), ..login }).await);
+        assert_eq!(watcher.receive().await.line, "will gone 0");
+    }
+    assert!(node.replication.view().topic_at(&TopicPath::parse("will").unwrap()).is_none());
 }
