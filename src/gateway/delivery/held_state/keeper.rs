@@ -4,7 +4,8 @@
 //!
 //! | reader | bound |
 //! |---|---|
-//! | can continue on a newer state, then silent, then slow | one and a half times the state, and the budget's limit |
+//! | can continue on a newer state, then silent | one and a half times the state, and the budget's limit |
+//! | slow | the budget's limit |
 //! | silent or slow, and has only its few topics left | the budget's ceiling, if such topics take a quarter of the limit |
 //! | keeps up | the budget's ceiling |
 //!
@@ -32,7 +33,7 @@ use quorate_runtime::telemetry::metrics;
 const REVIEW_EVERY: Duration = Duration::from_millis(100);
 /// The same while no state is held.
 const IDLE_REVIEW_EVERY: Duration = Duration::from_secs(1);
-/// Slow readers may hold this much, however small the state is.
+/// Silent readers, and those that can continue on a newer state, may hold this much, however small the state is.
 const SLOW_BYTES_MIN: u64 = 64 * 1024 * 1024;
 /// A reader keeps up if it passes so many bytes in [`STEADY_TIME`].
 const STEADY_BYTES: u64 = 256 * 1024;
@@ -243,9 +244,8 @@ impl Keeper {
         for reader in &mut self.readers {
             let wholes = ledgers.cluster.bytes() + ledgers.node.bytes();
             let is_over = match reader.rank(now) {
-                Rank::Movable | Rank::Silent | Rank::Slow => {
-                    wholes > slow_max || wholes + parts > limit
-                }
+                Rank::Movable | Rank::Silent => wholes > slow_max || wholes + parts > limit,
+                Rank::Slow => wholes + parts > limit,
                 // Small subscriptions do not pay for the states of others.
                 Rank::SlowWithPart => wholes + parts > ceiling && parts > budget.limit() / 4,
                 Rank::Steady | Rank::SteadyWithPart => wholes + parts > ceiling,
@@ -346,6 +346,19 @@ mod tests {
         drop(reading);
         scenario.rewrite(1, &[]);
         assert_eq!(scenario.budget.used(), 0);
+    }
+
+    #[test]
+    fn slow_readers_keep_their_states_while_the_budget_has_room() {
+        let mut scenario = Scenario::new(3 * STATE, 0);
+        let mut readers = Vec::new();
+        for released in [0, 0, 0, 1] {
+            readers.push(scenario.hold(Need::Exact));
+            readers.iter().for_each(|reader| reader.add_progress(1));
+            scenario.rewrite(3, &[]);
+            assert_eq!(readers.iter().filter(|reader| reader.is_released()).count(), released);
+        }
+        assert!(readers[0].is_released());
     }
 
     #[test]
