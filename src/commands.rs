@@ -21,18 +21,24 @@ static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("QUORATE_C
     None => env!("CARGO_PKG_VERSION").to_owned(),
 });
 
-/// A persistent, log-structured, clustered topic server.
+/// A clustered, real-time pub/sub server with retained values and history.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = VERSION.as_str(), propagate_version = true, max_term_width = 100)]
 #[command(after_help = "Examples:
-  quorate demo                                 the main job on a scratch cluster
+  quorate demo                                 a failover demo on a temporary cluster
   quorate dev --dir data                       three nodes on loopback until Ctrl-C
   quorate topics --profile data/client.toml watch '?.*//'
   quorate cluster --profile data/client.toml status
 
-Exit codes: 0 done; 1 failed; 2 wrong command line, configuration or profile; 3 credentials or
-certificates refused, or the session ended; 4 no node reached, or no answer in time; 130 ended by
-Ctrl-C before it was done. `quorate run` has more, see its help.")]
+Exit codes:
+    0  success
+    1  failure
+    2  invalid command line, configuration or client profile
+    3  credentials or certificates were refused, or the session ended
+    4  no node was reachable, or the request timed out
+  130  interrupted by Ctrl-C
+
+`quorate help run` lists the exit codes of a node.")]
 struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
@@ -42,65 +48,65 @@ struct Arguments {
 enum Subcommands {
     /// Run one node.
     Run(run::Arguments),
-    /// Run a cluster of child processes on loopback, with generated certificates.
+    /// Run a local development cluster on loopback, with generated certificates.
     Dev(nodes::dev::Arguments),
-    /// The main job in one command: stream real updates, kill the leader, verify that nothing is lost.
+    /// Stream real updates through a temporary cluster, kill the leader, and verify that nothing is lost.
     Demo(nodes::demo::Arguments),
-    /// Stop and start the nodes of a scratch cluster under load, in every way and order, and verify that
-    /// nothing acknowledged is lost.
+    /// Stop and restart the nodes of a temporary cluster under load, and verify that no acknowledged update is lost.
     Chaos(nodes::chaos::Arguments),
-    /// Drain a node of this machine, let it read its certificates again, or replace a lost password.
+    /// Drain a local node, reload its certificates, or reset a lost password.
     Node(control::Arguments),
     /// Add, set, read, watch, load and remove topics.
     Topics(topics::Arguments),
-    /// Put, list, remove and explain topic views: topics that are made of others, and follow them.
+    /// Manage topic views, which derive topics from other topics.
     Views(topics::views::Arguments),
-    /// Show, follow, change and end the sessions of the cluster.
+    /// List, watch, change and close client sessions.
     Sessions(sessions::Arguments),
-    /// Let sessions see the topics of other branches at a path, each its own.
+    /// Manage branch mappings, which show different sessions different topics at the same path.
     SessionTrees(sessions::trees::Arguments),
-    /// Show the locks that sessions hold, and run programs under one.
+    /// List locks, or run a program while holding a lock.
     Locks(sessions::locks::Arguments),
-    /// Send requests to other clients, answer them, and list who does.
+    /// Send requests to other clients, reply to requests, and list the handlers.
     Request(sessions::requests::Arguments),
-    /// Show the cluster; remove and replace members, transfer leadership.
+    /// Show the cluster's status, remove or replace members, and transfer leadership.
     Cluster(cluster::Arguments),
-    /// Show the metrics of all nodes beside each other.
+    /// Show the metrics of all nodes side by side.
     Metrics(cluster::metrics::Arguments),
-    /// Write status, settings, metrics and log lines of all nodes into an archive, without secrets and values.
+    /// Write a support archive with the status, settings, metrics and log lines of all nodes, without secrets or topic
+    /// values.
     Bundle(cluster::bundle::Arguments),
-    /// Put, list and remove metric collectors, which count sessions and topics in groups.
+    /// Manage metric collectors, which count sessions and topics in groups.
     Collectors(cluster::collectors::Arguments),
-    /// Copy topics of other clusters, and show how far that is.
+    /// Copy topics from other clusters, and show the progress.
     Remotes(cluster::remotes::Arguments),
-    /// Change passwords, and whether anonymous clients may read.
+    /// Change passwords, and allow or forbid anonymous clients.
     Admin(security::admin::Arguments),
-    /// Show and change who may connect and who may do what; make tokens.
+    /// Show and change principals, roles and permissions, and create tokens.
     Security(security::Arguments),
-    /// Show who did what that concerns security, and follow it.
+    /// Show or follow the audit trail of security events.
     Audit(security::audit::Arguments),
     /// Inspect, verify, compare or repair a node's log.
     Log(log::Arguments),
-    /// Print topics and values as they were after an entry of the log.
+    /// Print topics and their values as of a log entry.
     State(log::state::Arguments),
-    /// Write the cluster's state into one file.
+    /// Back up the cluster's state to a file.
     Backup(log::backup::BackupArguments),
     /// Create the first node of a new cluster from a backup.
     Restore(log::backup::RestoreArguments),
-    /// Measure the server: rates, latencies, processor time, memory, bytes written.
+    /// Run benchmarks of throughput, latency, CPU time, memory and disk writes.
     Bench(bench::Arguments),
-    /// Make certificates: the authority, nodes, clients.
+    /// Create and list CA, node and client certificates.
     Cert(certificate::Arguments),
-    /// Print, check or import a node's settings; show, compare and revert the cluster's security rules.
+    /// Print, check or import a node's settings, and manage versions of the security rules.
     Config(configuration::Arguments),
     /// Print shell completions.
     Completions {
-        /// Which shell.
+        /// The shell to print completions for.
         shell: clap_complete::Shell,
     },
     /// Write a man page for each command.
     Man {
-        /// The directory for the pages, such as ~/.local/share/man/man1; it is created.
+        /// The output directory, such as ~/.local/share/man/man1. It is created if necessary.
         dir: PathBuf,
     },
 }

@@ -22,7 +22,7 @@ use super::output;
   quorate cert client alice --dir pki
   quorate cert list pki
 
-Keys are readable by their owner only, and a file that exists is never overwritten.")]
+Private keys are readable only by their owner. Existing files are never overwritten.")]
 pub struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
@@ -30,51 +30,54 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Make the cluster's authority: DIR/ca.pem and DIR/ca.key.
+    /// Create the cluster's certificate authority (CA): DIR/ca.pem and DIR/ca.key.
     Ca {
-        /// Where to.
+        /// The output directory.
         #[arg(long, default_value = ".")]
         dir: PathBuf,
-        /// The authority's name, for people.
+        /// A human-readable name for the CA.
         #[arg(long, default_value = "Quorate CA")]
         name: String,
-        /// One JSON object.
+        /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Make a node's certificate: DIR/NAME.pem and DIR/NAME.key.
+    /// Create a node certificate: DIR/NAME.pem and DIR/NAME.key.
     Node {
         /// The node's name.
         name: NodeName,
-        /// Host names and addresses under which clients reach it, in addition to localhost.
+        /// The host names and addresses at which clients reach the node, in addition to localhost.
         #[arg(long = "host")]
         hosts: Vec<String>,
         #[command(flatten)]
         signer: Signer,
     },
-    /// Make a node's certificate for browsers: DIR/NAME.web.pem and DIR/NAME.web.key, for its settings web.certificate
-    /// and web.key. It is valid for 823 days, since browsers refuse longer ones.
+    /// Create a node's certificate for browsers: DIR/NAME.web.pem and DIR/NAME.web.key.
+    ///
+    /// Use the files for the settings web.certificate and web.key. The certificate is valid for 823 days, because
+    /// browsers reject certificates with longer lifetimes.
     Web {
         /// The node's name.
         name: NodeName,
-        /// Host names and addresses under which browsers reach it, in addition to localhost.
+        /// The host names and addresses at which browsers reach the node, in addition to localhost.
         #[arg(long = "host")]
         hosts: Vec<String>,
         #[command(flatten)]
         signer: Signer,
     },
-    /// List certificates, and when they end: those that end first come first.
+    /// List certificates and their expiry dates, earliest first.
     List {
-        /// Files, or folders with files in .pem; without any the current folder.
+        /// Certificate files, or directories that contain .pem files. The default is the current directory.
         paths: Vec<PathBuf>,
-        /// One JSON object.
+        /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Make a client's certificate: DIR/PRINCIPAL.pem and DIR/PRINCIPAL.key. It is accepted in place of
-    /// a password by nodes with client.certificates = true.
+    /// Create a client certificate for mTLS: DIR/PRINCIPAL.pem and DIR/PRINCIPAL.key.
+    ///
+    /// Nodes with client.certificates = true accept the certificate instead of a password.
     Client {
-        /// Whose; the certificate's subject.
+        /// The principal, which becomes the certificate's subject.
         principal: String,
         #[command(flatten)]
         signer: Signer,
@@ -83,13 +86,13 @@ enum Subcommands {
 
 #[derive(Debug, clap::Args)]
 struct Signer {
-    /// Where to.
+    /// The output directory.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Where the authority's ca.pem and ca.key are; without it in --dir.
+    /// The directory that contains ca.pem and ca.key. The default is the value of --dir.
     #[arg(long)]
     ca: Option<PathBuf>,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }

@@ -22,11 +22,11 @@ const PROFILE_DEFAULT: &str = "quorate-dev/client.toml";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct ProfileArguments {
-    /// The client profile: addresses, certificate authority, principal.
+    /// The client profile, a file with the addresses, the CA and the credentials.
     #[arg(long, global = true, env = "QUORATE_PROFILE", default_value = PROFILE_DEFAULT)]
     profile: PathBuf,
-    /// How long to wait during an outage of the whole cluster, in seconds. If this command is killed, the cluster
-    /// keeps its session for that long, and so its locks.
+    /// How many seconds to wait if the whole cluster is unavailable. If this command is killed, the cluster keeps its
+    /// session and its locks for this long.
     #[arg(long, global = true, default_value_t = 60, value_name = "SECONDS")]
     reconnect_timeout: u64,
 }

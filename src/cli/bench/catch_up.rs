@@ -27,7 +27,7 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Updates that the follower misses.
+    /// The number of updates that the follower misses.
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     updates: u64,
     #[command(flatten)]

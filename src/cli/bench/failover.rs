@@ -37,20 +37,19 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The gap of a stop is the longest time between two acknowledgements, from the stop until three \
-seconds later."
+    after_help = "The gap is the longest time between two acknowledgements, measured from each stop until three seconds later."
 )]
 pub(crate) struct Arguments {
-    /// How often the leader is stopped.
+    /// How many times to stop the leader.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     stops: u32,
-    /// Stop it gracefully; without this it is killed.
+    /// Stop the leader gracefully instead of killing it.
     #[arg(long)]
     graceful: bool,
-    /// Updates in flight at any time.
+    /// The number of updates in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: u32,
-    /// Nodes of the scratch cluster.
+    /// The number of nodes in the temporary cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
     #[command(flatten)]

@@ -39,13 +39,13 @@ const COLUMNS: &[Column] = &[
 pub(crate) struct Arguments {
     #[command(flatten)]
     load: guesser::Load,
-    /// How often to measure without guesses and with them, in turn.
+    /// How many rounds to run. Each round measures first without password guessing and then with it.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// How long each of them is measured, after a second to warm up.
+    /// How long each measurement lasts, after a one-second warm-up.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Nodes of the scratch cluster: 1, or 3 to 7.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

@@ -38,14 +38,16 @@ const CONNECTING_MAX: usize = 64;
 const CLOSING_MAX: usize = 256;
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "With --json the last line of each scenario is {\"scenario\", \"window\", \
-\"subscribers\", \"rate_per_s\", \"latency_ms\", \"server_cpu_s_per_million\", \
-\"client_cpu_s_per_million\", \"server_rss_bytes\", \"disk_bytes_per_op\", \"figures\", \
-\"settings\"}; fields that do not apply are null, and figures has the values of one scenario only.
+#[command(
+    after_help = "With --json, the last line of each scenario is {\"scenario\", \"window\", \"subscribers\", \"rate_per_s\", \
+\"latency_ms\", \"server_cpu_s_per_million\", \"client_cpu_s_per_million\", \"server_rss_bytes\", \
+\"disk_bytes_per_op\", \"figures\", \"settings\"}. Fields that do not apply are null, and \"figures\" holds \
+the values that are specific to the scenario.
 
 Examples:
   quorate bench publish --window 1024
-  quorate bench fanout --subscribers 1000 --rate 1000 --json")]
+  quorate bench fanout --subscribers 1000 --rate 1000 --json"
+)]
 pub struct Arguments {
     #[command(subcommand)]
     scenario: Scenario,
@@ -53,25 +55,25 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Scenario {
-    /// Durable, replicated, acknowledged updates in a closed loop.
+    /// Measure the throughput and latency of durable, replicated updates.
     Publish(publish::Arguments),
-    /// Requests to handlers on the sender's node and on another one.
+    /// Measure request/reply with a handler on the sender's node and on another node.
     Requests(requests::Arguments),
-    /// One topic to many subscribers.
+    /// Measure the delivery of one topic to many subscribers.
     Fanout(fanout::Arguments),
-    /// Many topics: memory for each, and all their values to a new subscriber.
+    /// Measure the memory per topic, and the time to send all values to a new subscriber.
     Topics(topics::Arguments),
-    /// Many idle sessions with a subscription each.
+    /// Measure the cost of many idle sessions with one subscription each.
     Sessions(sessions::Arguments),
-    /// Sessions whose nodes are killed or restarted one after the other.
+    /// Measure session failover while the nodes are killed or restarted one at a time.
     Moves(moves::Arguments),
-    /// All nodes killed and started again.
+    /// Measure the recovery time after all nodes are killed and restarted.
     Restart(restart::Arguments),
-    /// A follower that misses updates, until it has all of them.
+    /// Measure how long a follower takes to catch up on missed updates.
     CatchUp(catch_up::Arguments),
-    /// The leader killed or stopped under load, again and again.
+    /// Measure the pause in writes when the leader is repeatedly killed or stopped under load.
     Failover(failover::Arguments),
-    /// Log-ins and updates while others guess passwords.
+    /// Measure logins and updates while other clients guess passwords.
     Guesses(guesses::Arguments),
     /// The process that guesses passwords for `guesses`.
     #[command(hide = true)]

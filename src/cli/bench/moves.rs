@@ -45,23 +45,23 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Every session is subscribed to all topics, whose values are numbered. The pause is that between the \
-last event from one node and the first from another."
+    after_help = "Every session subscribes to all topics, whose values are numbered. The pause is the time between the last \
+event from one node and the first event from the next."
 )]
 pub(crate) struct Arguments {
-    /// How many sessions.
+    /// The number of sessions.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     sessions: u32,
-    /// How many topics.
+    /// The number of topics.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     topics: u32,
-    /// Updates a second over all topics; every session receives each.
+    /// Updates per second across all topics. Every session receives every update.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Stop the nodes gracefully; without this they are killed.
+    /// Stop the nodes gracefully instead of killing them.
     #[arg(long)]
     graceful: bool,
-    /// Nodes of the scratch cluster.
+    /// The number of nodes in the temporary cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
     #[command(flatten)]

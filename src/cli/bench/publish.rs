@@ -28,19 +28,19 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Updates in flight at any time; without it 1, 64 and 1024 in turn.
+    /// The number of updates in flight. By default, 1, 64 and 1024 are measured in turn.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: Option<u32>,
-    /// Bytes of each value.
+    /// The size of each value in bytes.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     value_bytes: u32,
-    /// Topics that the updates are spread over.
+    /// The number of topics to spread the updates over.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     topics: u32,
-    /// How long each window is measured, after a second to warm up.
+    /// How long to measure each window, after a one-second warm-up.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Nodes of the scratch cluster: 1, or 3 to 7.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

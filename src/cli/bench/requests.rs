@@ -28,19 +28,19 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Requests in flight at any time.
+    /// The number of requests in flight.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=60))]
     window: u32,
-    /// Letters of each request and of each answer.
+    /// The size of each request and each reply in bytes.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     value_bytes: u32,
-    /// Only the handler on the sender's node (local), or on another one (remote).
+    /// Measure only the handler on the sender's node (local) or on another node (remote).
     #[arg(long, value_parser = ["local", "remote"])]
     handler: Option<String>,
-    /// How long each handler is measured, after a second to warm up.
+    /// How long to measure each handler, after a one-second warm-up.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Nodes of the scratch cluster: 1, or 3 to 7. A single one has no other node.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7. A single node has no remote handler.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

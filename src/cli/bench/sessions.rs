@@ -37,23 +37,23 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "At the end a session filter is timed over all sessions, and those with the property Number, which \
-the benchmark's own have, are closed."
+    after_help = "At the end, the benchmark times a session filter over all sessions. It then closes every session that has \
+the property Number, which it sets on the sessions that it opens."
 )]
 pub(crate) struct Arguments {
-    /// How many sessions; 64 connect at a time.
+    /// The number of sessions. They connect 64 at a time.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,
-    /// Seconds between the heartbeats of a session over QUIC; they are what an idle one costs in processor time.
+    /// The heartbeat interval of a QUIC session in seconds. Heartbeats determine the CPU cost of an idle session.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
     heartbeat: u64,
-    /// Sockets that the sessions share, at most one each.
+    /// The number of sockets that the sessions share, at most one per session.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
-    /// The sessions use WebSocket: the JSON protocol, without TLS. Not with --profile.
+    /// Connect the sessions over WebSocket, using the JSON protocol without TLS. Cannot be used with --profile.
     #[arg(long, conflicts_with = "profile")]
     web: bool,
-    /// Nodes of the scratch cluster: 1, or 3 to 7.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

@@ -38,10 +38,10 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// How many topics.
+    /// The number of topics.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     count: u32,
-    /// Nodes of the scratch cluster: 1, or 3 to 7.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

@@ -30,15 +30,15 @@ const LEVELS: [&str; 3] = ["INFO", "WARN", "ERROR"];
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "It works without a quorum. If a part is missing, the rest is written, and the exit code is 1."
+    after_help = "This command works without a quorum. If some parts cannot be collected, it writes the rest and exits with code 1."
 )]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
-    /// The archive, which must not exist.
+    /// The archive to create. It must not exist yet.
     #[arg(default_value = "quorate-bundle.tar.gz")]
     file: PathBuf,
-    /// One JSON object: the `file`, and what is `missing`.
+    /// Print one JSON object with the `file` and the parts that are `missing`.
     #[arg(long)]
     json: bool,
 }

@@ -32,43 +32,43 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Put a collector: a new one, or in place of the one of the same name.
+    /// Create a collector, or replace the collector that has the same name.
     Put(Put),
     /// List the collectors.
     List {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
     /// Remove a collector.
     Remove {
-        /// Its name.
+        /// The collector's name.
         name: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Its name.
+    /// The collector's name.
     name: String,
-    /// Count the connected sessions that this filter matches, such as all.
+    /// Count the connected sessions that match this filter, such as `all`.
     #[arg(long, value_name = "FILTER", conflicts_with = "topics")]
     #[arg(required_unless_present = "topics")]
     sessions: Option<String>,
-    /// Count the topics that this selector matches.
+    /// Count the topics that match this selector.
     #[arg(long, value_name = "SELECTOR")]
     topics: Option<String>,
-    /// Count in groups. Of sessions: by a property such as '$Principal', or several, each with its --by. Of topics: by
-    /// type, by view, or by the first parts of their paths: path:2.
+    /// Group the counts. Group sessions by a property such as '$Principal', and repeat the option for several
+    /// properties. Group topics by `type`, by `view`, or by their first path segments, as in `path:2`.
     #[arg(long, value_name = "PROPERTY or GROUPING")]
     by: Vec<String>,
-    /// Count at most so many groups, and leave the others out; 100 if this is not given.
+    /// The maximum number of groups. Further groups are omitted. The default is 100.
     #[arg(long, value_name = "GROUPS")]
     max_groups: Option<u32>,
-    /// Show the figures on the page /metrics of every node too, which needs no credentials.
+    /// Also export the counts on every node's /metrics endpoint, which requires no credentials.
     #[arg(long)]
     export: bool,
-    /// Leave out groups whose sessions have all gone, instead of showing 0.
+    /// Omit groups that no longer have any sessions, instead of showing 0.
     #[arg(long, conflicts_with = "topics")]
     drop_empty: bool,
 }

@@ -24,10 +24,11 @@ const REMOVAL_PATIENCE: Duration = Duration::from_secs(60);
 pub(super) struct Removal {
     /// The member's name.
     name: String,
-    /// Print voters, quorum and how many may fail, before and after, and change nothing.
+    /// Change nothing. Print the voters, the quorum and the number of voters that may fail, before and after the
+    /// change.
     #[arg(long)]
     dry_run: bool,
-    /// Record the removal even if the rest has no quorum now; it is carried out once it has one.
+    /// Record the removal even if the remaining members have no quorum. It takes effect once they have one.
     #[arg(long)]
     force: bool,
 }

@@ -16,17 +16,18 @@ use quorate_runtime::telemetry::exposition::{Family, Sample, parse};
   quorate metrics --filter quorate_sessions_hosted --filter 'quorate_collector_.*'
   quorate metrics --node n2 --json
 
-The exit code is 1 if a node did not answer. docs/monitoring.md explains the metrics.")]
+The exit code is 1 if a node did not respond. docs/monitoring.md explains the metrics.")]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
-    /// Only of the node of this name.
+    /// Show only the metrics of this node.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Only metrics whose whole name matches this regular expression. Given several times: those that match any of them.
+    /// Show only metrics whose full name matches this regular expression. If repeated, a metric must match at least
+    /// one.
     #[arg(long, value_name = "NAME or EXPRESSION")]
     filter: Vec<String>,
-    /// A JSON object for each node, also with the buckets of histograms.
+    /// Print one JSON object per node, including histogram buckets.
     #[arg(long)]
     json: bool,
 }

@@ -18,12 +18,12 @@ use super::runtime;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A node joins by itself: start it with the cluster's seeds and an empty directory."
+    after_help = "To add a node, start it with the cluster's seeds and an empty data directory. It joins automatically."
 )]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -32,28 +32,31 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Nodes, their states and roles, the leader, the quorum, and the nodes' state hashes. Shown without
-    /// a quorum too; the exit code is 1 then.
+    /// Show the nodes with their states, roles and state hashes, the leader and the quorum.
+    ///
+    /// This command also works without a quorum, and then exits with code 1.
     Status {
-        /// Again every second, until Ctrl-C.
+        /// Refresh every second until Ctrl-C.
         #[arg(long)]
         watch: bool,
     },
-    /// Remove a member, live or not. A live one transfers leadership and sessions first, and its process
-    /// ends.
+    /// Remove a member, whether or not it is running.
+    ///
+    /// A running member first transfers leadership and its sessions, and then exits.
     #[command(visible_alias = "leave")]
     Remove(members::Removal),
-    /// Remove a member and wait until a node with an empty directory has joined under its name.
+    /// Remove a member, and wait until a node with the same name and an empty data directory has joined.
     Replace(members::Removal),
     /// Make another member the leader.
     Transfer {
-        /// Its name; any other member without it.
+        /// The name of the new leader. The default is any other member.
         name: Option<String>,
     },
-    /// Have every member write a snapshot now, and wait for them. The exit code is 1 if a member is unreachable or
-    /// fails.
+    /// Make every member write a snapshot now, and wait until all have finished.
+    ///
+    /// The exit code is 1 if a member is unreachable or fails.
     Snapshot {
-        /// Only this member.
+        /// Write a snapshot only on this member.
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
     },

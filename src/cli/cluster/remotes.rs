@@ -19,8 +19,8 @@ const LISTING: Listing<ListedRemote> = Listing {
 #[command(after_help = "Example:
   quorate remotes put paris --address paris.example:7400 --select '?prices//' --principal link
 
-Every node that may lead needs two files in the folder `remotes` of its directory:
-paris.pem with the certificate authority of the other cluster, and paris.password.
+Every node that can become the leader needs two files under `remotes` in its data directory:
+paris.pem, which contains the other cluster's CA certificate, and paris.password.
 See docs/remotes.md.")]
 pub struct Arguments {
     #[command(flatten)]
@@ -31,38 +31,38 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Copy topics of another cluster from now on.
+    /// Start copying topics from another cluster.
     Put(Put),
-    /// List the remote servers: how far they are copied, and what their links do.
+    /// List the remote servers with their progress and link state.
     List {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
-    /// Remove a remote server, and with it the copied topics.
+    /// Remove a remote server and the topics that were copied from it.
     Remove {
-        /// Its name.
+        /// The remote server's name.
         name: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 struct Put {
-    /// Its name. One of the same name is replaced, and keeps its branch.
+    /// The remote server's name. An existing remote server with this name is replaced and keeps its branch.
     name: String,
-    /// A node of the other cluster, as HOST:PORT; can be given several times.
+    /// A node of the other cluster, as HOST:PORT. Can be repeated.
     #[arg(long, required = true)]
     address: Vec<String>,
-    /// The topics there.
+    /// A selector for the topics to copy.
     #[arg(long, value_name = "SELECTOR")]
     select: String,
-    /// The topics appear below this path; remote/NAME without it.
+    /// The local path below which the topics appear. The default is remote/NAME.
     #[arg(long, value_name = "PATH")]
     branch: Option<String>,
-    /// The principal there; anonymous without it.
+    /// The principal to log in as on the other cluster. By default, the link is anonymous.
     #[arg(long, default_value = "")]
     principal: String,
-    /// The name of the files with the password and the certificate authority, if it is another one.
+    /// The base name of the password and CA files, if it differs from the remote server's name.
     #[arg(long, value_name = "NAME")]
     credentials: Option<String>,
 }

@@ -37,12 +37,12 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// NDJSON updates, plain or gzip; without it the flights included in this program.
+    /// A file of NDJSON updates, plain or gzip. The default is the built-in flight data.
     file: Option<PathBuf>,
-    /// How many nodes: 1, or 3 to 7.
+    /// The number of nodes: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }

@@ -13,19 +13,20 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   quorate dev                          three nodes in ./quorate-dev, clients at 127.0.0.1:7400
-  quorate dev --nodes 5 --dir data     the same directory continues where it stopped
-  quorate dev --no-restart             a dead node stays dead")]
+  quorate dev --nodes 5 --dir data     five nodes in ./data, reusing any data there
+  quorate dev --no-restart             do not restart nodes that exit")]
 pub struct Arguments {
-    /// How many nodes: 1, or 3 to 7.
+    /// The number of nodes: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
-    /// The cluster's directory; it is never deleted, and a later run continues in it.
+    /// The directory for the cluster's files. It is never deleted, and a later run reuses its data.
     #[arg(long, default_value = "quorate-dev")]
     dir: PathBuf,
-    /// Node k listens on base + 10·k (clients), + 1 (peers), + 2 (HTTP), + 3 (browsers) and + 4 (MQTT), counted from 0.
+    /// The first port. Node k, counted from 0, listens for clients on base + 10·k. The next four ports are for peers,
+    /// health and metrics, the web port, and MQTT.
     #[arg(long, default_value_t = 7400)]
     base_port: u16,
-    /// Do not restart a node that has ended; stay until Ctrl-C even when all have ended.
+    /// Do not restart nodes that exit. Keep running until Ctrl-C, even if all nodes have exited.
     #[arg(long)]
     no_restart: bool,
 }

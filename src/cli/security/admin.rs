@@ -26,25 +26,25 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Change a password. The new one comes from a file or from standard input: one line.
+    /// Change a password. The new password is read as one line from a file or from standard input.
     Password {
-        /// Whose.
+        /// The principal whose password is changed.
         #[arg(long, default_value = "admin")]
         principal: String,
-        /// Make the principal, with the role TOPIC_CONTROL, if it does not exist.
+        /// Create the principal with the role TOPIC_CONTROL if it does not exist.
         #[arg(long)]
         create: bool,
-        /// Make a new principal with this role instead, such as CLIENT_CONTROL, which `quorate request serve` needs;
-        /// may be given several times. `quorate security show` prints the roles.
+        /// Give a new principal this role instead, such as CLIENT_CONTROL, which `quorate request serve` requires. Can
+        /// be repeated. `quorate security show` lists the roles.
         #[arg(long = "role", value_name = "ROLE", requires = "create")]
         roles: Vec<String>,
-        /// The file with the new password instead of standard input.
+        /// Read the new password from this file instead of standard input.
         #[arg(long)]
         file: Option<PathBuf>,
     },
-    /// Allow or forbid clients without credentials; they may only read.
+    /// Allow or forbid anonymous clients, which have read-only access.
     Anonymous {
-        /// true or false.
+        /// Whether anonymous clients are allowed.
         #[arg(action = clap::ArgAction::Set)]
         allowed: bool,
     },

@@ -23,19 +23,19 @@ const WAIT_MS: u32 = 5_000;
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
-    /// Wait for further records until Ctrl-C.
+    /// Keep printing new records until Ctrl-C.
     #[arg(long)]
     follow: bool,
-    /// Only records of this act.
+    /// Show only records of this kind of action.
     #[arg(long, value_parser = PossibleValuesParser::new(AuditAct::ALL.map(AuditAct::as_str)))]
     act: Option<String>,
-    /// Only records of what this principal did.
+    /// Show only the actions of this principal.
     #[arg(long)]
     principal: Option<String>,
-    /// Only records of the last so many days.
+    /// Show only records from this many past days.
     #[arg(long)]
     days: Option<u32>,
-    /// Only the newest records, at most so many; --follow then adds each new one.
+    /// Show at most this many of the latest records. With --follow, new records are still added.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Print one JSON object for each record.

@@ -28,7 +28,7 @@ use quorate_runtime::supervisor::ExitCode;
   quorate security may ann READ_TOPIC internal/prices
   quorate security add-token ann --days 30
 
-The language of the rules is in docs/security.md.")]
+The rule language is described in docs/security.md.")]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
@@ -38,47 +38,50 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Print the rules: principals, roles, permissions.
+    /// Print the security rules: principals, roles and permissions.
     Show {
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Apply a script: all of it, or nothing if a statement is wrong.
+    /// Apply a script atomically. If any statement is invalid, nothing changes.
     Apply {
-        /// The file with the script; - is standard input.
+        /// The script file, or - for standard input.
         file: PathBuf,
-        /// Apply it only if the rules have this version.
+        /// Apply the script only if the rules are at this version.
         #[arg(long)]
         expect: Option<u64>,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Say whether a script could be applied.
+    /// Check whether a script can be applied, without applying it.
     Check {
-        /// The file with the script; - is standard input.
+        /// The script file, or - for standard input.
         file: PathBuf,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Say whether a principal may do something, and print the rule that decides. Exit code 1: it may not.
+    /// Check whether a principal has a permission, and print the deciding rule.
+    ///
+    /// The exit code is 1 if the permission is denied.
     May {
-        /// Who; an empty text is an anonymous client.
+        /// The principal. An empty string means an anonymous client.
         principal: String,
         /// A permission, such as UPDATE_TOPIC or VIEW_SESSION.
         action: String,
-        /// Where, for permissions on paths; without it for the whole tree.
+        /// The path, for a path permission. The default is the whole topic tree.
         path: Option<String>,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// End a principal's sessions, on every node, and revoke its tokens. It can open new ones with its password, unless
-    /// it is removed.
+    /// Close a principal's sessions on every node, and revoke its tokens.
+    ///
+    /// Unless the principal is also removed, it can still log in with its password.
     Revoke {
-        /// Whose.
+        /// The principal whose sessions and tokens are revoked.
         principal: String,
         /// Remove the principal as well.
         #[arg(long)]
@@ -87,11 +90,11 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Make a token with which clients connect as a principal, and print it. It is not shown again.
+    /// Create a token that lets clients log in as a principal. The token is printed only once.
     AddToken {
-        /// Whose sessions it opens.
+        /// The principal that the token logs in as.
         principal: String,
-        /// How long it is valid.
+        /// How many days the token is valid.
         #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3_650))]
         days: u32,
         /// Print one JSON object.

@@ -22,46 +22,47 @@ const HISTORY: Listing<SecurityRevision> =
 /// What is done with the rules of who may do what.
 #[derive(Debug, Subcommand)]
 pub enum Subcommands {
-    /// List the changes of the security rules, the newest last.
+    /// List the changes to the security rules, oldest first.
     History {
         #[command(flatten)]
         profile: ProfileArguments,
-        /// Print one JSON object for each.
+        /// Print one JSON object per change.
         #[arg(long)]
         json: bool,
     },
-    /// Print the security rules that differ between two versions: - removed, + added.
+    /// Print the security rules that were removed (-) or added (+) between two versions.
     Diff {
         #[command(flatten)]
         profile: ProfileArguments,
         /// The earlier version.
         from: u64,
-        /// The later version; without it the newest.
+        /// The later version. The default is the latest.
         to: Option<u64>,
-        /// Print one JSON object: the rules that were removed, and those that were added.
+        /// Print one JSON object with the removed and the added rules.
         #[arg(long)]
         json: bool,
     },
-    /// Replace all security rules by those of an earlier version. Passwords and tokens stay as they are now, and
-    /// principals that were removed since stay removed.
+    /// Restore the security rules of an earlier version.
+    ///
+    /// Passwords and tokens are not changed, and principals that have been removed since then stay removed.
     Revert {
         #[command(flatten)]
         profile: ProfileArguments,
-        /// That version.
+        /// The version to restore.
         #[arg(value_name = "VERSION")]
         to: u64,
-        /// Restore principals that were removed since, with their old passwords.
+        /// Also restore principals that have been removed since that version, with their old passwords.
         #[arg(long)]
         removed_principals: bool,
         /// Only print what would change.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Replace all security rules by those of a file that `quorate security show` has printed.
+    /// Replace all security rules with the rules in a file written by `quorate security show`.
     Apply {
         #[command(flatten)]
         profile: ProfileArguments,
-        /// The file; - is standard input.
+        /// The rules file, or - for standard input.
         file: PathBuf,
         /// Only print what would change.
         #[arg(long)]

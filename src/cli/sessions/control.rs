@@ -12,29 +12,29 @@ use quorate_runtime::supervisor::ExitCode;
 pub(super) struct SetArguments {
     #[command(flatten)]
     wanted: Wanted,
-    /// Set a property; may be repeated. Names that begin with $ are the cluster's, except $Country, $Language,
-    /// $Latitude, $Longitude, $Conflation (always, off) and $EventsPerSecond.
+    /// Set a property. Can be repeated. Names that begin with $ are reserved for the cluster, except $Country,
+    /// $Language, $Latitude, $Longitude, $Conflation (always, off) and $EventsPerSecond.
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property)]
     set: Vec<(String, String)>,
-    /// Remove a property; may be repeated.
+    /// Remove a property. Can be repeated.
     #[arg(long = "remove-property", value_name = "KEY")]
     remove: Vec<String>,
-    /// Add a role; may be repeated.
+    /// Add a role. Can be repeated.
     #[arg(long = "add-role", value_name = "ROLE")]
     add_roles: Vec<String>,
-    /// Remove a role; may be repeated.
+    /// Remove a role. Can be repeated.
     #[arg(long = "remove-role", value_name = "ROLE")]
     remove_roles: Vec<String>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SelectArguments {
-    /// Which topics, such as '?news//'.
+    /// A topic selector, such as '?news//'.
     selector: String,
     #[command(flatten)]
     wanted: Wanted,
-    /// The selection scope; `quorate sessions show` lists those of a session. Clients use one for each subscription.
-    /// Without this topics are selected in the default scope, and deselected in all.
+    /// The selection scope. Clients use one scope per subscription, and `quorate sessions show` lists a session's
+    /// scopes. By default, topics are selected in the default scope and deselected in all scopes.
     #[arg(long)]
     scope: Option<String>,
 }

@@ -44,23 +44,27 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// List the locks: who holds them, since which position of the log, and how many sessions wait. Needs a role
-    /// such as OPERATOR.
+    /// List the locks with their holders, the log positions at which they were acquired, and the number of waiting
+    /// sessions.
+    ///
+    /// Requires a role such as OPERATOR.
     List {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
-    /// Wait for a lock, run a program while this command's session holds it, and exit with the program's code.
+    /// Acquire a lock, run a program while holding it, and exit with the program's exit code.
     #[command(
-        after_help = "The program finds the lock's name in QUORATE_LOCK and its sequence in \
-QUORATE_LOCK_SEQUENCE: later holders have higher ones. `quorate topics set --locked` uses both.
+        after_help = "The program receives the lock's name in QUORATE_LOCK and its fencing token in QUORATE_LOCK_SEQUENCE. The \
+token is higher for each new holder. `quorate topics set --locked` uses both.
 
-The program has ended before another session gets the lock: if no node answers for most of the reconnect timeout, it \
-receives SIGTERM, and SIGKILL if it has not ended up to 10 s later. It is killed if this command is, or is \
-suspended for that long. Programs that it has started itself are its own affair: let a shell script end with `exec`.
+The program always exits before another session acquires the lock. If no node responds for most of the \
+reconnect timeout, the program receives SIGTERM, followed by SIGKILL at most 10 s later. It is also killed \
+if this command is killed, or is suspended for that long. The program's child processes are not stopped, so \
+end a shell script with `exec`.
 
-A lock writer:PATH protects topics: while it is held, only updates under the lock are accepted at PATH and below.
+A lock named writer:PATH protects topics. While it is held, only updates made under the lock are accepted at \
+PATH and below.
 
   quorate locks run jobs/report -- make report
   quorate locks run writer:plant/7 -- quorate topics set --locked plant/7/state on"
@@ -68,10 +72,10 @@ A lock writer:PATH protects topics: while it is held, only updates under the loc
     Run {
         /// The lock's name, which has the form of a topic path.
         name: String,
-        /// Fail with exit code 1 if another session holds the lock, and do not wait.
+        /// Exit with code 1 instead of waiting if another session holds the lock.
         #[arg(long)]
         no_wait: bool,
-        /// Fail with exit code 4 if the lock cannot be had in so many seconds.
+        /// Exit with code 4 if the lock is not acquired within this many seconds.
         #[arg(long, value_name = "SECONDS", conflicts_with = "no_wait",
             value_parser = clap::value_parser!(u64).range(1..))]
         timeout: Option<u64>,

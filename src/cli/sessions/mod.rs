@@ -22,12 +22,12 @@ use super::{failure, output, runtime};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "To see sessions you need a role such as OPERATOR or CLIENT_CONTROL; to change or end them,
-CLIENT_CONTROL. The principal admin may do both. Sessions belong to the cluster, so any node answers.
+    after_help = "Viewing sessions requires a role such as OPERATOR or CLIENT_CONTROL. Changing or closing them
+requires CLIENT_CONTROL. The principal admin can do both. Any node can answer for all sessions.
 
-A filter compares properties of sessions: $SessionId, $Principal, $Roles, $ServerName (the node),
-$Client and those that applications add. Write it in single quotes, which keep the shell from
-replacing the names:
+A filter compares session properties: $SessionId, $Principal, $Roles, $ServerName (the node),
+$Client and any that applications add. Put the filter in single quotes, so that the shell does not
+expand the names:
   quorate sessions list --filter '$Principal is \"ann\" and $Client matches \"quorate.*\"'
   quorate sessions list --filter '$ServerName in [\"n1\", \"n2\"] and not hasRoles \"ADMINISTRATOR\"'
   quorate sessions set --filter '$Principal is \"ann\"' --property Team=blue
@@ -43,60 +43,61 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// List sessions: whose they are, which node serves them, and whether a client is connected.
+    /// List sessions with their principals, their nodes, and whether a client is connected.
     List {
-        /// Only those that this filter matches.
+        /// List only the sessions that match this filter.
         #[arg(long, default_value = "all", value_parser = filter)]
         filter: String,
-        /// Only those that wait for their client.
+        /// List only the sessions that are waiting for their client to reconnect.
         #[arg(long)]
         disconnected: bool,
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
     /// Show one session with its roles and properties.
     Show {
-        /// Its identifier.
+        /// The session ID.
         session: SessionId,
-        /// One JSON object.
+        /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Show what has happened to one session: where it was, when it moved, and how long it had no connection.
+    /// Show a session's history: which nodes served it, when it moved, and how long it was disconnected.
     Explain {
-        /// Its identifier.
+        /// The session ID.
         session: SessionId,
-        /// Start after this position of the log, such as 78.3, instead of the session's opening.
+        /// Start after this log position, such as 78.3, instead of when the session was opened.
         #[arg(long, value_name = "POSITION")]
         from: Option<Position>,
-        /// A JSON object for each change.
+        /// Print one JSON object per change.
         #[arg(long)]
         json: bool,
     },
-    /// End sessions. Their clients are disconnected and cannot resume them.
+    /// Close sessions. Their clients are disconnected and cannot resume them.
     Close {
         #[command(flatten)]
         wanted: Wanted,
     },
-    /// Change the properties and roles of sessions, at once and on whichever node serves them.
+    /// Change the properties and roles of sessions. The change takes effect immediately on every node.
     Set(control::SetArguments),
-    /// Select topics for sessions: their clients receive these as if they had subscribed to them.
+    /// Subscribe sessions to topics on behalf of their clients.
     Select(control::SelectArguments),
-    /// Deselect topics for sessions.
+    /// Unsubscribe sessions from topics.
     Deselect(control::SelectArguments),
-    /// Follow what happens to sessions: opened, disconnected, reconnected, moved to another node, changed, closed.
+    /// Print session events as they happen: opened, disconnected, reconnected, moved to another node, changed and
+    /// closed.
     Watch {
-        /// Only those that this filter matches.
+        /// List only the sessions that match this filter.
         #[arg(long, default_value = "all", value_parser = filter)]
         filter: String,
-        /// Start after this position of the log, such as 78.3, instead of listing the present sessions.
+        /// Start after this log position, such as 78.3, instead of listing the current sessions.
         #[arg(long, value_name = "POSITION")]
         from: Option<Position>,
-        /// End after so many lines.
+        /// Exit after this many lines.
         #[arg(long)]
         count: Option<u64>,
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
@@ -105,9 +106,9 @@ enum Subcommands {
 /// Which sessions to control.
 #[derive(Debug, clap::Args)]
 struct Wanted {
-    /// Their identifiers.
+    /// The session IDs.
     sessions: Vec<SessionId>,
-    /// Every session that this filter matches, except this command's own.
+    /// Apply to every session that matches this filter, except this command's own session.
     #[arg(long, conflicts_with = "sessions", value_parser = filter)]
     filter: Option<String>,
 }

@@ -35,9 +35,9 @@ const LISTING: Listing<ListedHandler> = Listing {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A request is answered by the client that handles its path, whichever node that is connected to.
+    after_help = "A request goes to the client that handles its path, which can be connected to any node.
 
-  quorate request serve greetings -- tr a-z A-Z        answer by a program, until Ctrl-C
+  quorate request serve greetings -- tr a-z A-Z        reply with a program until Ctrl-C
   quorate request send greetings hello                 prints HELLO"
 )]
 pub struct Arguments {
@@ -49,18 +49,18 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Send a request and print the answer.
+    /// Send a request and print the reply.
     Send(Send),
-    /// Answer the requests to a path and below it by a program, until Ctrl-C.
+    /// Run a program to reply to each request at or below a path, until Ctrl-C.
     #[command(after_help = "The profile's principal needs a role such as CLIENT_CONTROL.
 
-The program is started for each request. Its standard input is the request's value, its standard output \
-the answer. With another exit code than 0 it rejects the request. It finds the request's path in \
-QUORATE_REQUEST_PATH and the sender's session in QUORATE_REQUEST_SESSION.")]
+The program is started once per request. It reads the request's value from standard input and writes the \
+reply to standard output. A non-zero exit code rejects the request. The program receives the request's path \
+in QUORATE_REQUEST_PATH and the sender's session in QUORATE_REQUEST_SESSION.")]
     Serve(Serve),
-    /// List the handlers of all sessions, for requests and for missing topics.
+    /// List the request handlers and missing-topic handlers of all sessions.
     Handlers {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
@@ -68,40 +68,40 @@ QUORATE_REQUEST_PATH and the sender's session in QUORATE_REQUEST_SESSION.")]
 
 #[derive(Debug, clap::Args)]
 struct Send {
-    /// The path whose handler receives the request, such as a/b/c. There need not be a topic.
+    /// The path whose handler receives the request, such as a/b/c. No topic has to exist there.
     path: String,
-    /// The value as text: a string, a JSON text, a number, base64 for binary.
+    /// The value: a string, JSON, a number, or base64 for binary.
     #[arg(allow_negative_numbers = true)]
     value: String,
     /// The value's type: string, json, binary, int64 or double.
     #[arg(long = "type", value_name = "TYPE", default_value = "string")]
     value_type: TopicType,
-    /// Send it to this session and not to the handler of the path.
+    /// Send the request to this session instead of the path's handler.
     #[arg(long, value_name = "ID", conflicts_with = "filter")]
     session: Option<SessionId>,
-    /// Send it to all sessions that this filter matches, see `quorate sessions --help`.
+    /// Send the request to all sessions that match this filter. See `quorate sessions --help`.
     #[arg(long, value_parser = filter)]
     filter: Option<String>,
-    /// Give up after so many seconds.
+    /// Give up after this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 10,
         value_parser = clap::value_parser!(u64).range(1..=300))]
     timeout: u64,
-    /// A JSON object for each answer.
+    /// Print one JSON object per reply.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 struct Serve {
-    /// Which requests: those to this path and to every path below it, also if they are sent to this session alone.
+    /// Handle requests at or below this path, including requests that are sent directly to this session.
     path: String,
-    /// The type of the answers: string, json, binary, int64 or double.
+    /// The type of the replies: string, json, binary, int64 or double.
     #[arg(long = "type", value_name = "TYPE", default_value = "string")]
     answer_type: TopicType,
-    /// End after so many requests.
+    /// Exit after this many requests.
     #[arg(long)]
     count: Option<u64>,
-    /// Kill a program that has not answered after so many seconds. No sender waits longer than 300.
+    /// Kill the program if it has not replied after this many seconds. Senders wait at most 300 seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 300,
         value_parser = clap::value_parser!(u64).range(1..=300))]
     timeout: u64,

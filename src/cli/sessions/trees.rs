@@ -19,7 +19,7 @@ use quorate_runtime::supervisor::ExitCode;
   quorate session-trees list
   quorate session-trees remove team
 
-The rules are in docs/session-trees.md.")]
+Branch mappings are described in docs/session-trees.md.")]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
@@ -29,21 +29,22 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Let sessions see the topics of other branches at this one, in place of what they see there now.
+    /// Map a branch to other branches of the topic tree, replacing what sessions see there now.
     Put {
         /// The branch of the session tree.
         branch: String,
-        /// For which sessions, and which branch of the topic tree; the first row for a session counts.
+        /// A session filter and the branch of the topic tree that matching sessions see. The first matching row
+        /// applies.
         #[arg(long = "row", required = true, value_name = "FILTER => TOPIC_BRANCH", value_parser = row)]
         rows: Vec<(String, String)>,
     },
     /// List the mappings of all branches that you may read.
     List {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
-    /// Remove the mapping of a branch: sessions see the topics there again.
+    /// Remove a branch mapping, so that sessions see the original topics again.
     Remove {
         /// The branch of the session tree.
         branch: String,

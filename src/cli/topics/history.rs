@@ -19,22 +19,21 @@ use super::manage::parse_path;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct History {
-    /// Which topic.
+    /// The topic path.
     path: String,
-    /// Begin at a position such as 78.3, or at a time such as 2026-12-31T18:00:00Z. A value there
-    /// is printed, too.
+    /// Start at a position such as 78.3, or at a time such as 2026-12-31T18:00:00Z. The start is inclusive.
     #[arg(long, value_name = "POSITION|TIME", value_parser = start)]
     from: Option<HistoryStart>,
-    /// Most values.
+    /// The maximum number of values to print.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// From the oldest to the newest value, instead of back in time.
+    /// Print the oldest value first instead of the newest.
     #[arg(long)]
     oldest_first: bool,
-    /// A JSON object for each value.
+    /// Print one JSON object per value.
     #[arg(long)]
     json: bool,
-    /// The node to ask first; after its death any other.
+    /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
 }

@@ -21,37 +21,38 @@ const INTERRUPTED: ExitCode = ExitCode(130);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each line of FILE is {\"topic\": …, \"value\": …}; other fields are ignored. \
-Missing topics are added as json; values are kept byte for byte.
+    after_help = "Each line of FILE is {\"topic\": …, \"value\": …}; other fields are ignored. Missing topics are added with \
+the type json. Values are stored byte for byte.
 
-What `topics list --json --values`, `topics history --json`, `topics watch --json`, `state --json` and \
-GET /v1/topics print is read too, with types, properties and headers. So is a JSON array, and with --topic a table as \
-spreadsheets save it (CSV, TSV):
+The command also reads the output of `topics list --json --values`, `topics history --json`, `topics watch \
+--json`, `state --json` and GET /v1/topics, including types, properties and headers. It accepts a JSON array \
+too, and with --topic a CSV or TSV table:
 
   quorate topics load prices.csv --topic 'shop/{city}/{article}'"
 )]
 pub(super) struct Load {
-    /// JSON lines or a table, plain or gzip; - is standard input.
+    /// A file of JSON lines or a table, plain or gzip. Use - for standard input.
     file: PathBuf,
-    /// Updates a second; without it as fast as the cluster takes them.
+    /// Updates per second. By default, load as fast as the cluster accepts them.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Updates that may be in flight.
+    /// The maximum number of updates in flight.
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: u32,
-    /// May a slow subscriber skip values of the topics that are added?
+    /// Whether slow subscribers may skip values of the topics that this command adds.
     #[arg(long, value_enum, default_value_t = Conflation::Off)]
     conflation: Conflation,
-    /// Read a table: each row is a JSON object, whose topic is named by the columns in braces.
+    /// Read a table. Each row becomes a JSON object, and its topic path is this template with the columns in braces
+    /// filled in.
     #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse)]
     topic: Option<Template>,
-    /// Keep all cells of the table as text, also numbers and empty ones.
+    /// Keep all table cells as strings, including numbers and empty cells.
     #[arg(long, requires = "topic", conflicts_with = "decimal")]
     text: bool,
-    /// How the table writes numbers with a fraction: 1234.5 or 1234,5.
+    /// The table's decimal separator: 1234.5 or 1234,5.
     #[arg(long, value_enum, value_name = "MARK", requires = "topic")]
     decimal: Option<DecimalMark>,
-    /// The last line is a JSON object with the figures.
+    /// Print the statistics as a JSON object on the last line.
     #[arg(long)]
     json: bool,
 }
@@ -60,7 +61,7 @@ pub(super) struct Load {
 enum Conflation {
     /// Every value reaches every subscriber.
     Off,
-    /// A subscriber that lags jumps to newest values.
+    /// A slow subscriber skips to the latest values.
     Conflate,
 }
 

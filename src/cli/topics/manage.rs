@@ -24,18 +24,18 @@ use super::fields::{json_headers, json_value, value_in_line};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
-    /// Where, as a/b/c.
+    /// The topic path, such as a/b/c.
     path: String,
-    /// string, json, binary, int64 or double.
+    /// The topic type: string, json, binary, int64 or double.
     #[arg(value_name = "TYPE")]
     topic_type: TopicType,
-    /// A property, as CONFLATION=off; may be given again.
+    /// A topic property, such as CONFLATION=off. Can be repeated.
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property)]
     properties: Vec<(String, String)>,
-    /// A principal that may update and remove the topic, whatever its roles.
+    /// A principal that may update and remove the topic, regardless of its roles.
     #[arg(long, value_name = "PRINCIPAL")]
     owner: Option<String>,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
@@ -43,56 +43,56 @@ pub(super) struct Add {
 #[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 #[derive(Debug, clap::Args)]
 pub(super) struct Set {
-    /// Which topic.
+    /// The topic path.
     path: String,
-    /// The value as text: a JSON text, a number, a string, base64 for binary.
+    /// The value: JSON, a number, a string, or base64 for binary.
     #[arg(required_unless_present = "null", allow_negative_numbers = true)]
     value: Option<String>,
-    /// Set the null value.
+    /// Set the value to null.
     #[arg(long, conflicts_with = "value")]
     null: bool,
     /// Add the topic with this type if it is missing.
     #[arg(long, value_name = "TYPE")]
     add: Option<TopicType>,
-    /// Publish the value even if the topic has the same one.
+    /// Publish the value even if it equals the current value.
     #[arg(long, conflicts_with = "locked")]
     always: bool,
-    /// Send the value to subscribers only: the topic keeps the value that it has.
+    /// Send the value to subscribers without storing it. The topic keeps its current value.
     #[arg(long, conflicts_with = "locked")]
     transient: bool,
-    /// Send this with the value, such as content-type=text/csv; may be given several times.
+    /// A header to send with the value, such as content-type=text/csv. Can be repeated.
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = property, conflicts_with = "locked")]
     headers: Vec<(String, String)>,
-    /// Only while the lock of `quorate locks run`, which started this command, is still held.
+    /// Set the value only if the lock of the enclosing `quorate locks run` is still held.
     #[arg(long)]
     locked: bool,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PatchTopic {
-    /// Which topic.
+    /// The topic path.
     path: String,
     /// The operations, such as [{"op":"replace","path":"/bid","value":5}].
     patch: String,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Get {
-    /// Which topic.
+    /// The topic path.
     path: String,
-    /// One JSON object with topic, id, type, properties, version and value.
+    /// Print one JSON object with topic, id, type, properties, version and value.
     #[arg(long)]
     json: bool,
-    /// How recent the value must be; `stale` is answered without a quorum too.
+    /// The read consistency. A `stale` read also works without a quorum.
     #[arg(long, value_enum, default_value_t = Reading::Linearizable, value_name = "LEVEL")]
     read: Reading,
-    /// The node to ask first; if it fails, any other.
+    /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
 }
@@ -100,19 +100,19 @@ pub(super) struct Get {
 #[derive(Debug, clap::Args)]
 #[command(after_help = super::SELECTORS)]
 pub(super) struct List {
-    /// Which topics.
+    /// A topic selector.
     #[arg(default_value = "?.*//")]
     selector: String,
-    /// With their values.
+    /// Include the values.
     #[arg(long)]
     values: bool,
-    /// A JSON object for each.
+    /// Print one JSON object per item.
     #[arg(long)]
     json: bool,
-    /// How recent the list must be; `stale` is answered without a quorum too.
+    /// The read consistency. A `stale` read also works without a quorum.
     #[arg(long, value_enum, default_value_t = Reading::Local, value_name = "LEVEL")]
     read: Reading,
-    /// The node to ask first; if it fails, any other.
+    /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
 }
@@ -120,11 +120,11 @@ pub(super) struct List {
 /// How recent an answer must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Reading {
-    /// What the node has applied.
+    /// Read the state that the node has applied.
     Local,
-    /// At least as recent as every earlier acknowledgement.
+    /// Include every write that was acknowledged before the read.
     Linearizable,
-    /// As local, without a session and without a quorum too; with its greatest possible age.
+    /// Like local, but needs no session or quorum, and reports the maximum age of the data.
     Stale,
 }
 
@@ -189,9 +189,9 @@ fn mark(freshness: Freshness) {
 #[derive(Debug, clap::Args)]
 #[command(after_help = super::SELECTORS)]
 pub(super) struct Remove {
-    /// Which topics.
+    /// A topic selector.
     selector: String,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }

@@ -9,15 +9,15 @@ use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Missing {
-    /// The path of the branch, such as plant: selections at it and below it.
+    /// Report selections at or below this path, such as plant.
     branch: String,
-    /// Show this property of the session that selects, such as $Principal; may be given again.
+    /// Show this property of the selecting session, such as $Principal. Can be repeated.
     #[arg(long = "property", value_name = "KEY")]
     properties: Vec<String>,
-    /// End after so many.
+    /// Exit after this many notifications.
     #[arg(long)]
     count: Option<u64>,
-    /// A JSON object for each.
+    /// Print one JSON object per item.
     #[arg(long)]
     json: bool,
 }

@@ -34,29 +34,29 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Add a topic; one that is there already with the same specification is fine.
+    /// Add a topic. This also succeeds if the topic exists with the same specification.
     Add(manage::Add),
     /// Set a topic's value.
     Set(manage::Set),
-    /// Change parts of a topic's JSON value by a JSON patch (RFC 6902): all of its operations, or none.
+    /// Apply a JSON Patch (RFC 6902) atomically to a topic's JSON value.
     Patch(manage::PatchTopic),
-    /// Print a topic's value, binary as base64. On a terminal, control characters are escaped.
+    /// Print a topic's value. Binary values are printed as base64, and control characters are escaped on a terminal.
     Get(manage::Get),
-    /// List the topics that a selector matches.
+    /// List the topics that match a selector.
     List(manage::List),
-    /// Print the values that a topic has had, with their positions and times.
+    /// Print a topic's past values with their positions and times.
     History(history::History),
-    /// Append an event to a time series; the answer has its number and time.
+    /// Append an event to a time series, and print its number and time.
     Append(series::Append),
     /// Edit an event of a time series.
     Edit(series::Edit),
     /// Print the events of a time series, each with its number, time and author.
     Series(series::Series),
-    /// Remove the topics that a selector matches.
+    /// Remove the topics that match a selector.
     Remove(manage::Remove),
-    /// Print every event of the topics that a selector matches, as it happens.
+    /// Subscribe to the topics that match a selector, and print each event as it happens.
     Watch(watch::Watch),
-    /// Print selections that match no topic, as they are made, so that the topics can be added.
+    /// Print selections that match no topic as clients make them, so that you can add the topics.
     Missing(missing::Missing),
     /// Stream updates from a file of JSON lines or from a table, and wait for every acknowledgement.
     Load(load::Load),

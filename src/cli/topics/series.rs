@@ -20,71 +20,72 @@ use super::manage::{find, known_type, parse_path, parse_value};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Append {
-    /// Which topic.
+    /// The topic path.
     path: String,
     #[command(flatten)]
     value: NewValue,
-    /// The event's time, such as 2026-12-31T18:00:00Z, not before that of the newest event; otherwise now.
+    /// The event's time, such as 2026-12-31T18:00:00Z. It must not be earlier than the latest event. The default is
+    /// now.
     #[arg(long, value_name = "TIME", value_parser = wall_time)]
     at: Option<u64>,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Edit {
-    /// Which topic.
+    /// The topic path.
     path: String,
     /// The number of the event, as `quorate topics series` prints it.
     event: u64,
     #[command(flatten)]
     value: NewValue,
-    /// One JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 struct NewValue {
-    /// The value as text: a JSON text, a number, a string, base64 for binary.
+    /// The value: JSON, a number, a string, or base64 for binary.
     #[arg(required_unless_present = "null", allow_negative_numbers = true)]
     value: Option<String>,
-    /// The null value.
+    /// Use null as the value.
     #[arg(long, conflicts_with = "value")]
     null: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Series {
-    /// Which topic.
+    /// The topic path.
     path: String,
-    /// Begin at the event of this number, or at a time such as 2026-12-31T18:00:00Z.
+    /// Start at this event number, or at a time such as 2026-12-31T18:00:00Z.
     #[arg(long, value_name = "EVENT|TIME", value_parser = place)]
     from: Option<Place>,
-    /// The last event to print, by its number or its time.
+    /// Stop at this event number or time.
     #[arg(long, value_name = "EVENT|TIME", value_parser = place)]
     to: Option<Place>,
-    /// The last events: so many, or those of a duration before the newest, such as 10m.
+    /// Print the last events: either a count, or a duration before the latest event, such as 10m.
     #[arg(long, value_name = "COUNT|DURATION", value_parser = last, conflicts_with = "from")]
     last: Option<SeriesAnchor>,
-    /// Events as they were appended, with all edits, or with the latest one of each event.
+    /// Print the events as they were appended, together with all edits or the latest edit of each.
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     edits: Option<Edits>,
-    /// Print at most so many events, the latest ones.
+    /// Print at most this many events, keeping the latest.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
-    /// A JSON object for each event.
+    /// Print one JSON object per event.
     #[arg(long)]
     json: bool,
-    /// The node to ask first; if it fails, any other.
+    /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Edits {
-    /// Every edit; this needs the permission QUERY_OBSOLETE_TIME_SERIES_EVENTS.
+    /// Every edit. Requires the permission QUERY_OBSOLETE_TIME_SERIES_EVENTS.
     All,
     /// The latest edit of each event.
     Latest,

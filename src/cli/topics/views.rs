@@ -29,7 +29,7 @@ const LISTING: Listing<ListedView> = Listing {
   quorate views put --dry-run by-carrier 'map ?flights// to carriers/<scalar(/carrier)>/<path(1)>'
   quorate views explain delays/AA/1
 
-The language is in docs/views.md.")]
+The view language is described in docs/views.md.")]
 pub struct Arguments {
     #[command(flatten)]
     profile: ProfileArguments,
@@ -39,28 +39,28 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Put a view: a new one, or in place of the one of the same name, whose precedence it keeps.
+    /// Create a view, or replace the view that has the same name and keep its precedence.
     Put {
         /// The name of the view.
         name: String,
-        /// What it does, such as 'map ?flights// to status/<path(1)>'.
+        /// The view's specification, such as 'map ?flights// to status/<path(1)>'.
         specification: String,
-        /// Only print what it would make of the present topics.
+        /// Change nothing, and print the reference topics that the view would derive from the current topics.
         #[arg(long)]
         dry_run: bool,
     },
-    /// List the views: what they do, who has put them, and how many reference topics they want.
+    /// List the views with their specifications, their authors, and the number of reference topics that they derive.
     List {
-        /// A JSON object for each.
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
-    /// Remove a view, and with it its reference topics.
+    /// Remove a view and its reference topics.
     Remove {
         /// The name of the view.
         name: String,
     },
-    /// Say which view has made a topic and of which source, and what the views make of it, or why nothing.
+    /// Show which view and source a topic comes from, and what the views derive from it or why they derive nothing.
     Explain {
         /// A topic's path, or the name of a view.
         #[arg(value_name = "PATH or NAME")]

@@ -18,31 +18,33 @@ use super::fields::{json_headers, json_value, value_in_line};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With --json each line is {\"position\", \"index\", \"ordinal\", \"topic\", \
-\"kind\", \"value\"}; kind is one of value, added, removed, subscribed, unsubscribed, reset. Values have
+    after_help = "With --json, each line is {\"position\", \"index\", \"ordinal\", \"topic\", \"kind\", \"value\"}; kind is \
+one of value, added, removed, subscribed, unsubscribed, reset. Values have
 the \"type\" of their topic, and may have \"headers\" and \"transient\": true.
-With --topics a topic that existed before is \"added\" with \"reason\": \"selected\"."
+With --topics, a topic that already existed is \"added\" with \"reason\": \"selected\"."
 )]
 pub(super) struct Watch {
-    /// Which topics, now and in future.
+    /// A topic selector. It also matches topics that are added later.
     selector: String,
-    /// The node to try first; if it fails, any other.
+    /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
-    /// Events after this position instead of present values: `[LINEAGE:]POSITION` or `start`. To
-    /// continue later, take the position that this command has printed with the last value; that of
-    /// `subscribed` is when the selection was made. `topics set` and `topics history` print the
-    /// position of a command's first event, such as 7.0: its further events follow, as does the
-    /// value at 7.0.1 if the command has added the topic.
+    /// Replay the events after this position instead of starting with the current values: `[LINEAGE:]POSITION` or
+    /// `start`.
+    ///
+    /// To resume an earlier watch, use the position that it printed with its last value. The position of a `subscribed`
+    /// event is where the selection was made. `topics set` and `topics history` print the position of a command's first
+    /// event, such as 7.0. The command's later events are then replayed, including the value at 7.0.1 if the command
+    /// added the topic.
     #[arg(long, value_name = "POSITION", value_parser = start_from)]
     from: Option<StartFrom>,
-    /// Topics being added and removed instead of their values.
+    /// Print the addition and removal of topics instead of their values.
     #[arg(long, conflicts_with = "from")]
     topics: bool,
-    /// End after so many events.
+    /// Exit after this many events.
     #[arg(long)]
     count: Option<u64>,
-    /// A JSON object for each event.
+    /// Print one JSON object per event.
     #[arg(long)]
     json: bool,
 }

@@ -22,24 +22,24 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Print every setting with its meaning and its default, as a node.toml.
+    /// Print every setting with its description and default, in the format of node.toml.
     Print {
-        /// The settings of this file instead of the defaults.
+        /// Print the settings from this file instead of the defaults.
         #[arg(long)]
         config: Option<PathBuf>,
-        /// One JSON object.
+        /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Check a node.toml and the files that it names; exit code 2 names what is wrong.
+    /// Check a node.toml and the files that it refers to. The exit code is 2 if there is an error.
     Check {
-        /// The file.
+        /// The configuration file.
         file: PathBuf,
-        /// One JSON object: `good`, the `warnings`, and the `error` if it is not good.
+        /// Print one JSON object with `good`, the `warnings`, and the `error` if there is one.
         #[arg(long)]
         json: bool,
     },
-    /// Make node.toml and rules.txt of the configuration of a Diffusion server, and list what differs.
+    /// Convert a Diffusion server's configuration to node.toml and rules.txt, and list the differences.
     Import(super::import::Arguments),
     #[command(flatten)]
     Replicated(revisions::Subcommands),

@@ -30,48 +30,48 @@ const PORT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Without --config a single node runs on loopback, with generated certificates
+    after_help = "Without --config, a single node runs on loopback, with generated certificates
 and an administrator's password that is printed once.
 
 Exit codes:
    0  stopped, or removed from the cluster
-   1  failed; under systemd also: a port is in use
-   2  the configuration, or a file or address that it names, cannot be used
-  70  a flush failed or a part panicked
-  73  storage is damaged or gone
+   1  failed, or (under systemd) a port is in use
+   2  the configuration, or a file or address in it, cannot be used
+  70  a flush failed or a task panicked
+  73  storage is damaged or missing
   75  the quorum was lost and on_quorum_loss is shutdown
-  78  the name is in use, or the directory belongs to another cluster, or is a copy or outdated,
-      or the cluster needs a newer version, or replicates other topics"
+  78  the name is in use, the data directory is a copy, is outdated or belongs to another cluster,
+      or the cluster requires a newer version or replicates different topics"
 )]
 pub struct Arguments {
-    /// The node's settings; flags override them.
+    /// The node's configuration file. Flags override its settings.
     #[arg(long)]
     config: Option<PathBuf>,
     /// The node's name.
     #[arg(long)]
     name: Option<String>,
-    /// The node's directory.
+    /// The node's data directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Address to listen on for clients, as 127.0.0.1:7400; port 0 takes any free one.
+    /// The address to listen on for clients, such as 127.0.0.1:7400. Port 0 picks a free port.
     #[arg(long, value_name = "A:P")]
     listen: Option<String>,
-    /// Address to listen on for peers.
+    /// The address to listen on for other nodes.
     #[arg(long, value_name = "A:P")]
     peer_listen: Option<String>,
-    /// Address of the HTTP pages for health and metrics.
+    /// The HTTP address for health checks and metrics.
     #[arg(long, value_name = "A:P")]
     http: Option<String>,
-    /// Address for browsers, REST and the console.
+    /// The address of the web port, which serves the console, the HTTP API and WebSockets.
     #[arg(long, value_name = "A:P")]
     web: Option<String>,
-    /// Peer addresses of the cluster's nodes.
+    /// The peer addresses of the cluster's nodes.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
     seeds: Option<Vec<String>>,
     /// How many nodes bootstrap the cluster.
     #[arg(long, value_name = "N")]
     expect: Option<i64>,
-    /// Stop when standard input ends: the parent process is gone.
+    /// Stop when standard input is closed, which means that the parent process has exited.
     #[arg(long, hide = true)]
     stop_with_stdin: bool,
 }

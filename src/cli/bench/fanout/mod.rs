@@ -51,26 +51,26 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// Subscribers of the topic, a session each; without it 1, 100 and 1000 in turn.
+    /// The number of subscribers, each with one session. By default, 1, 100 and 1000 are measured in turn.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     subscribers: Option<u32>,
-    /// Updates a second; without it as fast as possible with 256 values in flight.
+    /// Updates per second. By default, publish as fast as possible with 256 values in flight.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Sockets that the subscribers share, at most one each.
+    /// The number of sockets that the subscribers share, at most one per subscriber.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
-    /// How long each number of subscribers is measured, after a second to warm up.
+    /// How long to measure each number of subscribers, after a one-second warm-up.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Measure again beside so many more subscribers that read nothing, and how fast they get the newest value when
-    /// they read again.
+    /// Measure again with this many extra subscribers that read nothing, and measure how quickly they receive the
+    /// latest value once they resume reading.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     asleep: Option<u32>,
-    /// Measure again with subscribers over WebSocket: the JSON protocol, without TLS.
+    /// Measure again with WebSocket subscribers that use the JSON protocol without TLS.
     #[arg(long, conflicts_with = "profile")]
     web: bool,
-    /// Nodes of the scratch cluster: 1, or 3 to 7.
+    /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     #[command(flatten)]

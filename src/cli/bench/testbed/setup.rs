@@ -13,11 +13,11 @@ use crate::bench::report::{Column, Report};
 /// The arguments of all scenarios.
 #[derive(Debug, Clone, clap::Args)]
 pub(in crate::bench) struct TestbedArguments {
-    /// Where the scratch cluster's directory is made; its disk is what is measured. Without it the
-    /// system's directory for temporary files.
+    /// Where to create the temporary cluster, which determines the disk that is measured. The default is the system's
+    /// temporary directory.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The last line of each scenario is a JSON object.
+    /// Print a JSON object as the last line of each scenario.
     #[arg(long)]
     json: bool,
 }
@@ -25,8 +25,8 @@ pub(in crate::bench) struct TestbedArguments {
 /// The cluster for a scenario that does not restart nodes.
 #[derive(Debug, Clone, clap::Args)]
 pub(in crate::bench) struct ProfileChoice {
-    /// A running cluster's client profile, in place of a scratch cluster; the servers' own figures
-    /// are then null. The topics of the benchmark are removed at the end.
+    /// Use the running cluster of this client profile instead of a temporary cluster. Server-side measurements are then
+    /// null. The benchmark removes its topics at the end.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "dir"])]
     profile: Option<PathBuf>,
 }

@@ -32,10 +32,10 @@ const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Load {
-    /// Wrong passwords per minute, from all addresses together.
+    /// Wrong passwords per minute, across all addresses.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub(in crate::bench) per_minute: u32,
-    /// Addresses of the loopback network that they come from.
+    /// The number of loopback addresses that the guesses come from.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub(in crate::bench) addresses: u32,
 }

@@ -42,33 +42,33 @@ const START_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each round stops some of the nodes, or all, and starts them again in some order: \
-killed at once, stopped gracefully at once, or all of the cluster stopped gracefully one after the other. \
-If the cluster does not serve again within 30 s, that is a manual step, and the run ends.
+    after_help = "Each round stops some or all of the nodes, and restarts them in some order. The nodes are killed together, \
+stopped gracefully together, or all stopped gracefully one at a time. If the cluster does not recover within \
+30 s, the run counts a manual step and ends.
 
-With --json the output is {\"rounds\", \"acknowledged\", \"lost\", \"duplicates\", \"disorder\", \
-\"manual_steps\", \"resume_s\": {\"p50\", \"max\"}, \"stop_s\": {\"p50\", \"max\"}, \"seed\"}. Resume is the time \
-from the last start of a round to the first acknowledgement of an update sent after it; stop is that of the slowest \
-graceful stop of a round. A time that was never measured is null.
+With --json, the output is {\"rounds\", \"acknowledged\", \"lost\", \"duplicates\", \"disorder\", \
+\"manual_steps\", \"resume_s\": {\"p50\", \"max\"}, \"stop_s\": {\"p50\", \"max\"}, \"seed\"}. resume_s is \
+the time from the last start of a round to the first acknowledgement of an update sent after it. stop_s is \
+the duration of the slowest graceful stop in a round. A time that was never measured is null.
 
-Exit code 1: something was lost, repeated or out of order, or there was a manual step. The nodes' \
-directories and logs are kept then."
+The exit code is 1 if an update was lost, duplicated or out of order, or if a manual step was needed. In \
+that case, the nodes' data directories and logs are kept."
 )]
 pub struct Arguments {
-    /// How many nodes.
+    /// The number of nodes.
     #[arg(long, default_value = "3", value_parser =
         PossibleValuesParser::new(["3", "5"]).try_map(|nodes| nodes.parse::<u16>()))]
     nodes: u16,
-    /// How many rounds. Without it all 30 for three nodes, a sample of 40 for five.
+    /// The number of rounds. The default is all 30 rounds for three nodes, and a sample of 40 for five.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rounds: Option<u32>,
-    /// Only rounds in which nodes stop in this way.
+    /// Run only the rounds that stop nodes in this way.
     #[arg(long, value_name = "HOW")]
     stop: Option<Stop>,
-    /// Repeats the rounds of an earlier run.
+    /// Repeat the rounds of the earlier run that had this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// One JSON object instead of a table.
+    /// Print one JSON object instead of a table.
     #[arg(long)]
     json: bool,
 }

@@ -12,11 +12,11 @@ const ROUNDS_DEFAULT_MAX: usize = 40;
 /// How the nodes of a round stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(super) enum Stop {
-    /// SIGKILL, to all of them at once.
+    /// Send SIGKILL to the chosen nodes at the same time.
     Kill,
-    /// SIGTERM, to all of them at once; other nodes keep running.
+    /// Send SIGTERM to the chosen nodes at the same time, while the other nodes keep running.
     Terminate,
-    /// SIGTERM to every node of the cluster, each after the end of the one before.
+    /// Send SIGTERM to every node, waiting for each to exit before the next.
     Shutdown,
 }
 

@@ -37,18 +37,18 @@ const FILES: [&str; 6] = [
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The folder with the XML files and the stores of one server, usually its `etc`.
+    /// The directory that contains one server's XML files and stores, usually its `etc`.
     dir: PathBuf,
-    /// The folder for node.toml and rules.txt. No file is overwritten.
+    /// The output directory for node.toml and rules.txt. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
     /// The node's name, instead of the one in Server.xml.
     #[arg(long)]
     name: Option<NodeName>,
-    /// How many nodes create the cluster; without it, estimated from the members and the quorum.
+    /// How many nodes bootstrap the cluster. By default, this is estimated from the members and the quorum.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     expect: Option<u32>,
-    /// One JSON object: the files `written`, the `notes`, and the `next` commands.
+    /// Print one JSON object with the files `written`, the `notes`, and the `next` commands.
     #[arg(long)]
     json: bool,
 }

@@ -15,17 +15,17 @@ use super::whole_text;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Any node of the cluster will do, running or stopped. The state of one that runs, or was killed, is at \
-most 5 s old. The file has every topic with its value, and the hashes of passwords: only its owner may \
-read it."
+    after_help = "You can back up any node, running or stopped. If the node is running or was killed, the backup may lack the \
+last 5 s of changes. The file contains every topic with its value, and the password hashes, so only its \
+owner can read it."
 )]
 pub struct BackupArguments {
-    /// The node's directory.
+    /// The node's data directory.
     dir: PathBuf,
     /// The file to create.
     file: PathBuf,
-    /// Include all of the node's log, also what is not known to be committed: when most nodes are lost for
-    /// good, from the remaining one whose log reaches furthest.
+    /// Include the node's whole log, even entries that are not known to be committed. Use this on the surviving node
+    /// with the longest log after a majority of the nodes is permanently lost.
     #[arg(long)]
     whole_log: bool,
     /// Print one JSON object.
@@ -35,16 +35,16 @@ pub struct BackupArguments {
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The node is the first of a new cluster: start it with this directory, then start \
-others with empty directories and this node among their seeds. Sessions are not restored: clients open new \
-ones."
+    after_help = "The restored node is the first member of a new cluster. Start it with this data directory, and then start \
+the other nodes with empty data directories and this node among their seeds. Sessions are not restored, so \
+clients open new ones."
 )]
 pub struct RestoreArguments {
-    /// The backup.
+    /// The backup file.
     file: PathBuf,
-    /// The node's new directory: it does not exist, or is empty.
+    /// The node's new data directory. It must be empty or not exist.
     dir: PathBuf,
-    /// The node's name, as in its certificate.
+    /// The node's name, which must match its certificate.
     #[arg(long)]
     name: NodeName,
     /// Print one JSON object.

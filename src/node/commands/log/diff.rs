@@ -13,9 +13,9 @@ use super::whole_text;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Diff {
-    /// A node's directory. The node may be running.
+    /// The first node's data directory. The node may be running.
     one: PathBuf,
-    /// Another node's.
+    /// The second node's data directory.
     other: PathBuf,
     /// Print one JSON object.
     #[arg(long)]

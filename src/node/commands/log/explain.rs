@@ -15,12 +15,12 @@ use super::whole_text;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Explain {
-    /// The node's directory. The node may be running.
+    /// The node's data directory. The node may be running.
     dir: PathBuf,
-    /// Every command that named this topic or changed it.
+    /// Show every command that referred to this topic or changed it.
     #[arg(long, value_name = "PATH", required_unless_present = "session")]
     topic: Option<String>,
-    /// Every command of this session, and what others did to it.
+    /// Show every command that this session sent, or that affected it.
     #[arg(long, value_name = "ID", conflicts_with = "topic")]
     session: Option<SessionId>,
     /// Print a JSON object for each command.

@@ -37,25 +37,26 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Show identity, segments, snapshots, and the result of a start.
+    /// Show the node's identity, segments and snapshots, and whether it would start.
     Inspect(Folder),
-    /// Check every record, and report what is wrong; exit code 73 when the log is damaged.
+    /// Check every record and report any damage. The exit code is 73 if the log is damaged.
     Verify(Folder),
-    /// Show what the log did to one topic or session, entry by entry.
+    /// Show the log entries that affected one topic or session.
     Explain(explain::Explain),
-    /// Find the first entry in which the logs of two nodes differ; exit code 1 when they do.
+    /// Find the first entry at which the logs of two nodes differ. The exit code is 1 if they differ.
     Diff(diff::Diff),
-    /// Accept the loss of damaged entries: for a single node whose log has a hole. A node of a
-    /// cluster needs no command: it repairs its log from the others when it starts.
+    /// Discard the damaged entries of a single node whose log has a hole.
+    ///
+    /// A cluster member does not need this command, because it repairs its log from the other nodes at startup.
     Repair(Repair),
 }
 
 #[derive(Debug, clap::Args)]
 struct Repair {
-    /// The node's directory; the node is stopped.
+    /// The node's data directory. The node must be stopped.
     dir: PathBuf,
-    /// Confirm that damaged entries may be discarded. A new lineage begins; the damaged files are
-    /// kept in `quarantine` folders.
+    /// Confirm that damaged entries may be discarded. A new lineage begins, and the damaged files are kept in
+    /// `quarantine` directories.
     #[arg(long, required_unless_present = "dry_run")]
     accept_loss: bool,
     /// Only report what would be lost.
@@ -68,7 +69,7 @@ struct Repair {
 
 #[derive(Debug, clap::Args)]
 struct Folder {
-    /// The node's directory.
+    /// The node's data directory.
     dir: PathBuf,
     /// Print one JSON object.
     #[arg(long)]

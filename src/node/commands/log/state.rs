@@ -15,17 +15,17 @@ use super::whole_text;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The log is applied again up to that entry; no file is changed. `quorate log \
-explain` and `quorate topics history` name the entries that changed a topic."
+    after_help = "This command replays the log up to the entry, and does not change any file. `quorate log explain` and \
+`quorate topics history` show which entries changed a topic."
 )]
 pub struct Arguments {
-    /// The node's directory. The node may be running.
+    /// The node's data directory. The node may be running.
     dir: PathBuf,
-    /// Which topics.
+    /// A topic selector.
     #[arg(default_value = "?.*//")]
     selector: String,
-    /// The entry, or the position of a change such as 78.3, whose whole entry is included. Otherwise the
-    /// newest, which may not be committed yet.
+    /// An entry number, or a position such as 78.3, in which case the whole entry is included. The default is the
+    /// latest entry, which may not be committed yet.
     #[arg(long, value_name = "POSITION", value_parser = entry)]
     at: Option<u64>,
     /// Print a JSON object for each topic.
