@@ -186,7 +186,9 @@ fn print_completions(shell: clap_complete::Shell) -> ExitCode {
 fn write_man_pages(dir: &Path) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(Arguments::command(), dir))
-        .with_context(|| format!("man pages need a writable directory, not {}", dir.display()))?;
+        .with_context(|| {
+            format!("cannot write the man pages to {}; specify a writable directory", dir.display())
+        })?;
     Ok(ExitCode::DONE)
 }
 

@@ -117,7 +117,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Subcommands::Client { principal, signer } => {
             let is_file_name = !principal.is_empty() && !principal.contains(['/', '\0']);
             if !is_file_name {
-                return Err(Failure::usage(format!("{principal:?} cannot name a file")));
+                return Err(Failure::usage(format!("{principal:?} cannot be used as a file name")));
             }
             let made = certificate::make_client(&signer.authority()?, &principal)?;
             signer.store(&made, &principal)
@@ -134,7 +134,7 @@ impl Signer {
     fn authority(&self) -> anyhow::Result<Pem> {
         let (certificate, key) = self.files();
         Pem::load(&certificate, &key).map_err(|error| {
-            Failure::usage(format!("{error}; make an authority with `quorate cert ca` first"))
+            Failure::usage(format!("{error}; create a CA with `quorate cert ca` first"))
         })
     }
 
@@ -155,8 +155,8 @@ fn earlier_end(authority: &Path, signed: &Path) -> Option<String> {
     let authority_ms = end_ms(authority)?;
     (authority_ms < end_ms(signed)?).then(|| {
         format!(
-            "the authority {} ends sooner, on {}: renew it before that day, or programs that check \
-             its dates refuse this certificate",
+            "the CA {} expires earlier, on {}: renew it before that day, or programs that check its dates \
+             will reject this certificate",
             authority.display(),
             date(authority_ms)
         )
@@ -168,7 +168,7 @@ fn store(made: &Pem, dir: &Path, name: &str, json: bool) -> anyhow::Result<ExitC
     let (certificate, key) = certificate::paths(dir, name);
     if let Some(there) = [&certificate, &key].into_iter().find(|path| path.exists()) {
         let there = there.display();
-        let text = format!("{there} is there already; remove or rename it, or give another --dir");
+        let text = format!("{there} already exists; remove or rename it, or use a different --dir");
         return Err(Failure::with(ExitCode::FAILED, text));
     }
     made.store(&certificate, &key)?;
@@ -249,6 +249,6 @@ mod tests {
         assert_eq!(earlier_end(&ca, &node), None);
         assert_eq!(earlier_end(&ca, &short), None);
         let warning = earlier_end(&short, &node).unwrap();
-        assert!(warning.contains("ends sooner, on 2026-02-"), "{warning}");
+        assert!(warning.contains("expires earlier, on 2026-02-"), "{warning}");
     }
 }

@@ -49,14 +49,14 @@ impl ProfileArguments {
     pub(super) fn configuration(&self) -> anyhow::Result<ClientConfig> {
         if !self.profile.exists() {
             return Err(Failure::usage(format!(
-                "no client profile at {}; name one by --profile FILE or QUORATE_PROFILE, or start \
-                 a cluster with `quorate dev`, which writes DIR/client.toml",
+                "no client profile at {}; specify one with --profile FILE or QUORATE_PROFILE, or start a \
+                 cluster with `quorate dev`, which writes DIR/client.toml",
                 self.profile.display()
             )));
         }
         if self.profile.is_dir() {
             return Err(Failure::usage(format!(
-                "{} is a directory; name the client profile in it, such as {}",
+                "{} is a directory; specify the client profile in it, such as {}",
                 self.profile.display(),
                 self.profile.join("client.toml").display()
             )));
@@ -143,7 +143,7 @@ pub(super) async fn attended<F: Future>(
 ) -> anyhow::Result<F::Output> {
     tokio::time::timeout(patience, watched(client, future)).await.map_err(|_| {
         let (seconds, wanted) = (patience.as_secs(), waits_for(client));
-        Failure::with(ExitCode::TIMED_OUT, format!("given up after {seconds} s: {wanted}"))
+        Failure::with(ExitCode::TIMED_OUT, format!("gave up after {seconds} s: {wanted}"))
     })
 }
 
@@ -163,13 +163,13 @@ fn waits_for(client: &Client) -> String {
     let state = client.states().borrow().clone();
     match state {
         ConnectionState::Connected { node } => match client.obstacle(None) {
-            Some(code) => format!("{node}, which takes no commands: {code}"),
+            Some(code) => format!("{node}, which is not accepting commands: {code}"),
             None => format!("the answer of {node}"),
         },
         ConnectionState::Suspended { node, code } => {
-            format!("{node}, which takes no commands: {code}")
+            format!("{node}, which is not accepting commands: {code}")
         }
-        ConnectionState::Reconnecting => "a node that takes the session over".to_owned(),
+        ConnectionState::Reconnecting => "a node to resume the session on".to_owned(),
         ConnectionState::Ended(_) => "the end of the session".to_owned(),
         _ => "a node".to_owned(),
     }
@@ -214,7 +214,9 @@ fn failed(error: ConnectFailed) -> anyhow::Error {
     };
     // Mostly the profile has the certificate authority of another cluster, or of a former one.
     let fix = match matches!(error, ConnectFailed::Unreachable { .. }) {
-        true => "; are `addresses`, `ca` and `certificate` of the profile those for this cluster?",
+        true => {
+            "; check that the profile's `addresses`, `ca` and `certificate` belong to this cluster"
+        }
         false => "",
     };
     Failure::with(code, format!("{error}{fix}"))

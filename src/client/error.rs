@@ -39,7 +39,7 @@ pub enum ConnectFailed {
         failures: Failures,
     },
     /// Retrying cannot help for any of the addresses, usually because the certificates are not trusted.
-    #[error("no address can be connected to: {failures}")]
+    #[error("cannot connect to any address: {failures}")]
     Unreachable {
         /// The most recent failure for each address.
         failures: Failures,
@@ -87,7 +87,7 @@ pub enum AttemptFailed {
         origin: Option<(ClusterId, Lineage)>,
     },
     /// The name servers have not answered yet. The look-up continues, and a later attempt uses its answer.
-    #[error("{address}: the look-up of the host name has not finished")]
+    #[error("{address}: the DNS lookup has not finished")]
     LookUpPending {
         /// The address.
         address: String,
@@ -200,7 +200,7 @@ pub enum SessionEnded {
     },
     /// No node resumed the session within `Patience::reconnect`, or `Patience::outage` if that is
     /// longer.
-    #[error("no node took the session for {seconds} s: {failures}")]
+    #[error("could not resume the session on any node for {seconds} s: {failures}")]
     Unreachable {
         /// The timeout that elapsed, in seconds.
         seconds: u64,
@@ -226,7 +226,7 @@ pub enum RequestError {
     },
     /// The call timed out. The library keeps resending the command with the same request number until it is answered or
     /// the session ends.
-    #[error("no answer to request {request} in time; its outcome is unknown{}", Why(*suspended))]
+    #[error("request {request} timed out; its outcome is unknown{}", Why(*suspended))]
     OutcomeUnknown {
         /// The command's request number.
         request: u64,
@@ -234,7 +234,7 @@ pub enum RequestError {
         suspended: Option<ErrorCode>,
     },
     /// The session ended before the reply arrived, so it is unknown whether the command was applied.
-    #[error("request {request} was not answered, its outcome is unknown: {reason}")]
+    #[error("request {request} was not answered, so its outcome is unknown: {reason}")]
     SessionEndedMeanwhile {
         /// The command's request number.
         request: u64,
@@ -243,7 +243,9 @@ pub enum RequestError {
     },
     /// The command was for a topic that is not replicated, and the session moved to another node before the reply
     /// arrived. It is unknown whether the previous node applied the command. The new node has not applied it.
-    #[error("the session has left the node that request {request} was for; its outcome is unknown")]
+    #[error(
+        "the session moved to another node before request {request} was answered; its outcome is unknown"
+    )]
     NodeLeft {
         /// The command's request number.
         request: u64,
@@ -253,7 +255,7 @@ pub enum RequestError {
     SessionEnded(Arc<SessionEnded>),
     /// The read timed out. Security and membership changes are also sent as reads, and may have taken effect despite
     /// this error.
-    #[error("no answer to the read in time")]
+    #[error("the read timed out")]
     ReadTimedOut,
     /// The value exceeds the session's size limit. Nothing was sent.
     #[error("a value of {bytes} bytes is over the limit of {bytes_max}")]
@@ -282,7 +284,7 @@ pub enum RequestError {
     #[error(transparent)]
     Json(#[from] super::value::json::JsonError),
     /// The window is full, so nothing was sent. Only calls that do not wait return this error.
-    #[error("the window of unanswered commands is full")]
+    #[error("too many commands are in flight; wait for acknowledgements before sending more")]
     WindowFull,
     /// The node sent a kind of reply that does not match the request.
     #[error("the node's answer does not match the request")]

@@ -202,10 +202,10 @@ pub enum Rejection {
     #[error("the session is unknown or has ended")]
     NoSuchSession = 201,
     /// The session has moved: the command of its former host is void.
-    #[error("the session has moved to another host")]
+    #[error("the session has moved to another node")]
     StaleEpoch = 202,
     /// The session's roles have changed since its host checked the command.
-    #[error("the session's roles have changed; the command is void")]
+    #[error("the session's roles changed before the command was applied")]
     StaleRoles = 203,
     /// A request number is missing before this one; the host sends again from the first unanswered.
     #[error("a request number is missing before this one")]
@@ -217,22 +217,22 @@ pub enum Rejection {
     #[error("the session secret is wrong")]
     WrongSecret = 206,
     /// The host refused the command for good before it was proposed.
-    #[error("refused by the host")]
+    #[error("the node refused the command")]
     RefusedByHost = 207,
     /// More of these than one session, one command or the cluster may hold, or a longer one.
-    #[error("more items, or longer ones, than the limit allows")]
+    #[error("the number or size of the items exceeds the limit")]
     TooMany = 208,
     /// A claim for a node that has started again since.
-    #[error("the claiming node has started again since")]
+    #[error("the node has restarted since it claimed the session")]
     StaleHost = 209,
     /// Another session has this identifier already.
     #[error("another session has this identifier")]
     SessionExists = 210,
     /// Not a legal scope name: too long, or it begins with `$`.
-    #[error("the selection scope is not legal")]
+    #[error("the selection scope is invalid")]
     InvalidScope = 211,
     /// Not a legal change of a session's roles or properties.
-    #[error("the change of the session is not legal")]
+    #[error("the session change is invalid")]
     InvalidSessionChange = 213,
     /// A session of another principal has this client identifier.
     #[error("a session of another principal has this client identifier")]
@@ -244,16 +244,16 @@ pub enum Rejection {
     #[error("no such topic")]
     NoSuchTopic = 301,
     /// The topic exists with another type or other properties.
-    #[error("the topic exists with another specification")]
+    #[error("the topic exists with a different specification")]
     ExistsMismatch = 302,
     /// The path is not a legal topic path.
-    #[error("the path is not a legal topic path")]
+    #[error("the topic path is invalid")]
     InvalidPath = 303,
     /// The specification has an illegal property or value.
-    #[error("the topic specification is not legal")]
+    #[error("the topic specification is invalid")]
     InvalidSpecification = 304,
     /// The value is not one of the topic's type.
-    #[error("the value is not of the topic's type")]
+    #[error("the value does not match the topic's type")]
     IncompatibleValue = 305,
     /// The update's constraint does not hold.
     #[error("the constraint is not satisfied")]
@@ -268,7 +268,7 @@ pub enum Rejection {
     #[error("the selector is not legal")]
     InvalidSelector = 309,
     /// The update constraint is not legal.
-    #[error("the constraint is not legal")]
+    #[error("the constraint is invalid")]
     InvalidConstraint = 310,
     /// Another session is the exclusive writer of the topic.
     #[error("another session is the exclusive writer of this topic")]
@@ -277,34 +277,34 @@ pub enum Rejection {
     #[error("the branch overlaps with one that has an exclusive writer")]
     OverlappingWriter = 314,
     /// A topic view makes the topic: clients cannot change it.
-    #[error("a topic view makes this topic: change its source or the view")]
+    #[error("the topic is derived by a topic view; change its source or the view")]
     ReferenceTopic = 316,
     /// The specification of a topic view cannot be parsed.
-    #[error("the topic view is not legal")]
+    #[error("the topic view is invalid")]
     InvalidView = 317,
     /// The topic is no time series.
     #[error("the topic is not a time series")]
     NotTimeSeries = 318,
     /// The time series does not have the event, or the event is an edit.
-    #[error("the time series has no such event, or it is an edit itself")]
+    #[error("the time series has no such event, or the event is an edit")]
     NoSuchEvent = 319,
     /// The event's time is before that of the newest event.
-    #[error("the time is before that of the newest event")]
+    #[error("the timestamp is earlier than the latest event")]
     EventTooEarly = 320,
     /// The command would take more work than one command may.
-    #[error("the command needs too much work")]
+    #[error("the command is too expensive to run")]
     TooExpensive = 321,
     /// The caller may not do this.
     #[error("permission denied")]
     PermissionDenied = 401,
     /// The configuration has another version than the change expects.
-    #[error("the configuration was changed by somebody else meanwhile")]
+    #[error("the configuration has been changed by someone else")]
     ConfigurationConflict = 404,
     /// The script cannot be applied.
-    #[error("the script is not legal")]
+    #[error("the script is invalid")]
     InvalidScript = 405,
     /// The cluster has been bootstrapped already.
-    #[error("the cluster has been bootstrapped already")]
+    #[error("the cluster has already been bootstrapped")]
     AlreadyBootstrapped = 501,
     /// Another member has this name.
     #[error("another member of the cluster has this name")]
@@ -317,31 +317,33 @@ pub enum Rejection {
     MemberNeeded = 513,
     /// The detached sessions, or what sessions take in memory, are as many as the principal or the
     /// cluster may have.
-    #[error("the principal or the cluster has as many sessions as it may")]
+    #[error("the principal or the cluster has reached its session limit")]
     TooManySessions = 508,
     /// The command would enlarge the state beyond the cluster's limit.
     #[error("the cluster has reached its memory limit for topics and sessions")]
     StateLimit = 515,
     /// The session has a handler of this kind at this path.
-    #[error("the session has a handler at this path already")]
+    #[error("the session already has a handler at this path")]
     HandlerExists = 601,
     /// The definition of a metric collector is not legal.
-    #[error("the metric collector is not legal")]
+    #[error("the metric collector is invalid")]
     InvalidCollector = 701,
     /// The rows of a branch mapping are not legal.
-    #[error("the branch mapping is not legal")]
+    #[error("the branch mapping is invalid")]
     InvalidBranchMapping = 711,
     /// The definition of a remote server is not legal.
-    #[error("the definition of the remote server is not legal")]
+    #[error("the remote server definition is invalid")]
     InvalidRemote = 721,
     /// There are topics in the branch, it overlaps with that of another remote server, or the remote server has another.
-    #[error("the branch has topics or a remote server, or this remote server has another branch")]
+    #[error(
+        "the branch already has topics or a remote server, or this remote server uses a different branch"
+    )]
     RemoteBranchTaken = 722,
     /// The topic is in the branch of a remote server.
     #[error("the branch belongs to a remote server: change the topic there")]
     RemoteTopic = 723,
     /// The step of a link does not follow the last one that was applied.
-    #[error("another step of the link was applied meanwhile")]
+    #[error("another step of the link was applied first")]
     RemoteMoved = 724,
 }
 

@@ -71,7 +71,7 @@ pub(super) async fn open(
     client: &ClientAddress,
 ) -> Result<Accepted, OpenRefused> {
     let deadline = context.clock.now() + context.limits.handshake_timeout;
-    let late = || OpenRefused::new(ErrorCode::HelloTimeout, "no CONNECT came in time");
+    let late = || OpenRefused::new(ErrorCode::HelloTimeout, "no CONNECT arrived in time");
     let log =
         |text: &str| RefusalLog::of(client).write(context, front, RefusedClient::Unknown, text);
     // Other first packets are not logged: most are of other protocols.
@@ -92,7 +92,10 @@ pub(super) async fn open(
         }
         if socket.has_ended() {
             // As the check of a load balancer does.
-            return Err(OpenRefused::new(ErrorCode::NotConnected, "the client has closed"));
+            return Err(OpenRefused::new(
+                ErrorCode::NotConnected,
+                "the client closed the connection",
+            ));
         }
         tokio::time::timeout_at(deadline, socket.next(true)).await.map_err(|_| late())?;
     };
@@ -103,7 +106,8 @@ pub(super) async fn open(
     };
     let version = version_of(first, &body).map_err(|it| broken(Some(first), it))?;
     let version = version.map_err(|nearest| {
-        let text = "the versions are 3.1.1 and 5; a bridge with 3.1.1 needs `try_private false`";
+        let text =
+            "the supported versions are 3.1.1 and 5; a bridge with 3.1.1 needs `try_private false`";
         log(text);
         let refusal = OpenRefused::new(ErrorCode::Version, text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
@@ -230,11 +234,12 @@ fn hello_of(
     }
     let lacks_id = version == Version::Three && !connect.is_clean && connect.client_id.is_empty();
     if lacks_id || connect.client_id.len() > CLIENT_ID_BYTES_MAX {
-        return Err((Reason::INVALID_CLIENT_ID, "a client identifier has 1 to 256 bytes"));
+        return Err((Reason::INVALID_CLIENT_ID, "a client identifier must have 1 to 256 bytes"));
     }
     let password = connect.password.as_ref().map(|bytes| String::from_utf8(bytes.to_vec()));
     let password = password.transpose();
-    let password = password.map_err(|_| (Reason::BAD_CREDENTIALS, "a password is UTF-8"))?;
+    let password =
+        password.map_err(|_| (Reason::BAD_CREDENTIALS, "a password must be valid UTF-8"))?;
     let credentials = match (connect.user.clone().filter(|user| !user.is_empty()), password) {
         (Some(principal), password) => {
             Credentials::Password { principal, password: password.unwrap_or_default() }

@@ -83,10 +83,11 @@ pub(super) fn selector_of(filter: &str) -> Option<String> {
 pub(super) fn broken_rule(filter: &str) -> String {
     match without_share(filter) {
         None => format!(
-            "a share has a name of 1 to {SHARE_NAME_BYTES_MAX} bytes without + or #, and a filter"
+            "a shared subscription needs a name of 1 to {SHARE_NAME_BYTES_MAX} bytes without + or #, \
+             followed by a filter"
         ),
         Some(filter) if filter.contains(['+', '#']) && filter.len() <= PATH_BYTES_MAX => {
-            "+ and # are whole levels, and # is the last".to_owned()
+            "+ and # must each fill a whole level, and # must be the last level".to_owned()
         }
         Some(_) => length_rule(),
     }
@@ -94,7 +95,9 @@ pub(super) fn broken_rule(filter: &str) -> String {
 
 /// The rule that a name without a path breaks.
 pub(super) fn length_rule() -> String {
-    format!("a topic name has 1 to {PATH_BYTES_MAX} bytes, and an empty level counts as one")
+    format!(
+        "a topic name must have 1 to {PATH_BYTES_MAX} bytes, where an empty level counts as one byte"
+    )
 }
 
 /// The pattern that matches only this segment.

@@ -72,7 +72,7 @@ pub enum NodeError {
     NoEntropy,
     /// The operating system refuses a thread that is to serve clients.
     #[error(
-        "there is no thread for each worker; lower node.workers, or raise the limits of the process"
+        "cannot start a thread for each worker; lower node.workers, or raise the process limits"
     )]
     Workers(#[from] SpawnError),
     /// The node was stopped before it had started.

@@ -66,8 +66,8 @@ fn uncovered(settings: &NodeSettings, files: &TlsFiles, identity: &Identity) -> 
     }
     let certificate = files.certificate.display();
     vec![format!(
-        "{key}: {certificate} does not cover {host}, so clients refuse the node there; make it with \
-         `quorate cert node {} --host {host}`",
+        "{key}: {certificate} does not cover {host}, so clients will reject the node at that address; create \
+         a new one with `quorate cert node {} --host {host}`",
         settings.name
     )]
 }

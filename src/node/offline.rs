@@ -89,7 +89,7 @@ pub enum BackupFileError {
     #[error("{} exists; choose another name", file.display())]
     Exists { file: PathBuf },
     /// A restore never replaces a node.
-    #[error("{} is not empty; name a new directory", dir.display())]
+    #[error("{} is not empty; specify a new directory", dir.display())]
     NotEmpty { dir: PathBuf },
     /// The state cannot be read or written.
     #[error(transparent)]

@@ -60,7 +60,7 @@ error_codes! {
     /// A body that cannot be read.
     Malformed = 103, "a message could not be read";
     /// A message that is not legal in this state.
-    UnexpectedMessage = 104, "a message that is not allowed in this state";
+    UnexpectedMessage = 104, "the message is not allowed in this state";
     /// A protocol version that this node does not support.
     Version = 105, "the protocol version is not supported";
     /// More streams or unanswered reads than allowed.
@@ -72,9 +72,9 @@ error_codes! {
     /// No such session, or it has ended.
     NoSuchSession = 201, "the session is unknown or has ended";
     /// The session has moved to another host.
-    StaleEpoch = 202, "the session has moved to another host";
+    StaleEpoch = 202, "the session has moved to another node";
     /// The session's roles have changed since the command was checked.
-    StaleRoles = 203, "the session's roles have changed; the command is void";
+    StaleRoles = 203, "the session's roles changed before the command was applied";
     /// A request number is missing before this one.
     Gap = 204, "a request number is missing before this one";
     /// The answer to this request number is no longer kept.
@@ -82,33 +82,33 @@ error_codes! {
     /// The secret does not open this session.
     WrongSecret = 206, "the session secret is wrong";
     /// The host refused the command permanently before it was proposed.
-    RefusedByHost = 207, "refused by the host";
+    RefusedByHost = 207, "the node refused the command";
     /// A limit on the number of items is reached, such as a session's selections, locks or handlers.
-    TooMany = 208, "too many selections, locks, members or other items that have a limit";
+    TooMany = 208, "a limit on selections, locks, members or other items has been reached";
     /// The host has restarted since it sent the command.
-    StaleHost = 209, "the host has restarted since";
+    StaleHost = 209, "the node has restarted since it sent the command";
     /// The session's identifier is in use.
     SessionExists = 210, "the session's identifier is in use";
     /// A scope name that is too long or begins with `$`.
-    InvalidScope = 211, "the scope name is not legal";
+    InvalidScope = 211, "the scope name is invalid";
     /// The requested start position is beyond the end of the log.
     BeyondEnd = 212, "the position is beyond the end of the log";
     /// A change of a session's roles or properties that is not legal.
-    InvalidSessionChange = 213, "the change of the session is not legal";
+    InvalidSessionChange = 213, "the session change is invalid";
     /// A session filter that cannot be parsed.
-    InvalidFilter = 214, "the session filter is not legal";
+    InvalidFilter = 214, "the session filter is invalid";
     /// A session of another principal has this client identifier.
     ClientIdTaken = 215, "a session of another principal has this client identifier";
     /// The client identifier was taken over less than a second ago.
     ClientIdBusy = 216, "another session has had this client identifier for less than a second";
     /// No hello in time.
-    HelloTimeout = 220, "no hello came in time";
+    HelloTimeout = 220, "the client did not send a hello in time";
     /// The session has been ended by another session or an operator.
     ClosedByController = 221, "the session was closed by a controller";
     /// The session's reconnect timeout has run out.
     Expired = 222, "the session has expired";
     /// Another connection has taken the session over.
-    TakenOver = 223, "another connection has taken the session over";
+    TakenOver = 223, "another connection has taken over the session";
     /// A newer session has the session's client identifier.
     Replaced = 224, "a newer session has the same client identifier";
     /// The credentials that opened the session have expired.
@@ -118,13 +118,13 @@ error_codes! {
     /// No topic at that path or of that identifier.
     NoSuchTopic = 301, "no such topic";
     /// The topic exists with another type or other properties.
-    ExistsMismatch = 302, "the topic exists with another specification";
+    ExistsMismatch = 302, "the topic exists with a different specification";
     /// Not a legal topic path.
-    InvalidPath = 303, "the path is not a legal topic path";
+    InvalidPath = 303, "the topic path is invalid";
     /// The specification has an illegal property or value.
-    InvalidSpecification = 304, "the topic specification is not legal";
+    InvalidSpecification = 304, "the topic specification is invalid";
     /// The value is not one of the topic's type.
-    IncompatibleValue = 305, "the value is not of the topic's type";
+    IncompatibleValue = 305, "the value does not match the topic's type";
     /// The update's constraint does not hold.
     UnsatisfiedConstraint = 306, "the constraint is not satisfied";
     /// The update stream has been superseded.
@@ -134,11 +134,11 @@ error_codes! {
     /// The selector cannot be parsed.
     InvalidSelector = 309, "the selector is not legal";
     /// A constraint that is malformed or can never hold.
-    InvalidConstraint = 310, "the constraint is not legal";
+    InvalidConstraint = 310, "the constraint is invalid";
     /// A fetch with options that contradict each other or are out of range.
-    InvalidFetch = 311, "the request is not legal";
+    InvalidFetch = 311, "the request is invalid";
     /// Values from the start of the requested history have been purged from this node.
-    HistoryPurged = 312, "the history does not reach back that far";
+    HistoryPurged = 312, "the requested history has been purged";
     /// Another session is the exclusive writer of the topic.
     ExclusiveWriter = 313, "another session is the exclusive writer of this topic";
     /// A branch above or below has an exclusive writer.
@@ -147,18 +147,18 @@ error_codes! {
     /// The command was sent to the cluster's log for a topic that is not replicated, or the reverse.
     OtherLog = 315, "the topic belongs to the other log";
     /// A topic view makes the topic: clients cannot change it.
-    ReferenceTopic = 316, "a topic view makes this topic: change its source or the view";
+    ReferenceTopic = 316, "the topic is derived by a topic view; change its source or the view";
     /// The specification of a topic view cannot be parsed.
-    InvalidView = 317, "the topic view is not legal";
+    InvalidView = 317, "the topic view is invalid";
 
     /// The topic is no time series.
     NotTimeSeries = 318, "the topic is not a time series";
     /// The time series does not have the event, or the event is an edit.
-    NoSuchEvent = 319, "the time series has no such event, or it is an edit itself";
+    NoSuchEvent = 319, "the time series has no such event, or the event is an edit";
     /// The event's time is before that of the newest event.
-    EventTooEarly = 320, "the time is before that of the newest event";
+    EventTooEarly = 320, "the timestamp is earlier than the latest event";
     /// The command would take more work than one command may: its selector, constraint or filter is too complex.
-    TooExpensive = 321, "the command needs too much work";
+    TooExpensive = 321, "the command is too expensive to run";
 
     // 4xx: security.
     /// The caller may not do this.
@@ -168,9 +168,9 @@ error_codes! {
     /// The cluster does not allow anonymous sessions.
     AnonymousRefused = 403, "anonymous sessions are not allowed";
     /// The configuration has another version than the change expects.
-    ConfigurationConflict = 404, "the configuration was changed by somebody else meanwhile";
+    ConfigurationConflict = 404, "the configuration has been changed by someone else";
     /// A script that cannot be parsed or applied.
-    InvalidScript = 405, "the script is not legal";
+    InvalidScript = 405, "the script is invalid";
     /// No principal of that name.
     NoSuchPrincipal = 406, "no such principal";
     /// No permission of that name.
@@ -178,7 +178,7 @@ error_codes! {
 
     // 5xx: cluster.
     /// The cluster has been bootstrapped already.
-    AlreadyBootstrapped = 501, "the cluster has been bootstrapped already";
+    AlreadyBootstrapped = 501, "the cluster has already been bootstrapped";
     /// The node has no free permit; retry after the hint.
     Overloaded = 502, "the node is overloaded";
     /// The node does not see a quorum; retry after the hint.
@@ -192,7 +192,7 @@ error_codes! {
     /// The node's state differs from the majority's; use another one.
     Quarantined = 507, "the node is quarantined";
     /// The node has reached its limit of sessions.
-    TooManySessions = 508, "the node holds too many sessions";
+    TooManySessions = 508, "the node has too many sessions";
     /// The node's disk is full: it answers reads, and accepts commands when there is space again.
     DiskFull = 509, "the node's disk is full";
     /// Another member has the name of the node that is to join.
@@ -202,15 +202,15 @@ error_codes! {
     /// The last voter cannot leave, and the last node that serves clients cannot be drained.
     MemberNeeded = 513, "the cluster needs this member";
     /// Some members cannot read the command yet, as they run an older version.
-    FeatureLevel = 514, "not all members of the cluster can read this yet";
+    FeatureLevel = 514, "some cluster members run a version that does not support this yet";
     /// The cluster's state has reached its memory limit. Removals, and updates that do not enlarge it, still work.
     StateLimit = 515, "the cluster has reached its memory limit for topics and sessions";
     /// The node failed in a way that is not the client's fault.
-    Internal = 599, "the node failed internally";
+    Internal = 599, "the node had an internal error";
 
     // 6xx: requests to other clients.
     /// The session has a handler of this kind at this path.
-    HandlerExists = 601, "the session has a handler at this path already";
+    HandlerExists = 601, "the session already has a handler at this path";
     /// No connected session has a handler at the path or above it.
     NoHandler = 602, "no connected client handles requests to this path";
     /// A connection was lost on the way. The request may have been received, so it is not sent again.
@@ -220,32 +220,32 @@ error_codes! {
     /// The handler has rejected the request.
     RequestRejected = 605, "the request was rejected by its handler";
     /// The session takes no requests at this path.
-    NoRequestStream = 606, "the session takes no requests at this path";
+    NoRequestStream = 606, "the session does not accept requests at this path";
     /// The limit of requests that wait for the handler is reached.
-    HandlerBusy = 607, "too many requests wait for the handler";
+    HandlerBusy = 607, "too many requests are waiting for the handler";
     /// The handler, or the sender, takes values of another type.
-    IncompatibleType = 608, "the value has another type than the receiver takes";
+    IncompatibleType = 608, "the receiver does not accept values of this type";
     /// The session exists, and its client is not connected.
-    NotConnected = 609, "the client of the session is not connected";
+    NotConnected = 609, "the session's client is not connected";
 
     // 7xx: metrics, session trees, remote servers.
     /// The definition of a metric collector is not legal.
-    InvalidCollector = 701, "the metric collector is not legal";
+    InvalidCollector = 701, "the metric collector is invalid";
     /// The expression for names of metrics cannot be parsed.
-    InvalidMetricFilter = 702, "the filter of metrics is not legal";
+    InvalidMetricFilter = 702, "the metric filter is invalid";
     /// A member does not answer the node that was asked.
-    MemberUnreachable = 703, "the member of the cluster cannot be reached";
+    MemberUnreachable = 703, "the cluster member is unreachable";
     /// The rows of a branch mapping cannot be read.
-    InvalidBranchMapping = 711, "the branch mapping is not legal";
+    InvalidBranchMapping = 711, "the branch mapping is invalid";
     /// The definition of a remote server is not legal.
-    InvalidRemote = 721, "the definition of the remote server is not legal";
+    InvalidRemote = 721, "the remote server definition is invalid";
     /// The branch has topics or overlaps with that of another remote server, or this remote server has
     /// a different branch already.
-    RemoteBranchTaken = 722, "the branch has topics or a remote server, or this remote server has another branch";
+    RemoteBranchTaken = 722, "the branch already has topics or a remote server, or this remote server uses a different branch";
     /// The topic is in the branch of a remote server.
     RemoteTopic = 723, "the branch belongs to a remote server: change the topic there";
     /// The step of a link does not follow the last one that was applied. Clients never receive it.
-    RemoteMoved = 724, "another step of the link was applied meanwhile";
+    RemoteMoved = 724, "another step of the link was applied first";
 }
 
 impl ErrorCode {

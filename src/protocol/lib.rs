@@ -85,13 +85,13 @@ pub enum DecodeError {
         bytes: usize,
     },
     /// A field with an illegal value.
-    #[error("the field {field} has a value that it may not have")]
+    #[error("the field {field} has an invalid value")]
     Field {
         /// Its name on the protocol page.
         field: &'static str,
     },
     /// A body that is not the CBOR that its kind requires.
-    #[error("the CBOR body is wrong at byte {at}: {fault}")]
+    #[error("the CBOR body is invalid at byte {at}: {fault}")]
     Cbor {
         /// The offset in the body, in bytes; 0 if the parser reports none.
         at: usize,
@@ -120,7 +120,7 @@ pub enum CborFault {
     #[error("a required field is missing")]
     Missing,
     /// A value over its limit, or not well-formed.
-    #[error("an illegal value")]
+    #[error("an invalid value")]
     Value,
 }
 

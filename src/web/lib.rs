@@ -214,13 +214,16 @@ async fn end_failure(State(context): State<Arc<WebContext>>, response: Response)
 
 /// Answers requests to an address that the port does not have.
 async fn unknown_address(uri: Uri) -> Problem {
-    let text = format!("there is no {}; GET /openapi.json lists the requests", uri.path());
+    let text = format!("there is no {}; GET /openapi.json lists the endpoints", uri.path());
     Problem::new(ErrorCode::InvalidFetch, text).with_status(StatusCode::NOT_FOUND)
 }
 
 /// Answers requests by a method that their address does not take.
 async fn other_method(method: Method, uri: Uri) -> Problem {
-    let text = format!("{} does not take {method}; the header Allow says what it does", uri.path());
+    let text = format!(
+        "{} does not support {method}; the Allow header lists the supported methods",
+        uri.path()
+    );
     Problem::new(ErrorCode::InvalidFetch, text).with_status(StatusCode::METHOD_NOT_ALLOWED)
 }
 

@@ -219,7 +219,7 @@ impl Server {
                 }
                 let Some(answering) = answering else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
-                    let text = "a request has one header Host";
+                    let text = "a request must have exactly one Host header";
                     return Ok(Problem::new(ErrorCode::InvalidFetch, text).into_response());
                 };
                 let mut response = answering.await?;

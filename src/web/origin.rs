@@ -131,7 +131,8 @@ pub(super) async fn guard(
             request.headers_mut().remove(header::COOKIE);
         }
         None => {
-            let text = "web.origins in the settings of the node does not have this origin or host";
+            let text =
+                "this origin or host is not allowed; add it to the node's web.origins setting";
             let mut refusal = Problem::new(ErrorCode::PermissionDenied, text).into_response();
             refusal.extensions_mut().insert(Delayed);
             return refusal;

@@ -371,7 +371,7 @@ async fn the_log_explains_a_topic_and_a_session() {
             line(7, "add recorded", &format!("added as int64 {topic}")),
             line(7, "set recorded", "value of 8 bytes"),
             line(8, "set recorded", "unchanged"),
-            line(8, "set recorded", "refused: the value is not of the topic's type"),
+            line(8, "set recorded", "refused: the value does not match the topic's type"),
             line(7, "remove >recorded", "removed"),
             line(7, "add recorded", &format!("added as int64 {added_again}")),
         ]

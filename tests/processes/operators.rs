@@ -403,7 +403,10 @@ fn dev_names_a_port_in_use_and_starts_nodes_again_after_an_upgrade() {
     let second = dev(&program, &dir.path().join("other")).output().unwrap();
     let error = String::from_utf8(second.stderr).unwrap();
     assert_eq!(second.status.code(), Some(2), "{error}");
-    assert_eq!(error, format!("quorate: 127.0.0.1:{port} is in use; give --base-port\n"));
+    assert_eq!(
+        error,
+        format!("quorate: 127.0.0.1:{port} is in use; choose other ports with --base-port\n")
+    );
 
     fs::remove_file(&program).unwrap();
     fs::write(&program, "another version").unwrap();
@@ -463,7 +466,7 @@ fn an_administrator_sees_and_ends_the_sessions_of_all_nodes() {
         "0 sessions are changed\n"
     );
     let (code, _, error) = sessions(&["set", id]);
-    assert!(code == Some(2) && error.contains("give --property"), "{error}");
+    assert!(code == Some(2) && error.contains("specify --property"), "{error}");
     let (code, text, error) = sessions(&["close", id]);
     assert_eq!((code, text.as_str()), (Some(0), format!("{id} is closed\n").as_str()), "{error}");
     assert!(next().contains("closed: the session was closed by a controller (221)"));

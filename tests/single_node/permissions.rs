@@ -330,7 +330,7 @@ async fn certificates_of_clients_are_judged_by_the_authorities_of_now() {
             }
             Err(failed @ ConnectFailed::Unreachable { .. }) if !is_trusted => {
                 let text = failed.to_string();
-                assert!(text.contains("refuses the certificate of this client"), "{text}");
+                assert!(text.contains("refused this client's certificate"), "{text}");
             }
             other => panic!("trusted: {is_trusted}: {:?}", other.map(drop)),
         }

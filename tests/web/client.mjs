@@ -56,7 +56,7 @@ async function until(holds) {
 }
 
 /** The answer to the first command, if that adds a topic which exists with other properties. */
-const EXISTS = { n: 1, index: '1.0', refused: { code: 302, text: 'the topic exists with another specification (302)' } };
+const EXISTS = { n: 1, index: '1.0', refused: { code: 302, text: 'the topic exists with a different specification (302)' } };
 
 /** Runs a test after an update of `a` was refused with `code`, and a later `change` on its way has got `answer`. */
 const withRefusedUpdate = (code, change, answer, run) =>

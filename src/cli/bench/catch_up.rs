@@ -53,7 +53,10 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             if is_equal(&status).context("the status has other fields than expected")? {
                 break;
             }
-            ensure!(clock.since(started) < TIMEOUT, "the follower is not equal after {TIMEOUT:?}");
+            ensure!(
+                clock.since(started) < TIMEOUT,
+                "the follower has not caught up after {TIMEOUT:?}"
+            );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let equal = clock.since(started);

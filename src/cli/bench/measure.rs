@@ -78,7 +78,7 @@ impl Servers {
             let dir = Path::new("/proc").join(pid.to_string());
             sum.cpu_s += cpu_of(&dir)?;
             let rss_kib = Status::from_file(dir.join("status"))?.vmrss;
-            sum.rss_bytes.push(rss_kib.context("a server has ended")? * 1024);
+            sum.rss_bytes.push(rss_kib.context("a server has exited")? * 1024);
             if self.disk == DiskMeter::Processes {
                 sum.written_bytes += Io::from_file(dir.join("io"))?.write_bytes;
             }

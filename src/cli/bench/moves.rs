@@ -164,7 +164,11 @@ async fn check(client: &Client, number: u32) -> anyhow::Result<()> {
         info.session,
         info.properties
     );
-    ensure!(!info.principal.is_empty() && !info.roles.is_empty(), "{} has no rights", info.session);
+    ensure!(
+        !info.principal.is_empty() && !info.roles.is_empty(),
+        "{} has no permissions",
+        info.session
+    );
     Ok(())
 }
 

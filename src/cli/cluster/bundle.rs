@@ -56,7 +56,9 @@ struct Bundle {
 pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let file = arguments.file.display().to_string();
     if arguments.file.exists() {
-        return Err(Failure::usage(format!("{file} exists; remove it, or name another file")));
+        return Err(Failure::usage(format!(
+            "{file} exists; remove it, or choose a different file"
+        )));
     }
     let bundle = runtime::block_on(Bundle::collect(&arguments.profile))??;
     new_files::write([(&*arguments.file, &*bundle.archive()?, 0o600)])?;
@@ -72,7 +74,7 @@ impl Bundle {
         let reader = profile.onlooker()?;
         let waits_for = || "a node that shows the cluster's status".to_owned();
         let status = runtime::with_waiting_notes(waits_for, reader.cluster_status()).await;
-        let status = status.map_err(unseen).context("no node gave the cluster's status")?;
+        let status = status.map_err(unseen).context("no node returned the cluster's status")?;
         let status = ("status.json".to_owned(), indented(&String::from_utf8_lossy(&status)));
         let mut bundle = Self { files: vec![status], ..Self::default() };
         bundle.add("settings.json", reader.node_details(NodeDetail::Settings).await, indented);

@@ -117,8 +117,7 @@ fn grouping_of(text: &str) -> Option<TopicGrouping> {
 }
 
 fn unknown(grouping: &str) -> anyhow::Error {
-    let text =
-        "topics take a single --by: type, view, or path:N for the first N parts of their paths";
+    let text = "topics can be grouped by only one --by: type, view, or path:N for the first N path segments";
     Failure::usage(format!("--by {grouping}: {text}"))
 }
 

@@ -114,7 +114,7 @@ impl Plan {
 
 async fn status_of(client: &Client) -> anyhow::Result<Value> {
     let status = client.cluster_status().await?;
-    serde_json::from_slice(&status).context("the node's status is no JSON")
+    serde_json::from_slice(&status).context("the node's status is not valid JSON")
 }
 
 /// Removes a member; with `replace`, waits until another node has joined under its name.
@@ -186,7 +186,7 @@ async fn wait_until_gone(
         }
         if replace && id.is_none() && !std::mem::replace(&mut is_noted, true) {
             output::note(format!(
-                "{name} is removed; waiting for a node of that name with an empty directory"
+                "{name} is removed; waiting for a node of that name with an empty data directory"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

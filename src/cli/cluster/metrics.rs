@@ -40,7 +40,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         let waits_for = || "a node that shows the metrics".to_owned();
         let asked = onlooker.metrics(MetricsQuestion { node, filter });
         let nodes = runtime::with_waiting_notes(waits_for, asked).await.map_err(unseen);
-        nodes.context("no node gave the metrics")
+        nodes.context("no node returned the metrics")
     })??;
     match json {
         true => nodes.iter().for_each(|node| output::json(&as_json(node))),

@@ -27,9 +27,9 @@ pub(super) async fn run(
         let waits_for = || "a node that shows the cluster's status".to_owned();
         let status = runtime::with_waiting_notes(waits_for, onlooker.cluster_status()).await;
         let status = status.map_err(unseen);
-        let status = status.context("no node gave the cluster's status")?;
+        let status = status.context("no node returned the cluster's status")?;
         let status: Value =
-            serde_json::from_slice(&status).context("the node's status is no JSON")?;
+            serde_json::from_slice(&status).context("the node's status is not valid JSON")?;
         if json {
             output::json(&status);
         } else {

@@ -33,7 +33,8 @@ pub(super) enum Reading {
 /// A cell that may mean two numbers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{cell:?} can be a number with a fraction or with thousands: add --decimal point, --decimal comma or --text"
+    "{cell:?} is ambiguous, because its separator may mark decimals or thousands: add --decimal point, \
+     --decimal comma or --text"
 )]
 pub(crate) struct Ambiguous {
     cell: String,

@@ -15,7 +15,7 @@ pub(crate) enum RowProblem {
     Io(#[from] io::Error),
     /// A cell has no end.
     #[error(
-        "a quote that opens in this row is not closed; a quote within a quoted cell is written twice"
+        "a quote that opens in this row is not closed; inside a quoted cell, write a quote twice"
     )]
     OpenQuote,
     /// In a code page.

@@ -214,8 +214,9 @@ impl Feeder {
         let Update { topic, topic_type, change, headers, line, .. } = update;
         let Change::Set(value) = change else { return Ok(()) };
         let value = Value::of_type(topic_type, value.as_deref());
-        let value =
-            value.with_context(|| format!("line {line}: no value of a {topic_type} topic"))?;
+        let value = value.with_context(|| {
+            format!("line {line}: the value is not valid for a {topic_type} topic")
+        })?;
         let options = UpdateOptions { headers, ..UpdateOptions::default() };
         while self.publisher.is_full() {
             self.wait_for_answers().await?;

@@ -30,8 +30,8 @@ pub(crate) enum Refused {
     },
     /// A directory, perhaps of a node.
     #[error(
-        "{name} is a directory. The topics of a node's directory are loaded by: quorate state {name} --json | quorate \
-         topics load -"
+        "{name} is a directory. To load the topics from a node's data directory, run: quorate state {name} \
+         --json | quorate topics load -"
     )]
     Directory {
         /// Which.
@@ -39,8 +39,8 @@ pub(crate) enum Refused {
     },
     /// A file of `quorate backup`.
     #[error(
-        "{name} is a backup of a whole cluster. `quorate restore {name} DIR --name n1` makes a node of it, and `quorate \
-         state DIR --json | quorate topics load -` loads its topics"
+        "{name} is a backup of a whole cluster. `quorate restore {name} DIR --name n1` creates a node from \
+         it, and `quorate state DIR --json | quorate topics load -` loads its topics"
     )]
     Backup {
         /// Which input.

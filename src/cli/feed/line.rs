@@ -70,7 +70,8 @@ pub(crate) enum LineProblem {
     Topic(#[from] PathError),
     /// A list that has no values.
     #[error(
-        "the list has no values; make it with `quorate topics list --json --values`, or over HTTP with `values=true`"
+        "the list has no values; create it with `quorate topics list --json --values`, or over HTTP with \
+         `values=true`"
     )]
     NoValues,
     /// Of an export, and damaged.
@@ -80,15 +81,15 @@ pub(crate) enum LineProblem {
     #[error("{0}")]
     Specification(#[from] SpecificationError),
     /// A list that a node has not finished.
-    #[error("the list ends early, since the node that made it has failed: {detail}")]
+    #[error("the list is incomplete, because the node that produced it failed: {detail}")]
     Failed {
         /// Its error.
         detail: String,
     },
     /// A line of `topics series`.
     #[error(
-        "an event of a time series, which `topics load` does not read; `quorate topics append PATH VALUE --at TIME` \
-         appends one"
+        "`topics load` cannot load time series events; append them with `quorate topics append PATH VALUE \
+         --at TIME`"
     )]
     Event,
 }

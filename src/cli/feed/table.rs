@@ -33,7 +33,9 @@ pub(crate) struct TableOptions {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TableProblem {
     /// Perhaps with another spelling.
-    #[error("the table has no column {column:?}, which --topic names; its columns are {columns:?}")]
+    #[error(
+        "the table has no column {column:?}, which --topic refers to; its columns are {columns:?}"
+    )]
     NoColumn {
         /// Which.
         column: String,
@@ -41,7 +43,7 @@ pub(crate) enum TableProblem {
         columns: Vec<String>,
     },
     /// A JSON object has each name once.
-    #[error("two columns have the name {column:?}: give one of them another name")]
+    #[error("two columns have the name {column:?}: rename one of them")]
     SameName {
         /// Which.
         column: String,
@@ -348,7 +350,7 @@ mod tests {
             ("city,price\nBerlin\n", "line 2: the row has 1 cells, and the table has 2 columns"),
             ("city,price\nBerlin,1,5\n", "line 2: the row has 3 cells"),
             ("city,\nBerlin,5\n", "line 2: \"5\" is in column 2"),
-            ("city,price\nBerlin,5\n,6\n", "line 3: the cell of \"city\" is empty"),
+            ("city,price\nBerlin,5\n,6\n", "line 3: the cell in the column \"city\" is empty"),
             ("city,price\nBerlin/Mitte,5\n", "line 2: \"Berlin/Mitte\""),
             ("city,price\nBerlin,\"5\nKöln,6\n", "line 2: a quote that opens"),
         ] {

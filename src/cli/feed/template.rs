@@ -19,14 +19,14 @@ enum Part {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PathProblem {
     /// A path has no empty part.
-    #[error("the cell of {column:?} is empty, and the topic is named by it")]
+    #[error("the cell in the column {column:?} is empty, but the topic path needs it")]
     Empty {
         /// Which.
         column: String,
     },
     /// The topic would be on another level than those of other rows.
     #[error(
-        "{cell:?} of the column {column:?} has a slash, which would divide it into two parts of the topic's path"
+        "{cell:?} in the column {column:?} contains a slash, which would split it into two path segments"
     )]
     Slash {
         /// Which.
@@ -51,7 +51,7 @@ impl Template {
                 return Err(format!("{{{after} has no closing brace, as in 'shop/{{city}}'"));
             };
             if column.trim().is_empty() {
-                return Err("a column is named in braces, as in 'shop/{city}'".to_owned());
+                return Err("put a column name in braces, as in 'shop/{city}'".to_owned());
             }
             parts.extend((!before.is_empty()).then(|| Part::Text(before.to_owned())));
             parts.push(Part::Column(column.trim().to_owned()));
@@ -123,7 +123,7 @@ mod tests {
         );
         assert_eq!(path("shop/c-{city}.x", "Köln"), Ok("shop/c-Köln.x".to_owned()));
         assert_eq!(path("{topic}", "a/b"), Ok("a/b".to_owned()));
-        assert!(path("shop/{city}", "a/b").unwrap_err().contains("\"a/b\" of the column \"city\""));
+        assert!(path("shop/{city}", "a/b").unwrap_err().contains("\"a/b\" in the column \"city\""));
         assert!(path("shop/{city}", " ").unwrap_err().contains("\"city\" is empty"));
         assert!(path("{topic}", "a//b").unwrap_err().contains("empty segment"));
     }
@@ -132,7 +132,7 @@ mod tests {
     fn a_template_that_fits_no_row_is_refused() {
         for (text, expected) in [
             ("shop/{city", "closing brace"),
-            ("shop/{ }", "named in braces"),
+            ("shop/{ }", "column name in braces"),
             ("shop//{city}", "empty segment"),
             ("/{city}", "empty segment"),
             ("", "empty"),

@@ -45,8 +45,8 @@ pub(crate) enum InputError {
     },
     /// A page of a list.
     #[error(
-        "{name} has only the first topics of a longer list, and these are loaded. Ask for all of them with the header \
-         `Accept: application/x-ndjson`"
+        "{name} has only the first topics of a longer list, and only these are loaded. Request the whole \
+         list with the header `Accept: application/x-ndjson`"
     )]
     Page {
         /// Which input.
@@ -54,7 +54,8 @@ pub(crate) enum InputError {
     },
     /// A document that is too long.
     #[error(
-        "{name} is one JSON document of more than 1 GiB; make lines of it: jq -c '.[]' {name} | quorate topics load -"
+        "{name} is one JSON document of more than 1 GiB; convert it to lines: jq -c '.[]' {name} | quorate \
+         topics load -"
     )]
     Document {
         /// Which input.
@@ -73,7 +74,8 @@ pub(crate) enum Problem {
     TooLong,
     /// It is a row of a table, and nobody has said how topics are named.
     #[error(
-        "not JSON. If it is a table, name the topic of each row by its columns, for example: --topic 'prices/{{{column}}}'"
+        "not JSON. If it is a table, build each row's topic path from its columns, for example: --topic \
+         'prices/{{{column}}}'"
     )]
     Table {
         /// One of its columns.

@@ -141,7 +141,7 @@ async fn stream(
                     let leader = leader(client).await?;
                     let names = cluster.nodes().iter().map(|node| node.name.clone());
                     let node = names.clone().position(|name| name == leader);
-                    let node = node.context("the leader is none of the nodes")?;
+                    let node = node.context("the leader is not one of the demo's nodes")?;
                     cluster.kill(node).await?;
                     cluster.start_later(node, Duration::from_secs(2));
                     progress.suspend(|| output::note(format!("killed {leader}, the leader")));

@@ -77,7 +77,7 @@ async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
             cluster.start_later(node, RESTART_DELAY);
         }
         if !arguments.no_restart && cluster.is_over() {
-            output::note("quorate: no node runs, and none can be started again");
+            output::note("quorate: no node is running, and none can be restarted");
             break ExitCode::FAILED;
         }
     };

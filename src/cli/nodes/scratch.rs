@@ -63,7 +63,7 @@ fn remove(dir: &Path) -> anyhow::Result<()> {
             result => return result.with_context(|| format!("cannot remove {}", dir.display())),
         }
     }
-    anyhow::bail!("cannot remove {}: something still writes there", dir.display())
+    anyhow::bail!("cannot remove {}: a process is still writing to it", dir.display())
 }
 
 #[cfg(test)]

@@ -109,8 +109,8 @@ async fn add_principal(
         && rules(client).await.is_some_and(|store| store.principal(principal).is_some())
     {
         let text = format!(
-            "there is a principal {name}, and --role is for new ones. Change its roles by \
-             `quorate security apply` with the statement: assign roles {name} [{roles}]"
+            "the principal {name} already exists, and --role applies only to new principals. To change its \
+             roles, run `quorate security apply` with the statement: assign roles {name} [{roles}]"
         );
         return Err(Failure::with(ExitCode::FAILED, text));
     }
@@ -130,7 +130,7 @@ fn unknown(principal: &str, store: &SecurityStore) -> String {
         Some((distance, name)) if distance <= DISTANCE_MAX => format!("; there is {name:?}"),
         _ => String::new(),
     };
-    format!("there is no principal {principal:?}{similar}. --create makes a new one")
+    format!("there is no principal {principal:?}{similar}. Use --create to create it")
 }
 
 /// The one line of a file, or of standard input.
@@ -149,9 +149,7 @@ pub fn new_password(file: Option<&Path>) -> anyhow::Result<String> {
     let line = text.strip_suffix('\n').unwrap_or(&text);
     let line = line.strip_suffix('\r').unwrap_or(line);
     if line.is_empty() || line.contains('\n') {
-        return Err(Failure::usage(format!(
-            "{name}: a password is one line, and not an empty one"
-        )));
+        return Err(Failure::usage(format!("{name}: a password must be a single, non-empty line")));
     }
     Ok(line.to_owned())
 }

@@ -193,7 +193,7 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
     if let Ok(rules) = client.security_rules(None).await {
         for role in unknown_roles(script, &rules.script) {
             let role = quoted(&role);
-            output::note(format!("the role {role} has no permissions: is its name right?"));
+            output::note(format!("the role {role} has no permissions; check its name"));
         }
     }
     Ok(version)

@@ -187,7 +187,8 @@ async fn replace(
     if !left_out.is_empty() {
         let tokens = left_out.join("\n");
         output::note(format!(
-            "left out, since they may have been revoked; `quorate security apply` adds them:\n{tokens}"
+            "these tokens were omitted because they may have been revoked; add them with `quorate security \
+             apply`:\n{tokens}"
         ));
     }
     match dry_run {

@@ -55,7 +55,7 @@ pub(super) async fn set(client: &Client, arguments: &SetArguments) -> anyhow::Re
     let SetArguments { wanted, set, remove, add_roles, remove_roles } = arguments;
     if set.is_empty() && remove.is_empty() && add_roles.is_empty() && remove_roles.is_empty() {
         let text =
-            "nothing to change: give --property, --remove-property, --add-role or --remove-role";
+            "nothing to change: specify --property, --remove-property, --add-role or --remove-role";
         return Err(Failure::usage(text.to_owned()));
     }
     let change = SessionChange {
@@ -107,15 +107,14 @@ async fn control(
         return Ok(ExitCode::DONE);
     }
     if wanted.sessions.is_empty() {
-        let text =
-            "which sessions? Give their identifiers, or --filter; --filter all means every one";
+        let text = "no sessions were specified: pass session IDs or --filter; --filter all matches every session";
         return Err(Failure::usage(text.to_owned()));
     }
     let mut code = ExitCode::DONE;
     for session in &wanted.sessions {
         match one(client, *session, control).await {
             Ok(true) => output::line(format!("{session} is {done}")),
-            Ok(false) => output::line(format!("{session} is as you want it already")),
+            Ok(false) => output::line(format!("{session} is already in the requested state")),
             Err(error) => {
                 let error = error.context(format!("session {session} was not {done}"));
                 output::error(&error);

@@ -36,7 +36,7 @@ pub(super) async fn explain(
             Ok(Some(event)) => event,
             Ok(None) => break,
             Err(error) if error.code() == Some(ErrorCode::HistoryPurged) => {
-                let text = format!("{error}; give a later position with --from");
+                let text = format!("{error}; specify a later position with --from");
                 return Err(Failure::with(code_of(&error.into()), text));
             }
             Err(error) => return Err(error.into()),
@@ -50,7 +50,7 @@ pub(super) async fn explain(
     if first_ms.is_none() {
         return Err(Failure::with(
             ExitCode::FAILED,
-            format!("the log does not know session {session}"),
+            format!("the log has no record of session {session}"),
         ));
     }
     let moves = if moves == 1 { "one move".to_owned() } else { format!("{moves} moves") };

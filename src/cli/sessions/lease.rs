@@ -21,8 +21,7 @@ const MARGIN_MAX: Duration = Duration::from_secs(2);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 /// Questions in the time of the lease.
 const QUESTIONS: u32 = 12;
-const UNCONFIRMED: &str =
-    "no node answers, or this command was suspended, and the lock may soon be another session's";
+const UNCONFIRMED: &str = "the lock may soon pass to another session, because no node is responding or this command was suspended";
 
 /// Why the program has to end now.
 #[derive(Debug)]
@@ -74,7 +73,7 @@ pub(super) async fn lapses(
                    },
                    // The client lives as long as this.
                    _ = states.wait_for(|state| state.ended().is_some()) => {
-                       return late("the session has ended, and with it the lock");
+                       return late("the session has ended, so the lock is lost");
                    }
                    () = tokio::time::sleep_until(answered + silence) => {
                        return Lapse { reason: UNCONFIRMED, grace };

@@ -25,8 +25,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 const RELEASE_PATIENCE: Duration = Duration::from_secs(3);
 /// The exit code of a command that was interrupted while it waited, as a shell gives it.
 const INTERRUPTED: ExitCode = ExitCode(130);
-const SUSPENDED: &str =
-    "this command was suspended until its lease had ended: the program was killed if it still ran";
+const SUSPENDED: &str = "this command was suspended until its lease expired; the program was killed if it was still running";
 
 const LISTING: Listing<ListedLock> = Listing {
     heads: &["lock", "session", "principal", "node", "until", "since", "waiting"],
@@ -285,12 +284,15 @@ async fn supervise(
             lapse = &mut lapses => break lapse,
         }
     };
-    output::note(format!("{reason}: the program gets SIGTERM"));
+    output::note(format!("{reason}: sending SIGTERM to the program"));
     send(Signal::TERM);
     if let Ok(status) = tokio::time::timeout(grace, &mut waiting).await {
         return Ok((status??, true));
     }
-    output::note(format!("the program has not ended in {} s, and is killed", grace.as_secs()));
+    output::note(format!(
+        "the program did not exit within {} s and is being killed",
+        grace.as_secs()
+    ));
     send(Signal::KILL);
     Ok((waiting.await??, true))
 }

@@ -117,12 +117,14 @@ struct Wanted {
 fn filter(text: &str) -> Result<String, String> {
     let filter = SessionFilter::parse(text).map_err(|error| match text.contains('$') {
         true => error.to_string(),
-        false => format!("{error} (in double quotes the shell replaces names that begin with $)"),
+        false => {
+            format!("{error} (inside double quotes, the shell expands names that begin with $)")
+        }
     })?;
     let is_unknown = |key: &&str| key.starts_with('$') && !FIXED.contains(key);
     match filter.keys().into_iter().find(is_unknown) {
         Some(key) => Err(format!(
-            "there is no property {key}; those of the cluster are {}",
+            "there is no property {key}; the built-in properties are {}",
             FIXED.join(", ")
         )),
         None => Ok(text.to_owned()),

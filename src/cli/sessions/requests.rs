@@ -184,7 +184,7 @@ fn print_of(session: SessionId, answer: &Result<Response, RequestError>, json: b
 fn text_of(answer: &Response) -> String {
     let value = answer.as_value();
     let text = |value: Value<'_>| value::to_text(value.value_type(), bytes_of(&value).as_deref());
-    value.map_or_else(|| "a value of a type that is newer than this".to_owned(), text)
+    value.map_or_else(|| "a value of a type that this version does not support".to_owned(), text)
 }
 
 /// The fields `type` and `value` of a JSON object.

@@ -72,7 +72,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             let rules = client.security_rules(None).await;
             for key in rules.map(|rules| chosen(rows, &rules.script)).unwrap_or_default() {
                 output::note(format!(
-                    "any client can choose {key}, and so the topics that it sees"
+                    "any client can set {key}, and can therefore choose which topics it sees"
                 ));
             }
             let rows: Vec<(&str, &str)> =

@@ -60,7 +60,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
             .with_context(|| format!("cannot read the history of {path}"))?;
         if *topic.get_or_insert(page.topic) != page.topic {
             anyhow::bail!(
-                "{path} has been removed and added again: the rest of its history is gone"
+                "{path} was removed and added again, so the rest of its history is unavailable"
             );
         }
         for value in &page.values {
@@ -89,8 +89,8 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
     }
     if left == history.limit && history.from.is_none() {
         output::note(format!(
-            "the log has no values of {path}. If a view makes this topic, it has no history: `quorate views \
-             explain` names its source, which has one"
+            "the log has no values of {path}. A topic that is derived by a view has no history; `quorate \
+             views explain` shows its source, which does"
         ));
     }
     client.close().await;
@@ -99,7 +99,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
 
 fn known_type(page: &UpdatePage, path: &str) -> anyhow::Result<TopicType> {
     TopicType::from_code(page.topic_type)
-        .with_context(|| format!("{path} has a type that is newer than this"))
+        .with_context(|| format!("{path} has a type that this version does not support"))
 }
 
 fn text_line(page: &UpdatePage, historic: &PastUpdate, path: &str) -> anyhow::Result<String> {
@@ -137,8 +137,9 @@ fn start(text: &str) -> Result<HistoryStart, String> {
 /// A time, in milliseconds since 1970.
 pub(super) fn wall_time(text: &str) -> Result<u64, String> {
     let time = OffsetDateTime::parse(text, &Rfc3339).ok();
-    time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok())
-        .ok_or_else(|| format!("{text:?} is not a time from 1970 on, such as 2026-12-31T18:00:00Z"))
+    time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()).ok_or_else(
+        || format!("{text:?} is not a time in 1970 or later, such as 2026-12-31T18:00:00Z"),
+    )
 }
 
 #[cfg(test)]

@@ -245,7 +245,7 @@ async fn set_value(
         (_, Some(topic)) => known_type(&topic)?,
         (Some(topic_type), None) => topic_type,
         (None, None) => {
-            anyhow::bail!("no topic at {path} that you may read; add it first, or give --add TYPE")
+            anyhow::bail!("no topic at {path} that you may read; add it first, or use --add TYPE")
         }
     };
     let bytes = set.value.as_ref().map(|text| parse_value(path, topic_type, text)).transpose()?;
@@ -292,7 +292,7 @@ pub(super) async fn patch(
     let path = parse_path(&patch.path)?;
     let operations: Value = serde_json::from_str(&patch.patch).map_err(|error| {
         let example = r#"[{"op":"replace","path":"/bid","value":5}]"#;
-        Failure::usage(format!("the patch is no JSON: {error}; write it as in '{example}'"))
+        Failure::usage(format!("the patch is not valid JSON: {error}; write it as in '{example}'"))
     })?;
     let patching = async |client: &Client| {
         match watched(client, client.patch_json(&path, &operations)).await {
@@ -314,7 +314,7 @@ fn lock_of_environment() -> anyhow::Result<ConstraintNode> {
     let constraint =
         |(name, sequence): (_, Position)| ConstraintNode::Locked { name, sequence: sequence.index };
     name.zip(sequence).map(constraint).ok_or_else(|| {
-        Failure::usage("--locked is for commands that `quorate locks run` has started")
+        Failure::usage("--locked works only in commands started by `quorate locks run`")
     })
 }
 
@@ -398,9 +398,9 @@ pub(super) async fn remove(profile: &ProfileArguments, remove: Remove) -> anyhow
         let selector = &remove.selector;
         output::note(match left {
             Some(path) => format!(
-                "{path} stays: a topic view makes it (`quorate views explain {path}`), it is copied from a remote server \
-                 (`quorate remotes list`), a branch mapping shows it there (`quorate session-trees list`), or you may not \
-                 remove it"
+                "{path} was not removed: it is derived by a topic view (`quorate views explain {path}`), it \
+                 is copied from a remote server (`quorate remotes list`), a branch mapping shows it there \
+                 (`quorate session-trees list`), or you may not remove it"
             ),
             None => format!("nothing matches {selector}: see `quorate topics remove --help`"),
         });
@@ -450,7 +450,9 @@ fn row(topic: &FetchedTopic, with_value: bool, freshness: Freshness) -> anyhow::
 }
 
 pub(super) fn known_type(topic: &FetchedTopic) -> anyhow::Result<TopicType> {
-    topic.topic_type.with_context(|| format!("{} has a type that is newer than this", topic.path))
+    topic
+        .topic_type
+        .with_context(|| format!("{} has a type that this version does not support", topic.path))
 }
 
 pub(super) fn parse_path(text: &str) -> anyhow::Result<TopicPath> {
@@ -466,7 +468,11 @@ pub(super) fn parse_value(
     value::from_text(topic_type, text).map_err(|error| {
         // The shell takes the quotes of "hello".
         let is_bare = topic_type == TopicType::Json && !text.starts_with(['{', '[', '"']);
-        let fix = if is_bare { "; write a text with both quotes, as in '\"hello\"'" } else { "" };
+        let fix = if is_bare {
+            "; a JSON string needs both kinds of quotes, as in '\"hello\"'"
+        } else {
+            ""
+        };
         Failure::usage(format!("{path} has the type {topic_type}: {error}{fix}"))
     })
 }

@@ -166,7 +166,7 @@ pub(super) async fn list(profile: &ProfileArguments, series: Series) -> anyhow::
     client.close().await;
     let page = page.with_context(|| format!("cannot read the events of {path}"))?;
     let topic_type = TopicType::from_code(page.topic_type)
-        .with_context(|| format!("{path} has a type that is newer than this"))?;
+        .with_context(|| format!("{path} has a type that this version does not support"))?;
     for event in &page.events {
         output::line(match series.json {
             true => json_line(&path, topic_type, event),

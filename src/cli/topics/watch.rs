@@ -100,7 +100,7 @@ fn state_text(state: &ConnectionState) -> Option<String> {
     Some(match state {
         ConnectionState::Connected { node } => format!("{node} serves this session"),
         ConnectionState::Suspended { node, code } => {
-            format!("{node} takes no commands: {code}; waiting for it, or for another node")
+            format!("{node} is not accepting commands: {code}; waiting for it, or for another node")
         }
         ConnectionState::Reconnecting => "the node is gone; trying the others".to_owned(),
         ConnectionState::Ended(_) => return None,
@@ -246,7 +246,7 @@ fn start_from(text: &str) -> Result<StartFrom, String> {
     if text == "start" {
         return Ok(StartFrom { lineage: None, position: Position::START });
     }
-    const REFUSED: &str = "give `start` or the position of an event, such as 78.3, not a time";
+    const REFUSED: &str = "specify `start` or the position of an event, such as 78.3, not a time";
     let (lineage, position) = match text.split_once(':') {
         Some((lineage, position)) => {
             let lineage: Lineage = lineage.parse().map_err(|_| REFUSED)?;

@@ -134,7 +134,7 @@ impl Dialer {
         #[cfg(not(feature = "websocket"))]
         if is_web_socket {
             let reason =
-                "this program has the client library without the feature websocket".to_owned();
+                "WebSocket addresses require the client library's `websocket` feature".to_owned();
             let address = address.to_owned();
             return Err(AttemptFailed::NoConnection { address, reason, is_final: true });
         }
@@ -214,7 +214,9 @@ fn reason(error: &ConnectError) -> String {
         ConnectError::Handshake {
             source: Closed::Tls { alert: NO_APPLICATION_PROTOCOL, .. },
             ..
-        } => "this port is not for clients, whose default is 7400 (TLS alert 120)".to_owned(),
+        } => {
+            "this is not a client port; the default client port is 7400 (TLS alert 120)".to_owned()
+        }
         ConnectError::Handshake { source, .. } => source.to_string(),
         ConnectError::TimedOut { .. } => "no answer in time".to_owned(),
         ConnectError::Address { .. } => "it cannot be reached from this machine".to_owned(),
@@ -280,7 +282,7 @@ impl Reached {
 fn or_refused_certificate(failure: AttemptFailed, connection: &Connection) -> AttemptFailed {
     match (failure, connection.close_reason()) {
         (AttemptFailed::NoWelcome { address }, Some(closed @ Closed::Tls { .. })) => {
-            let reason = format!("the node refuses the certificate of this client: {closed}");
+            let reason = format!("the node refused this client's certificate: {closed}");
             AttemptFailed::NoConnection { address, reason, is_final: true }
         }
         (failure, _) => failure,

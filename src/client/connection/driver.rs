@@ -35,9 +35,9 @@ pub(crate) async fn drive(shared: Arc<Shared>, dialer: Dialer, first: Link) {
             }
             End::Broken(code) => {
                 broken += 1;
-                tracing::warn!(address, %code, "node broke the protocol");
+                tracing::warn!(address, %code, "a node violated the protocol");
                 if broken == BROKEN_MAX {
-                    let text = "nodes keep breaking the protocol".to_owned();
+                    let text = "nodes keep violating the protocol".to_owned();
                     break SessionEnded::ByCluster { code, text };
                 }
                 Box::pin(reconnect(&shared, &dialer, &address)).await

@@ -81,7 +81,9 @@ impl CallReceivers {
         };
         match receiver.calls.try_send((call, asked)) {
             Ok(()) => received,
-            Err(_) => Some(CallAnswer::Rejected("the client takes no more at present".to_owned())),
+            Err(_) => Some(CallAnswer::Rejected(
+                "the client cannot accept more calls at the moment".to_owned(),
+            )),
         }
     }
 

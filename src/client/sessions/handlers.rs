@@ -274,7 +274,7 @@ impl IncomingRequest {
 impl Drop for IncomingRequest {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.answer(CallAnswer::Rejected("the handler gave no answer".to_owned()));
+            self.answer(CallAnswer::Rejected("the handler did not reply".to_owned()));
         }
     }
 }

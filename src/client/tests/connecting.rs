@@ -32,7 +32,7 @@ async fn the_port_for_nodes_is_named_as_such() {
     let connecting = Client::connect(certificates.config(&[&node]));
     let (failed, refused) = tokio::join!(soon(connecting), soon(accepting));
     let text = failed.unwrap_err().to_string();
-    assert!(refused && text.contains("this port is not for clients"), "{text}");
+    assert!(refused && text.contains("this is not a client port"), "{text}");
 }
 
 /// `localhost` is `::1` first on most machines, and a node listens at 127.0.0.1.

@@ -49,7 +49,7 @@ impl Client {
         let path = arguments::path(path)?;
         let fault = |reason: String| JsonError { path: path.clone(), reason };
         let patch: Patch = serde_json::from_value(patch.clone())
-            .map_err(|error| fault(format!("a patch is an array of operations: {error}")))?;
+            .map_err(|error| fault(format!("a patch must be an array of operations: {error}")))?;
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -88,7 +88,7 @@ impl Client {
             return Err(fault("it has no value yet".to_owned()).into());
         };
         if let Some(number) = std::str::from_utf8(text).ok().and_then(lossy_number) {
-            return Err(fault(format!("{number} has more digits than a patch can keep")).into());
+            return Err(fault(format!("{number} has more digits than a patch can preserve")).into());
         }
         let value = serde_json::from_slice(text).map_err(|error| fault(error.to_string()))?;
         Ok((version, value))
@@ -112,7 +112,9 @@ fn patched(mut value: Json, patch: &[PatchOperation]) -> Result<Json, String> {
             let refused =
                 |reason| Err(format!("operation '/{number}' failed at path '{path}': {reason}"));
             if path.count() + levels_of(placed) > JSON_DEPTH_MAX {
-                return refused(format!("the value would have more than {JSON_DEPTH_MAX} levels"));
+                return refused(format!(
+                    "the value would be nested more than {JSON_DEPTH_MAX} levels deep"
+                ));
             }
             let added = bytes_of(placed) + path.as_str().len();
             bytes += added;

@@ -57,8 +57,8 @@ impl fmt::Debug for NodeName {
 /// A text that cannot name a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is no node name: 1 to 63 lower-case letters, digits and hyphens, \
-     a hyphen neither first nor last"
+    "{text:?} is not a valid node name: use 1 to 63 lower-case letters, digits and hyphens, with no hyphen \
+     at the start or end"
 )]
 pub struct NodeNameError {
     /// What was given.

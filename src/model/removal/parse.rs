@@ -26,7 +26,7 @@ impl RemovalPolicy {
         let mut parser = Parser { reader, depth: 0, conditions: Vec::new() };
         if text.len() > limits::REMOVAL_POLICY_BYTES_MAX {
             let most = limits::REMOVAL_POLICY_BYTES_MAX;
-            return Err(parser.reader.error(0, format!("a policy has at most {most} bytes")));
+            return Err(parser.reader.error(0, format!("a policy can have at most {most} bytes")));
         }
         parser.reader.expect("when")?;
         let formula = parser.any()?;
@@ -85,7 +85,7 @@ impl Parser<'_> {
             let condition = self.condition()?;
             if self.conditions.len() == limits::REMOVAL_CONDITIONS_MAX {
                 let most = limits::REMOVAL_CONDITIONS_MAX;
-                let message = format!("a policy has at most {most} conditions");
+                let message = format!("a policy can have at most {most} conditions");
                 return Err(self.reader.error(start, message));
             }
             self.conditions.push(condition);

@@ -186,7 +186,7 @@ impl Writer<'_> {
                 _ => return Err(self.wrong(self.at - flag.len_utf8(), "no such flag")),
             }
         }
-        Err(self.wrong(start, "a group has no end"))
+        Err(self.wrong(start, "a group has no closing parenthesis"))
     }
 
     /// A set in brackets with all sets inside it. The opening bracket has been read.

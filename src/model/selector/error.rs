@@ -40,7 +40,7 @@ pub enum SelectorProblem {
     #[error("a segment is empty; leave one slash out")]
     EmptySegment,
     /// Over [`limits::PATH_BYTES_MAX`].
-    #[error("no topic path is longer than {} bytes", limits::PATH_BYTES_MAX)]
+    #[error("a topic path can have at most {} bytes", limits::PATH_BYTES_MAX)]
     PathTooLong,
     /// A path that ends in `//`.
     #[error(
@@ -57,7 +57,7 @@ pub enum SelectorProblem {
     #[error("no path has four slashes in a row; leave them out")]
     Separator,
     /// Over [`limits::SELECTOR_SET_MAX`].
-    #[error("a set has at most {} members", limits::SELECTOR_SET_MAX)]
+    #[error("a set can have at most {} members", limits::SELECTOR_SET_MAX)]
     TooManyMembers,
     /// The regular expression needs what this server's matcher does not have.
     #[error("regular expressions here have no {feature}; write the selector without it")]

@@ -28,7 +28,7 @@ pub enum HeadersError {
         bytes: usize,
     },
     /// The headers are not a CBOR map of strings.
-    #[error("the headers are not a CBOR map of texts")]
+    #[error("the headers are not a CBOR map of strings")]
     Malformed,
     /// A name is empty or occurs twice.
     #[error("a header's name is empty, or two headers have the same name")]

@@ -96,7 +96,7 @@ pub(crate) fn version_of(first: u8, body: &[u8]) -> Result<Result<Version, Versi
         (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', _, ..] | [0, 6, b'M', b'Q', b'I', ..]) => {
             Ok(Err(Version::Three))
         }
-        _ => Err(Violation::of_protocol("the first packet is no CONNECT of MQTT")),
+        _ => Err(Violation::of_protocol("the first packet is not an MQTT CONNECT")),
     }
 }
 
@@ -119,7 +119,11 @@ impl ClientPacket {
             }
             // No method of enhanced authentication is accepted.
             0xf0 => return Err(Violation::of_protocol("AUTH without an authentication method")),
-            _ => return Err(Violation::malformed("no client sends this type with these flags")),
+            _ => {
+                return Err(Violation::malformed(
+                    "this packet type with these flags is not valid from a client",
+                ));
+            }
         };
         match body.reader.is_empty() {
             true => Ok(packet),
@@ -160,7 +164,7 @@ impl Body {
         let (has_will, has_password, has_user) = (has(2), has(6), has(7));
         let lacks_user = self.version == Version::Three && has_password && !has_user;
         if has(0) || lacks_user || !has_will && flags & 0b0011_1000 != 0 {
-            return Err(Violation::malformed("the flags of CONNECT are not allowed"));
+            return Err(Violation::malformed("the CONNECT flags are invalid"));
         }
         let keep_alive_s = self.reader.two_bytes()?;
         let properties = self.properties(place::CONNECT)?;

@@ -115,7 +115,7 @@ impl Properties {
         while !reader.is_empty() {
             let property = reader.byte()?;
             let Some((form, _)) = row_of(property).filter(|(_, places)| places & place != 0) else {
-                return Err(Violation::malformed("a property does not belong to its packet"));
+                return Err(Violation::malformed("a property is not allowed in this packet type"));
             };
             pairs += usize::from(form == Form::Pair);
             if pairs > USER_PROPERTIES_MAX {
@@ -129,7 +129,7 @@ impl Properties {
                 _ => true,
             };
             if !is_legal || form != Form::Pair && properties.get(property).is_some() {
-                let text = "a property comes twice, or has a value that is not allowed";
+                let text = "a property appears twice, or has an invalid value";
                 return Err(Violation::of_protocol(text));
             }
             properties.0.push((property, value));

@@ -65,7 +65,7 @@ pub(super) fn variable_at(bytes: &[u8]) -> Result<Option<(u32, usize)>, Violatio
     for (place, byte) in bytes.iter().take(VARIABLE_BYTES_MAX).enumerate() {
         number |= u32::from(byte & 0x7f) << (7 * place);
         if *byte == 0 && place > 0 {
-            return Err(Violation::malformed("a length does not have its shortest form"));
+            return Err(Violation::malformed("a length is not encoded in its shortest form"));
         }
         if byte & 0x80 == 0 {
             return Ok(Some((number, place + 1)));

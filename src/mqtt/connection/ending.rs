@@ -28,11 +28,12 @@ impl Connection {
             Deadline::Stalled(code) => {
                 self.phase.take_exit().or_else(|| Some(Exit::by_node(reasons::of_end(code), code)))
             }
-            Deadline::Unread => {
-                Some(Exit::by_node(Reason::QUOTA_EXCEEDED, "retained messages were not taken"))
-            }
+            Deadline::Unread => Some(Exit::by_node(
+                Reason::QUOTA_EXCEEDED,
+                "the client did not accept its retained messages",
+            )),
             Deadline::Silent => {
-                self.leave(Exit::by_node(Reason::KEEP_ALIVE_TIMEOUT, "no packet came in time"));
+                self.leave(Exit::by_node(Reason::KEEP_ALIVE_TIMEOUT, "no packet arrived in time"));
                 None
             }
         }

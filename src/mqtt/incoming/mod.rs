@@ -135,7 +135,10 @@ impl Incoming {
     ) -> Result<bool, Violation> {
         if let Some(alias) = message.properties.number(id::TOPIC_ALIAS) {
             if !(1..=ALIASES_MAX.into()).contains(&alias) {
-                return Err(Violation::new(Reason::INVALID_ALIAS, "an alias is not from 1 to 16"));
+                return Err(Violation::new(
+                    Reason::INVALID_ALIAS,
+                    "a topic alias must be from 1 to 16",
+                ));
             }
             if message.name.is_empty() {
                 message.name = self.aliases.get(&alias).cloned().unwrap_or_default();
@@ -146,7 +149,9 @@ impl Incoming {
             }
         }
         if message.name.is_empty() {
-            return Err(Violation::of_protocol("a message has no name, or an unknown alias"));
+            return Err(Violation::of_protocol(
+                "a message has no topic name, or an unknown topic alias",
+            ));
         }
         match message.qos {
             // The bridge of Mosquitto ignores the Receive Maximum. The limit of unanswered commands holds it back.
@@ -268,7 +273,7 @@ impl Incoming {
                 return Err(Refusal::new(ErrorCode::InvalidPath, text));
             }
             let value = value.ok_or_else(|| {
-                let text = format!("the payload is no value of the type {topic_type} of {path}");
+                let text = format!("the payload is not a valid {topic_type} value for {path}");
                 Refusal::new(ErrorCode::IncompatibleValue, text)
             })?;
             let command = command(path.clone(), value, topic)?;
@@ -351,7 +356,7 @@ fn path_for(message: &Publish) -> Result<TopicPath, Refusal> {
         return Err(Refusal::new(ErrorCode::PermissionDenied, text));
     }
     if message.payload.len() > VALUE_BYTES_MAX {
-        let text = format!("a payload has at most {VALUE_BYTES_MAX} bytes");
+        let text = format!("a payload can have at most {VALUE_BYTES_MAX} bytes");
         return Err(Refusal::new(ErrorCode::ValueTooLarge, text));
     }
     names::path_of(&message.name)

@@ -58,15 +58,16 @@ type Answer = Result<(), String>;
 /// A password was not set through a node's directory.
 #[derive(Debug, thiserror::Error)]
 pub enum PasswordRequestError {
-    #[error("a password has at most {} bytes, and this one has {bytes}", PASSWORD_BYTES_MAX)]
+    #[error("a password can have at most {} bytes, but this one has {bytes}", PASSWORD_BYTES_MAX)]
     TooLong { bytes: usize },
     #[error("{} is not the directory of a running node; start the node first", dir.display())]
     NoNode { dir: PathBuf },
     #[error("cannot use {}; run this as the user of the node", dir.display())]
     Denied { dir: PathBuf, source: io::Error },
     #[error(
-        "no node takes requests for {}: wait until it has started, which needs a quorum; name the directory of one \
-         node, such as quorate-dev/n1; run this in its container if it has one",
+        "no node is accepting requests for {}: wait until the node has started, which requires a quorum; \
+         specify the data directory of one node, such as quorate-dev/n1; if the node runs in a container, \
+         run this command there",
         dir.display()
     )]
     NotListening { dir: PathBuf },
@@ -225,7 +226,7 @@ impl Requests {
         let (configuration, principal) = (view.configuration(), &request.principal);
         if configuration.feature_level() < FeatureLevel::SECURITY {
             let level = FeatureLevel::SECURITY.0;
-            return Err(format!("the cluster needs feature level {level} for this; upgrade it"));
+            return Err(format!("this requires feature level {level}; upgrade the cluster"));
         }
         let password = Password::Hash(request.hash.clone());
         let script = Statement::SetPassword { name: principal.clone(), password }.to_string();

@@ -31,7 +31,7 @@ pub(super) enum CredentialsError {
     #[error("this node needs the password for the other cluster in {}", path.display())]
     File { path: PathBuf, source: io::Error },
     /// Others than the node's own user can read the password.
-    #[error("other users can read {}: take their permissions away with chmod 600", path.display())]
+    #[error("other users can read {}: restrict its permissions with chmod 600", path.display())]
     Readable { path: PathBuf },
 }
 

@@ -33,7 +33,7 @@ pub enum FrameError {
         bytes_max: usize,
     },
     /// A frame of no bytes has no kind.
-    #[error("a frame of no bytes")]
+    #[error("the frame is empty")]
     Empty,
     /// The stream ended inside a frame.
     #[error("the stream ended inside a frame, {missing} bytes short")]

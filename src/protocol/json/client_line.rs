@@ -153,7 +153,7 @@ struct HelloFields {
 
 /// A ticket may be written in the place of the credentials, or beside it.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "the credentials are not legal")]
+#[serde(untagged, expecting = "the credentials are invalid")]
 enum HelloCredentials {
     Ticket { ticket: String },
     Other(Credentials),
@@ -213,7 +213,7 @@ where
     match kind::check(kind, body.len()).and_then(|()| cbor::take::<T>(&body)) {
         Ok(_) => Ok(()),
         Err(DecodeError::TooLong { .. }) => Err(JsonError::new("the message is too long", column)),
-        Err(_) => Err(JsonError::new("a list or a map has more entries than it may have", column)),
+        Err(_) => Err(JsonError::new("a list or a map has too many entries", column)),
     }
 }
 
@@ -283,7 +283,7 @@ mod tests {
             (r#"{"hello":{"version":"hush"}}"#, "invalid type: string, expected u16 at column "),
             (
                 r#"{"hello":{"version":1,"credentials":"hush"}}"#,
-                "the credentials are not legal at column ",
+                "the credentials are invalid at column ",
             ),
             (
                 r#"{"r":1,"read":{"query":{"set_password":"hush"}}}"#,
@@ -320,7 +320,7 @@ mod tests {
         let decoded = decode(line(limits::CONSTRAINT_NODES_MAX).as_bytes());
         assert!(matches!(decoded, Ok(ClientLine::Command { command: Ok(_), .. })), "{decoded:?}");
         let over = error(&line(limits::CONSTRAINT_NODES_MAX + 1));
-        assert_eq!(over, "a list or a map has more entries than it may have at column 18");
+        assert_eq!(over, "a list or a map has too many entries at column 18");
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) mod secret {
         deserializer: D,
     ) -> Result<[u8; SECRET_BYTES], D::Error> {
         let text = String::deserialize(deserializer)?;
-        let illegal = || serde::de::Error::custom("a secret has 64 hexadecimal digits");
+        let illegal = || serde::de::Error::custom("a secret must have 64 hexadecimal digits");
         parse(&text).ok_or_else(illegal)
     }
 

@@ -113,7 +113,7 @@ fn json_bytes(value: &RawValue) -> Bytes {
 
 fn int64(number: &RawValue) -> Result<i64, &'static str> {
     let digits = number.get().trim_matches('"');
-    digits.parse().map_err(|_| "an int64 is a whole number of 64 bits, or its digits as a string")
+    digits.parse().map_err(|_| "an int64 must be a 64-bit integer, or its digits as a string")
 }
 
 fn double(number: &RawValue) -> Result<f64, &'static str> {
@@ -123,7 +123,7 @@ fn double(number: &RawValue) -> Result<f64, &'static str> {
         "-Infinity" => Ok(f64::NEG_INFINITY),
         // Digits that overflow do not mean infinity.
         digits => digits.parse().ok().filter(|number: &f64| number.is_finite()).ok_or(
-            "a double is a number of its range, or one of \"NaN\", \"Infinity\" and \"-Infinity\"",
+            "a double must be a number within its range, or one of \"NaN\", \"Infinity\" and \"-Infinity\"",
         ),
     }
 }

@@ -8,7 +8,7 @@ use super::settings::{
 /// Refuses settings that contradict each other; gives warnings of questionable ones.
 pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError> {
     if settings.cluster.upstream.as_ref() == Some(&settings.name) {
-        let fix = "name another member, or leave it out";
+        let fix = "specify another member, or remove the setting";
         return Err(value("cluster.upstream", &settings.name, "that is this node", fix));
     }
     check_members(&settings.cluster)?;
@@ -16,13 +16,18 @@ pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError>
     if web.certificate.is_some() != web.key.is_some() {
         return Err(ConfigError::Missing {
             key: if web.key.is_none() { "web.key" } else { "web.certificate" },
-            fix: "a certificate for browsers needs its key; `quorate cert web` makes both",
+            fix: "a certificate for browsers needs its key; `quorate cert web` creates both",
         });
     }
     check_addresses(settings)?;
     if let (Some(receiver), false) = (&settings.telemetry.otlp, cfg!(feature = "otlp")) {
-        let fix = "build it with `--features otlp`, or leave the setting out";
-        return Err(value("telemetry.otlp", receiver, "this program has no traces", fix));
+        let fix = "build it with `--features otlp`, or remove the setting";
+        return Err(value(
+            "telemetry.otlp",
+            receiver,
+            "this binary was built without tracing",
+            fix,
+        ));
     }
     Ok(warnings(settings))
 }
@@ -31,7 +36,7 @@ pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError>
 pub(super) fn tls_files(written: TlsSettings) -> Result<Option<TlsFiles>, ConfigError> {
     let missing = |key| ConfigError::Missing {
         key,
-        fix: "[tls] needs ca, certificate and key; `quorate cert` makes them",
+        fix: "[tls] needs ca, certificate and key; create them with `quorate cert`",
     };
     match (written.ca, written.certificate, written.key) {
         (None, None, None) => Ok(None),
@@ -53,7 +58,7 @@ fn check_members(cluster: &ClusterSettings) -> Result<(), ConfigError> {
     }
     if let Some(upstream) = cluster.upstream.as_ref().filter(|_| cluster.role != NodeRole::Replica)
     {
-        let fix = "set cluster.role = \"replica\", or leave it out";
+        let fix = "set cluster.role = \"replica\", or remove this setting";
         return Err(value(
             "cluster.upstream",
             upstream,
@@ -79,8 +84,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
         return Err(value(
             "peer.listen",
             peer,
-            "not the address of client.listen",
-            "clients and peers need a UDP port each",
+            "must differ from client.listen",
+            "clients and peers need separate UDP ports",
         ));
     }
     let (http, web) = (settings.http.listen, settings.web.listen);
@@ -88,8 +93,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
         return Err(value(
             "web.listen",
             web,
-            "not the address of http.listen",
-            "operators and browsers need a TCP port each",
+            "must differ from http.listen",
+            "health checks and the web port need separate TCP ports",
         ));
     }
     check_mqtt_advertised(&settings.mqtt)?;
@@ -99,8 +104,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
             return Err(value(
                 key,
                 address,
-                "another TCP port of the node has this address",
-                "choose a free one",
+                "another TCP listener of the node uses this address",
+                "choose a free port",
             ));
         }
         taken.push(address);
@@ -109,8 +114,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
         return Err(value(
             "web.plain",
             true,
-            format!("loopback only, and web.listen is {web}"),
-            "leave it out, or let a proxy on this machine encrypt",
+            format!("allowed only on loopback, but web.listen is {web}"),
+            "remove the setting, or terminate TLS in a reverse proxy on this machine",
         ));
     }
     if settings.tls.is_some() {
@@ -122,8 +127,8 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
             return Err(value(
                 key,
                 address,
-                "loopback only, without [tls]",
-                "make certificates with `quorate cert` and name them in [tls]",
+                "only loopback is allowed without [tls]",
+                "create certificates with `quorate cert` and set them in [tls]",
             ));
         }
     }
@@ -132,7 +137,7 @@ fn check_addresses(settings: &NodeSettings) -> Result<(), ConfigError> {
     }
     Err(ConfigError::Missing {
         key: "tls.ca",
-        fix: "peers trust each other by certificates: make them with `quorate cert`",
+        fix: "nodes authenticate each other with certificates; create them with `quorate cert`",
     })
 }
 
@@ -154,8 +159,8 @@ fn warnings(settings: &NodeSettings) -> Vec<String> {
     let client = &settings.client;
     if client.listen.ip().is_unspecified() && client.advertise.is_none() {
         warnings.push(format!(
-            "client.listen = {}: clients are sent to the address under which the other nodes see \
-             this one; set client.advertise if that is not where they reach it",
+            "client.listen = {}: clients are given the address at which the other nodes see this node; set \
+             client.advertise if clients reach it at a different address",
             client.listen
         ));
     }
@@ -187,7 +192,7 @@ fn check_mqtt_advertised(mqtt: &MqttSettings) -> Result<(), ConfigError> {
                 key,
                 address,
                 "no client can connect to this address",
-                "name the node's host",
+                "specify the node's host",
             ));
         }
     }

@@ -78,7 +78,7 @@ impl ClientSettings {
         let addresses = addresses(file.addresses.unwrap_or_default())?;
         let ca = file.ca.ok_or(ConfigError::Missing {
             key: "ca",
-            fix: "name the file with the certificate authority of the cluster",
+            fix: "specify the file that contains the cluster's CA certificate",
         })?;
         let certificate = match (file.certificate, file.key) {
             (Some(certificate), Some(key)) => Some((base.join(certificate), base.join(key))),
@@ -86,34 +86,35 @@ impl ClientSettings {
             (Some(_), None) => {
                 return Err(ConfigError::Missing {
                     key: "key",
-                    fix: "name the certificate's key, or leave the certificate out",
+                    fix: "specify the certificate's private key, or remove certificate",
                 });
             }
             (None, Some(_)) => {
                 return Err(ConfigError::Missing {
                     key: "certificate",
-                    fix: "name the key's certificate, or leave the key out",
+                    fix: "specify the key's certificate, or remove key",
                 });
             }
         };
         if file.password_file.is_some() && file.principal.is_none() {
             return Err(ConfigError::Missing {
                 key: "principal",
-                fix: "say whose password it is, or leave password_file out",
+                fix: "specify the principal that the password belongs to, or remove password_file",
             });
         }
         if file.principal.is_some() && file.password_file.is_none() && file.token_file.is_none() {
             return Err(ConfigError::Missing {
                 key: "password_file",
-                fix: "name the file with the principal's password; with a certificate alone, leave principal out",
+                fix: "specify the file that contains the principal's password; to log in with only a \
+                     certificate, remove principal",
             });
         }
         if let (Some(token), Some(_)) = (&file.token_file, &file.principal) {
             return Err(ConfigError::Value {
                 key: "token_file",
                 value: token.display().to_string(),
-                limit: "a token says whose it is".to_owned(),
-                fix: "leave principal and password_file out, or token_file",
+                limit: "a token already identifies its principal".to_owned(),
+                fix: "remove either principal and password_file, or token_file",
             });
         }
         Ok(Self {
@@ -235,9 +236,12 @@ mod tests {
             ("addresses = ['a:1']\nca = 'x'\ncertificate = 'c'", "key is missing"),
             ("addresses = ['a:1']\nca = 'x'\nkey = 'c'", "certificate is missing"),
             ("addresses = ['a:1']\nca = 'x'\npassword_file = 'p'", "principal is missing"),
-            ("addresses = ['a:1']\nca = 'x'\nprincipal = 'p'\ntoken_file = 't'", "leave principal"),
+            (
+                "addresses = ['a:1']\nca = 'x'\nprincipal = 'p'\ntoken_file = 't'",
+                "remove either principal",
+            ),
             ("addresses = ['a:1']\nca = 'x'\nprincipal = 'p'", "password_file is missing"),
-            ("addresses = [", "not understood"),
+            ("addresses = [", "cannot parse"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(words), "{text:?}: {error}");

@@ -35,7 +35,7 @@ pub enum ConfigError {
         found: &'static str,
     },
     /// The file is not TOML, or a value has the wrong type.
-    #[error("{} is not understood: {message}", path.display())]
+    #[error("cannot parse {}: {message}", path.display())]
     Syntax {
         /// Which.
         path: PathBuf,
@@ -85,7 +85,7 @@ impl ConfigError {
         let found = line.chars().find_map(|letter| Some((letter, looks_like(letter)?)));
         let hint = found.map(|(letter, other)| {
             format!(
-                "\nThe line has the letter U+{:04X}, which only looks like {other}",
+                "\nThe line has the character U+{:04X}, which only looks like {other}",
                 u32::from(letter)
             )
         });

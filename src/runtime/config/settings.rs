@@ -482,7 +482,8 @@ impl NodeSettings {
         if has_others && written.get("cluster.expect").is_none() {
             return Err(ConfigError::Missing {
                 key: "cluster.expect",
-                fix: "with seeds or multicast, say how many nodes bootstrap the cluster, this one included",
+                fix: "with seeds or multicast, set it to the number of nodes that bootstrap the cluster, \
+                     including this one",
             });
         }
         let IdentitySettings { name, dir } = IdentitySettings::read(&written)?;

@@ -24,7 +24,7 @@ pub enum NotText {
         byte: u8,
     },
     /// UTF-16 with half of a letter.
-    #[error("the text begins as UTF-16 and is not; save the file as UTF-8")]
+    #[error("the text starts like UTF-16 but is not valid UTF-16; save the file as UTF-8")]
     Utf16,
     /// UTF-32.
     #[error(

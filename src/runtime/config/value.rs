@@ -95,7 +95,7 @@ texts! {
     NodeAddress: |text| Self::parse(text).ok(), Self::to_string,
         "a host and a port", "write it as in 10.0.0.1:7401 or n1.example:7401";
     WebAddress: |text| Self::parse(text).ok(), Self::to_string,
-        "http:// or https://, a host, and a port if need be", "write it as in https://n1.example:7403";
+        "http:// or https://, a host, and an optional port", "write it as in https://n1.example:7403";
     // Without credentials, since settings are shown to operators.
     hyper::Uri: |text| text.parse().ok().filter(|uri: &Self| {
         let has_legal_port = |at: &Authority| at.port().is_some() || at.as_str() == at.host();
@@ -215,7 +215,7 @@ impl SettingValue for StartWhen {
                         legal: "quorum, caught-up (also as configuration-restored or \
                                 topics-restored: both are complete at the same moment)"
                             .to_owned(),
-                        fix: "list those that must hold before the client port opens",
+                        fix: "list the conditions that must be met before the client port opens",
                     });
                 }
             }
@@ -233,7 +233,7 @@ impl SettingValue for StartWhen {
 impl SettingValue for TopicPath {
     fn read(value: &Value, _base: &Path) -> Result<Self, Invalid> {
         let (legal, fix) =
-            ("the path of a topic", "write it as in \"a/b\", without a selector's sign");
+            ("the path of a topic", "write it as in \"a/b\", without a selector prefix");
         let path = value.as_str().and_then(|text| Self::parse(text).ok());
         path.ok_or_else(|| invalid(value, legal, fix))
     }
@@ -261,13 +261,13 @@ impl SettingValue for ReplicatedTopics {
                     return Err(Invalid {
                         value: key.clone(),
                         legal: LEGAL.to_owned(),
-                        fix: "leave it out",
+                        fix: "remove it",
                     });
                 }
             }
         }
         if !include.is_empty() && !exclude.is_empty() {
-            let fix = "name the branches that are replicated, or those that are not";
+            let fix = "list either the branches that are replicated or the branches that are not";
             return Err(invalid(value, "include and exclude cannot be used together", fix));
         }
         let topics = match (enabled, include.is_empty()) {
@@ -276,8 +276,9 @@ impl SettingValue for ReplicatedTopics {
             (true, true) => Self::all_but(exclude),
         };
         if topics.to_string().len() > BRANCHES_BYTES_MAX {
-            let legal = format!("the branches have at most {BRANCHES_BYTES_MAX} bytes together");
-            return Err(invalid(value, legal, "name branches nearer to the root"));
+            let legal =
+                format!("the branches can have at most {BRANCHES_BYTES_MAX} bytes in total");
+            return Err(invalid(value, legal, "list branches closer to the root"));
         }
         Ok(topics)
     }
@@ -327,7 +328,7 @@ impl<T: SettingValue + PartialEq> SettingValue for Vec<T> {
             return Err(Invalid {
                 value: format!("{} entries", entries.len()),
                 legal: format!("at most {LIST_MAX}"),
-                fix: "leave some out",
+                fix: "remove some entries",
             });
         }
         let mut list = Self::new();

@@ -38,7 +38,7 @@ impl Variables {
             let value = read(text.to_str().ok_or_else(|| ConfigError::Value {
                 key,
                 value: format!("{} ({name})", text.to_string_lossy()),
-                limit: "a text in UTF-8".to_owned(),
+                limit: "a UTF-8 string".to_owned(),
                 fix: "correct the variable",
             })?);
             if let Some(of_file) = written.get(key).filter(|of_file| **of_file != value) {
@@ -63,7 +63,7 @@ impl Variables {
             key: "dir",
             value: dir.display().to_string(),
             limit: format!("the default directory {} exists too", default.display()),
-            fix: "unset the variable, or name the right directory in the file or with --dir",
+            fix: "unset the variable, or specify the right directory in the file or with --dir",
         }))
     }
 
@@ -90,5 +90,5 @@ fn name_of(key: &str) -> String {
 fn misspelling(name: &str) -> Option<String> {
     let distances = variable_names().map(|known| (strsim::levenshtein(name, &known), known));
     let (_, known) = distances.min().filter(|(distance, _)| *distance <= MISSPELLING_MAX)?;
-    Some(format!("{name} is no setting and has no effect; did you mean {known}?"))
+    Some(format!("{name} is not a setting and has no effect; did you mean {known}?"))
 }

@@ -83,7 +83,7 @@ impl ClientConnection {
             return Ok(None);
         }
         Arc::clone(&self.bodies).try_acquire_owned().map(Some).map_err(|_| {
-            let text = format!("a connection sends at most {BODIES_MAX} large bodies at once");
+            let text = format!("a connection can send at most {BODIES_MAX} large bodies at a time");
             Problem::new(ErrorCode::TooManyRequests, text)
         })
     }

@@ -26,7 +26,7 @@ pub(super) fn credentials_of(
 ) -> Result<Option<Credentials>, Problem> {
     match headers.get(header::AUTHORIZATION) {
         Some(value) => {
-            let text = "give the header Authorization as Basic NAME:PASSWORD in base64, or as Bearer TOKEN";
+            let text = "the Authorization header must be Basic with NAME:PASSWORD in base64, or Bearer TOKEN";
             let read = of_authorization(value);
             read.map(Some).ok_or_else(|| Problem::new(ErrorCode::BadCredentials, text))
         }

@@ -105,11 +105,14 @@ impl Tickets {
             place = place.or_else(|| account.hold_ticket());
         }
         let place = place.ok_or_else(|| {
-            let text = "too many tickets of this principal are valid";
+            let text = "this principal has too many unused tickets";
             Problem::new(ErrorCode::TooManyRequests, text)
         })?;
         if held.len() >= TICKETS_MAX {
-            return Err(Problem::new(ErrorCode::Overloaded, "too many tickets are valid"));
+            return Err(Problem::new(
+                ErrorCode::Overloaded,
+                "the node has too many unused tickets",
+            ));
         }
         let until = now + TICKET_TIME;
         held.insert(ticket.hash(), Held { sealed, until, stream: None, _place: place });

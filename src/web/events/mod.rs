@@ -80,7 +80,7 @@ async fn listen(
             let (credentials, ticket) = found.ok_or_else(|| {
                 Problem::new(
                     ErrorCode::BadCredentials,
-                    "the ticket is no longer valid: draw another one",
+                    "the ticket is no longer valid; request a new one",
                 )
             })?;
             (credentials, Some(ticket))
@@ -148,7 +148,7 @@ fn start(text: &str) -> Result<StartFrom, Problem> {
             Ok(StartFrom { lineage, position })
         }
         _ => {
-            let text = format!("{text:?} is no position, such as 78.3, or the id of an event");
+            let text = format!("{text:?} is neither a position such as 78.3 nor an event ID");
             Err(Problem::new(ErrorCode::InvalidFetch, text))
         }
     }

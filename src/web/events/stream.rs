@@ -199,7 +199,7 @@ fn admit(
     let account = context.pool.account(principal, client, now);
     account.take(Taken::Request, now)?;
     let permit = account.open_stream().ok_or_else(|| {
-        let text = format!("a principal has at most {STREAMS_MAX} event streams");
+        let text = format!("a principal can have at most {STREAMS_MAX} event streams");
         Problem::new(ErrorCode::TooManyRequests, text)
     })?;
     Ok((permit, account.topic_room()))

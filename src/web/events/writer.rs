@@ -70,7 +70,8 @@ impl EventWriter {
                 Err(Stopped::TooManyTopics(why)) => {
                     let refused = match why {
                         TooManyTopics::OfStream => {
-                            let text = format!("an event stream has at most {TOPICS_MAX} topics");
+                            let text =
+                                format!("an event stream can have at most {TOPICS_MAX} topics");
                             last_event("refused", ErrorCode::TooMany, &text, LONG_RETRY_MS)
                         }
                         TooManyTopics::OfPrincipal => {

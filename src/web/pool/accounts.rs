@@ -150,9 +150,9 @@ impl Account {
         }
         let wait = limiter.next_at(quota).map(|at| at.saturating_duration_since(time) * unit);
         let text = match what {
-            Taken::Request => "too many requests of this principal",
-            Taken::Ticket => "too many tickets of this principal",
-            Taken::LogIn => "too many log-ins of this principal",
+            Taken::Request => "too many requests from this principal",
+            Taken::Ticket => "too many tickets for this principal",
+            Taken::LogIn => "too many logins for this principal",
         };
         let retry_ms = u32::try_from(wait.unwrap_or_default().as_millis()).ok();
         Err(Problem { retry_ms, ..Problem::new(ErrorCode::TooManyRequests, text) })

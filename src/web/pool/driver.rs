@@ -199,7 +199,7 @@ fn give<T>(answer: Answer<T>, outcome: Result<T, Failure>) {
 
 /// A command whose answer will not come.
 pub(super) fn outcome_unknown() -> Failure {
-    let text = "no answer came: the request may have been carried out, or may still be";
+    let text = "the outcome is unknown: the request may have been carried out, or may still be";
     Failure::Refused(Problem { retry_ms: None, ..Problem::new(ErrorCode::Deadline, text) })
 }
 

@@ -233,7 +233,7 @@ fn make_room(pool: &mut HashMap<[u8; 32], Pooled>, now: Instant) -> Result<(), P
     match longest.and_then(|tag| pool.remove(&tag)) {
         Some(_ends) => Ok(()),
         None => {
-            let text = "the node carries out requests of as many clients as it may";
+            let text = "the node has reached its limit of HTTP clients; retry later";
             Err(Problem::new(ErrorCode::TooManySessions, text))
         }
     }

@@ -236,7 +236,7 @@ impl Requester {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => continue,
                 Err(TrySendError::Full(_)) => {
-                    let text = "too many requests with these credentials wait";
+                    let text = "too many requests with these credentials are waiting";
                     return Err(Problem::new(ErrorCode::TooManyRequests, text));
                 }
             }
@@ -282,7 +282,7 @@ fn version_of_rules(context: &WebContext) -> u64 {
 /// [`Problem`]: too many of its values wait.
 pub(crate) async fn in_turn<T>(waiting: impl Future<Output = T>) -> Result<T, Problem> {
     tokio::time::timeout(ANSWER_TIME, waiting).await.map_err(|_| {
-        let text = "nothing was changed: too many values of this principal wait";
+        let text = "nothing was changed: too many values from this principal are waiting";
         Problem::new(ErrorCode::Overloaded, text)
     })
 }

@@ -120,8 +120,7 @@ async fn guard(State(from): State<Sources>, request: Request, next: Next) -> Res
     let host = headers.get(header::HOST).map(|host| host.to_str().unwrap_or_default());
     let is_browser = headers.contains_key(header::ACCEPT_LANGUAGE);
     if is_browser && host.is_some_and(|host| !is_own(host, &from.names)) {
-        let text =
-            "open this page at the IP address of the node: its settings do not have this name\n";
+        let text = "open this page at the node's IP address, because this host name is not in the node's settings\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     }
     next.run(request).await

@@ -82,7 +82,7 @@ fn is_compressed(headers: &HeaderMap) -> Result<bool, Problem> {
         [one] if one.eq_ignore_ascii_case(GZIP) || one.eq_ignore_ascii_case("x-gzip") => Ok(true),
         _ => {
             let text = format!(
-                "a body with the Content-Encoding {:?} cannot be read: send it with {GZIP}, or without any",
+                "a body with the Content-Encoding {:?} cannot be read: send it with {GZIP}, or uncompressed",
                 given.join(", ")
             );
             Err(unsupported(text))
@@ -127,7 +127,7 @@ impl BufRead for Received {
 
 /// A body that cannot be decompressed.
 #[derive(Debug, thiserror::Error)]
-#[error("the body is not complete and correct gzip, as its Content-Encoding says: {0}")]
+#[error("the Content-Encoding is gzip, but the body is not complete, valid gzip: {0}")]
 struct NotGzip(io::Error);
 
 fn decompressed(body: Body) -> Body {
@@ -195,9 +195,7 @@ pub(super) fn check_charset(headers: &HeaderMap, text: &[u8]) -> Result<(), Prob
     if is_utf_8 || text.is_ascii() && agrees.iter().any(|name| charset.starts_with(name)) {
         return Ok(());
     }
-    Err(unsupported(format!(
-        "a text with the charset {charset:?} cannot be read: send it in UTF-8"
-    )))
+    Err(unsupported(format!("text with the charset {charset:?} cannot be read: send it in UTF-8")))
 }
 
 #[cfg(test)]

@@ -76,9 +76,9 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
             Ok(Condition { constraint: vec![ConstraintNode::NoTopic], exists: false })
         }
         (None, Some(Tags::Of(_))) => {
-            Err(invalid("a change takes If-None-Match: * only, or If-Match with a version"))
+            Err(invalid("a write accepts only If-None-Match: *, or If-Match with a version"))
         }
-        (Some(_), Some(_)) => Err(invalid("give either If-Match or If-None-Match")),
+        (Some(_), Some(_)) => Err(invalid("use either If-Match or If-None-Match, not both")),
         (Some(Tags::Any), None) => Ok(Condition { constraint: Vec::new(), exists: true }),
         (Some(Tags::Of(tags)), None) => {
             let strong = tags.iter().filter(|tag| !tag.is_weak);
@@ -87,7 +87,8 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Condition, Problem> {
             let count = u8::try_from(versions.len()).ok();
             match count.filter(|count| usize::from(*count) < CONSTRAINT_NODES_MAX) {
                 Some(0) => {
-                    let text = "If-Match names no version that a change can depend on";
+                    let text =
+                        "If-Match contains no version that can be used as a condition for a write";
                     Err(Problem::new(ErrorCode::UnsatisfiedConstraint, text))
                 }
                 Some(1) => Ok(Condition { constraint: versions, exists: true }),
@@ -106,7 +107,7 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     let mut found = None;
     for value in headers.get_all(name) {
         let read = value.to_str().ok().and_then(parse).ok_or_else(|| {
-            let text = format!("{name} is * or a list of versions, such as \"78.3\" in quotes");
+            let text = format!("{name} must be * or a list of quoted versions, such as \"78.3\"");
             Problem::new(ErrorCode::InvalidConstraint, text)
         })?;
         found = Some(match (found, read) {

@@ -65,8 +65,9 @@ impl Lines {
                 if text.trim_ascii().is_empty() {
                     empty_lines += 1;
                     if empty_lines > EMPTY_LINES_MAX {
-                        let text =
-                            format!("more than {EMPTY_LINES_MAX} empty lines follow each other");
+                        let text = format!(
+                            "the body has more than {EMPTY_LINES_MAX} consecutive empty lines"
+                        );
                         return Some(Err(
                             self.give_up(Problem::new(ErrorCode::ValueTooLarge, text))
                         ));
@@ -83,7 +84,7 @@ impl Lines {
                 return None;
             }
             if self.buffer.len() > LINE_BYTES_MAX {
-                let text = format!("a line has at most {LINE_BYTES_MAX} bytes");
+                let text = format!("a line can have at most {LINE_BYTES_MAX} bytes");
                 return Some(Err(self.give_up(Problem::new(ErrorCode::ValueTooLarge, text))));
             }
             if self.buffer.len() >= LONG_LINE_BYTES && !is_long {

@@ -83,7 +83,7 @@ pub(super) async fn log_in(
     body: Body,
 ) -> Result<Response, Problem> {
     let malformed = |_| {
-        let text = "a log-in is {\"principal\":\"NAME\",\"password\":\"…\"}";
+        let text = "the login body must be {\"principal\":\"NAME\",\"password\":\"…\"}";
         Problem::new(ErrorCode::Malformed, text)
     };
     let gateway = &context.gateway;
@@ -98,7 +98,8 @@ pub(super) async fn log_in(
     // The token would outlive a password that is revoked while it is checked.
     let seen = Some(shown.seen);
     if !is_known(gateway.replication.view().configuration().security().store(), &shown) {
-        let text = "an authentication handler has decided on this client: a cookie is for principals of the cluster";
+        let text = "this client was authenticated by an authentication handler, but cookies are issued only to the \
+             cluster's own principals";
         return Err(Problem::new(ErrorCode::PermissionDenied, text));
     }
     let principal = shown.principal;
@@ -163,7 +164,7 @@ async fn check(
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
     let permit = gateway.permits.handshakes.take(client.network).ok_or_else(|| {
-        Problem::new(ErrorCode::Overloaded, "too many log-ins and handshakes are under way")
+        Problem::new(ErrorCode::Overloaded, "too many logins and handshakes are in progress")
     })?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());
     let checking = async move {
@@ -189,7 +190,7 @@ async fn change(
 ) -> Result<Answer, Problem> {
     let gateway = &context.gateway;
     if gateway.replication.view().configuration().feature_level() < FeatureLevel::SECURITY {
-        let text = "every node of the cluster has to be upgraded before";
+        let text = "every node of the cluster must be upgraded first";
         return Err(Problem::new(ErrorCode::FeatureLevel, text));
     }
     let reader = Reader {

@@ -91,7 +91,7 @@ fn json_text(body: impl Into<Body>) -> Response {
 /// [`Problem`]: it has not come in time.
 async fn in_time<T>(until: Instant, reading: impl Future<Output = T>) -> Result<T, Problem> {
     tokio::time::timeout_at(until, reading).await.map_err(|_| {
-        let late = Problem::new(ErrorCode::Deadline, "the body has not come in time");
+        let late = Problem::new(ErrorCode::Deadline, "the request body did not arrive in time");
         late.with_status(StatusCode::REQUEST_TIMEOUT)
     })
 }

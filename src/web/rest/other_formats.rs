@@ -46,8 +46,9 @@ impl HistoryOrder {
     pub(super) fn check(&mut self, line: &TopicLine<'_>) -> Result<(), Problem> {
         let Some(position) = line.position() else { return Ok(()) };
         if self.0.as_ref().is_some_and(|(path, newer)| *path == line.path && position < *newer) {
-            let text = "this value is older than the one that was just set, and is left out; `quorate topics load` \
-                reads a history in either order, and this route one that was printed with `--oldest-first`";
+            let text = "this value was skipped because it is older than the value that was just set; this endpoint \
+                 needs a history printed with `--oldest-first`, while `quorate topics load` accepts either \
+                 order";
             return Err(Problem::new(ErrorCode::Malformed, text));
         }
         self.0 = Some((line.path.clone(), position));

@@ -19,7 +19,7 @@ pub(super) fn topic_path(url_path: &str, prefix: &str) -> Result<TopicPath, Prob
     let invalid = |text: &dyn ToString| Problem::new(ErrorCode::InvalidPath, text.to_string());
     let encoded = url_path.strip_prefix(prefix).unwrap_or_default();
     let path = decode(encoded, false)
-        .ok_or_else(|| invalid(&format!("{encoded:?} is not UTF-8 in percent-encoding")))?;
+        .ok_or_else(|| invalid(&format!("{encoded:?} is not percent-encoded UTF-8")))?;
     TopicPath::parse(&path).map_err(|error| invalid(&error))
 }
 
@@ -76,14 +76,18 @@ impl Parameters {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decoded = decode(name, true).zip(decode(value, true));
             let (name, value) = decoded.ok_or_else(|| {
-                invalid(format!("the parameter {pair:?} is not UTF-8 in percent-encoding"))
+                invalid(format!("the parameter {pair:?} is not percent-encoded UTF-8"))
             })?;
             if !names.contains(&&*name) {
                 let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-                return Err(invalid(format!("{name:?} is no parameter here; there are: {known}")));
+                return Err(invalid(format!(
+                    "{name:?} is not a parameter of this endpoint; the parameters are: {known}"
+                )));
             }
             if read.len() == PARAMETERS_MAX {
-                return Err(invalid(format!("a request has at most {PARAMETERS_MAX} parameters")));
+                return Err(invalid(format!(
+                    "a request can have at most {PARAMETERS_MAX} parameters"
+                )));
             }
             read.push((name, value));
         }
@@ -129,7 +133,7 @@ impl Parameters {
         let selectors: Vec<&str> = self.all("select").collect();
         match selectors.as_slice() {
             [] => {
-                let text = "give a selector, such as ?select=prices/gold or ?select=%3Fprices//";
+                let text = "specify a selector, such as ?select=prices/gold or ?select=%3Fprices//";
                 Err(Problem::new(ErrorCode::InvalidSelector, text))
             }
             [selector] => Ok((*selector).to_owned()),

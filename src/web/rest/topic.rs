@@ -88,7 +88,7 @@ pub(super) async fn set(
 ) -> Result<Response, Problem> {
     let path = topic_path(uri.path(), TOPICS)?;
     if headers.contains_key(header::CONTENT_RANGE) {
-        let text = "a value is set as a whole: send all of it, without Content-Range";
+        let text = "a value cannot be set in parts: send the whole value, without Content-Range";
         return Err(Problem::new(ErrorCode::IncompatibleValue, text));
     }
     let parameters = Parameters::read(uri.query(), &["type"])?;
@@ -103,7 +103,7 @@ pub(super) async fn set(
     let gateway = &requester.context().gateway;
     let until = gateway.clock.now() + gateway.limits.body_timeout;
     let body = whole(until, body, VALUE_BYTES_MAX).await?.ok_or_else(|| {
-        let text = format!("a value has at most {VALUE_BYTES_MAX} bytes");
+        let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
         Problem::new(ErrorCode::ValueTooLarge, text)
     })?;
     let room = in_turn(account.room(body.len())).await?;
@@ -216,7 +216,7 @@ pub(super) async fn remove(
 
 /// A removal that ignored its condition would remove what its client has not seen.
 pub(super) fn conditional_removal() -> Problem {
-    Problem::new(ErrorCode::InvalidConstraint, "a topic cannot be removed under a condition")
+    Problem::new(ErrorCode::InvalidConstraint, "removing a topic cannot be conditional")
 }
 
 /// The outcome of a removal.

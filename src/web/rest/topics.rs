@@ -123,7 +123,7 @@ impl Pages {
                     self.fetch.from = Some(Bound { path: last.path.clone(), inclusive: false });
                 }
                 None if self.has_more => {
-                    let text = "none of the first topics is selected: begin with ?after=PATH";
+                    let text = "none of the first topics matches the selector: start further on with ?after=PATH";
                     return Err(Problem::new(ErrorCode::Overloaded, text));
                 }
                 None => {}
@@ -195,7 +195,7 @@ fn broken_off(problem: Problem, removed: u64) -> Problem {
     if removed == 0 {
         return problem;
     }
-    let text = format!("{removed} topics have been removed, and others may be left");
+    let text = format!("{removed} topics have been removed, and more may remain");
     Problem { detail: problem.code.explained(&text), ..problem }
 }
 
@@ -212,7 +212,7 @@ mod tests {
         let refused = Problem::new(ErrorCode::Inquorate, "nothing was changed");
         assert_eq!(broken_off(refused.clone(), 0), refused);
         let expected = "the node does not see a quorum (503): \
-            1000 topics have been removed, and others may be left";
+            1000 topics have been removed, and more may remain";
         let detail = expected.to_owned();
         assert_eq!(broken_off(refused.clone(), 1_000), Problem { detail, ..refused });
     }

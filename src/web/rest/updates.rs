@@ -244,8 +244,8 @@ async fn end_unread(
     while let Some(submitted) = unanswered.recv().await {
         put_answer(answers, submitted).await;
     }
-    let text = "this line and those after it were not carried out, since too many answers wait to be read: send them again, \
-        and read the answers meanwhile";
+    let text = "this line and the following lines were not applied, because too many responses are unread: send the \
+         lines again, and read the responses while sending";
     answers.explained(&Problem::new(ErrorCode::TooManyRequests, text));
 }
 
@@ -338,8 +338,9 @@ fn refused(error: TopicLineError) -> Problem {
         TopicLineError::Type(_) => ErrorCode::InvalidSpecification,
         TopicLineError::Value(_) | TopicLineError::NoText { .. } => ErrorCode::IncompatibleValue,
         _ => {
-            let text =
-                format!("a line is {{\"path\":…,\"value\":…}}, perhaps with a \"type\": {error}");
+            let text = format!(
+                "a line must be {{\"path\":…,\"value\":…}}, with an optional \"type\": {error}"
+            );
             return Problem::new(ErrorCode::Malformed, text);
         }
     };
@@ -408,7 +409,7 @@ mod tests {
         let text = String::from_utf8(text).unwrap();
         let last = text.lines().last().unwrap();
         assert_eq!(text.lines().count(), waiting + 1);
-        assert!(last.contains("those after it were not carried out"), "{last}");
+        assert!(last.contains("the following lines were not applied"), "{last}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -64,8 +64,8 @@ impl Claim {
                 Err(Problem::new(ErrorCode::ExistsMismatch, text))
             }
             (Self::Form, None) => {
-                let text = "which type should the new topic have? Give a Content-Type such as \
-                    application/json, or ?type=json";
+                let text = "the type of the new topic is unknown: send a Content-Type such as application/json, or \
+                     add ?type=json";
                 let problem = Problem::new(ErrorCode::InvalidSpecification, text);
                 Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
             }

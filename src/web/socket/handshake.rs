@@ -29,13 +29,13 @@ pub(super) async fn open(
     let mut stop = context.supervisor.stop_signal();
     let (hello, lines) = tokio::select! {
         first = tokio::time::timeout_at(deadline, first_line(socket)) => first.unwrap_or_else(|_| {
-            Err(OpenRefused::new(ErrorCode::HelloTimeout, "no hello came in time"))
+            Err(OpenRefused::new(ErrorCode::HelloTimeout, "the client did not send a hello in time"))
         })?,
         () = stop.stopped() => return Err(stopping()),
     };
     // Taken only now, so that a client which sends nothing has none.
     let Some(_permit) = context.permits.handshakes.take(client.network) else {
-        let text = "too many handshakes are under way";
+        let text = "too many handshakes are in progress";
         return Err(OpenRefused::new(ErrorCode::Overloaded, text));
     };
     let (hello, ticket) = hello_of(web, *hello, shown)?;
@@ -71,7 +71,7 @@ async fn first_line(socket: &mut LineSocket) -> Result<(Box<HelloLine>, Lines), 
         return match json::decode(&line) {
             Ok(ClientLine::Hello(hello)) => Ok((hello, lines)),
             Ok(_) => {
-                let text = "a connection begins with a hello";
+                let text = "the first message must be a hello";
                 Err(OpenRefused::new(ErrorCode::UnexpectedMessage, text))
             }
             Err(error) => Err(OpenRefused::new(ErrorCode::Malformed, error)),
@@ -91,8 +91,7 @@ fn hello_of(
         return Err(OpenRefused::new(ErrorCode::Version, text));
     }
     let refused = || {
-        let text =
-            "the ticket is not valid: it is so once, for a short time, on the node that drew it";
+        let text = "the ticket is not valid: a ticket works only once, for a short time, on the node that issued it";
         OpenRefused::new(ErrorCode::BadCredentials, text)
     };
     let mut used = None;

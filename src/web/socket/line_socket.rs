@@ -196,7 +196,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
                 // To read on sends the answer.
                 Some(Ok(Message::Close(_))) => continue,
                 Some(Ok(Message::Binary(_) | Message::Frame(_))) => {
-                    "a binary message, and no text".to_owned()
+                    "expected a text message, but received a binary message".to_owned()
                 }
                 Some(Err(error)) if !self.connection.has_ended() => error.to_string(),
                 Some(Err(_)) | None => return Poll::Ready(SocketEvent::Closed),

@@ -84,7 +84,7 @@ pub(super) async fn upgrade(
         Err(problem) => return problem.into_response(),
     };
     if upgrade.selected_protocol().is_none() {
-        let text = format!("ask for the subprotocol {JSON_SUBPROTOCOL} or {SUBPROTOCOL}");
+        let text = format!("request the subprotocol {JSON_SUBPROTOCOL} or {SUBPROTOCOL}");
         return Problem::new(ErrorCode::Version, text).into_response();
     }
     supervisor.spawn("web socket upgrade", async move {
@@ -110,7 +110,10 @@ fn checked(
         (Err(WebSocketUpgradeRejection::InvalidWebSocketVersionHeader(_)), _) => other_version(),
         (Err(rejection), _) => {
             // Its own status may be 405, for a method that the address takes: HEAD, or GET over HTTP/2.
-            let text = format!("this address takes WebSockets only: {}", rejection.body_text());
+            let text = format!(
+                "this endpoint accepts only WebSocket connections: {}",
+                rejection.body_text()
+            );
             Problem::new(ErrorCode::InvalidFetch, text).into_response()
         }
     }))
@@ -118,7 +121,7 @@ fn checked(
 
 /// Answers a client of another version of WebSockets, which may know this one too (RFC 6455, 4.4).
 fn other_version() -> Response {
-    let text = format!("this node speaks version {WEBSOCKET_VERSION} of WebSockets");
+    let text = format!("this node supports WebSocket version {WEBSOCKET_VERSION}");
     let refusal = Problem::new(ErrorCode::Version, text).with_status(StatusCode::UPGRADE_REQUIRED);
     let head = [
         (header::SEC_WEBSOCKET_VERSION, WEBSOCKET_VERSION),

@@ -45,7 +45,7 @@ pub(crate) async fn upgrade(
         Err(refusal) => return *refusal,
     };
     if upgrade.protocols([SUBPROTOCOL]).selected_protocol().is_none() {
-        let text = format!("ask for the subprotocol {SUBPROTOCOL}");
+        let text = format!("request the subprotocol {SUBPROTOCOL}");
         return Problem::new(ErrorCode::Version, text).into_response();
     }
     let Some(front) = web.gateway.stream_front.get().cloned() else {

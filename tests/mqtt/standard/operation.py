@@ -103,7 +103,7 @@ class Refusals(Case):
         cases = [
             (p.packet(0x10, p.text("MQIsdp") + bytes([3, 2, 0, 0]) + p.text("old")), "3.1.1 and 5"),
             (p.packet(0x10, p.text("MQTT") + bytes([0x84, 2, 0, 0]) + p.text("bridge")), "try_private"),
-            (p.packet(0x10, p.text("MQTX")), "no CONNECT of MQTT"),
+            (p.packet(0x10, p.text("MQTX")), "not an MQTT CONNECT"),
             (b"\x10\xff\xff\x7f", "131072 bytes"),
             (p.connect(packet_max=8), "Maximum Packet Size"),
             (p.connect(will=p.will("a/#")), "name"),

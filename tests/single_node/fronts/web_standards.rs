@@ -174,7 +174,7 @@ async fn lines_may_be_compressed() {
     body.truncate(body.len() - 9);
     let answer = web.raw(first, &[HOST, "Content-Encoding: gzip"], &body).await;
     let last = answer.body.lines().last().unwrap();
-    assert!(last.contains("complete and correct gzip"), "{last}");
+    assert!(last.contains("complete, valid gzip"), "{last}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

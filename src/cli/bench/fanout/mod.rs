@@ -352,7 +352,7 @@ impl Sleepers {
                     break;
                 }
             }
-            ensure!(events.ended().is_none(), "the session of a subscriber that slept has ended");
+            ensure!(events.ended().is_none(), "the session of a paused subscriber has ended");
             longest = Some(source.clock.since(started));
             client.close().await;
         }

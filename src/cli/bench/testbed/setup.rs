@@ -89,7 +89,7 @@ impl<'a> Setup<'a> {
     ) -> anyhow::Result<ExitCode> {
         let Self { name, columns, arguments, nodes, profile, connections, threads } = self;
         if cfg!(debug_assertions) {
-            output::note("this is a debug build: its figures say little");
+            output::note("this is a debug build, so its measurements are not representative");
         }
         scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
             let mut testbed = Testbed::start(profile, &dir, nodes, connections).await?;

@@ -99,7 +99,8 @@ impl Guesser {
     /// # Errors
     /// When the process cannot be started.
     pub(in crate::bench) fn start(profile: &Path, load: Load) -> anyhow::Result<Self> {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program =
+            std::env::current_exe().context("cannot find the path of the quorate binary")?;
         let process = Command::new("chrt")
             .args(["--idle", "0"])
             .arg(program)
@@ -111,7 +112,7 @@ impl Guesser {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .context("cannot start chrt, a program of util-linux")?;
+            .context("cannot start chrt, which is part of util-linux")?;
         Ok(Self { process })
     }
 
@@ -122,8 +123,9 @@ impl Guesser {
     pub(in crate::bench) async fn stop(self) -> anyhow::Result<Guesses> {
         // This closes its standard input, which is the signal to stop.
         let output = self.process.wait_with_output().await?;
-        ensure!(output.status.success(), "the process that guesses has failed: {}", output.status);
-        serde_json::from_slice(&output.stdout).context("the process that guesses has no results")
+        ensure!(output.status.success(), "the password-guessing process failed: {}", output.status);
+        serde_json::from_slice(&output.stdout)
+            .context("the password-guessing process returned no results")
     }
 }
 

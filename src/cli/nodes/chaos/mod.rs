@@ -258,9 +258,7 @@ fn judge(report: &mut Report, watcher: &Watcher, is_connected: bool) {
     report.count(&seen, last);
     let node = &watcher.node;
     if let Some(number) = seen.wrong_at {
-        output::note(format!(
-            "the watcher of {node} received the number {number} in the wrong place"
-        ));
+        output::note(format!("the watcher of {node} received the number {number} out of order"));
     }
     if seen.skips > 0 {
         output::note(format!(

@@ -30,7 +30,7 @@ pub(super) fn locked(dir: &Path) -> anyhow::Result<fs::File> {
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(fs::TryLockError::WouldBlock) => anyhow::bail!(
-            "another process runs the cluster in {}; end it, or give another --dir",
+            "another process is running the cluster in {}; stop it, or use a different --dir",
             dir.display()
         ),
         Err(fs::TryLockError::Error(error)) => {

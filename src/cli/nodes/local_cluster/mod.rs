@@ -90,13 +90,14 @@ impl LocalCluster {
     pub(crate) fn prepare(dir: &Path, plan: Plan) -> anyhow::Result<Self> {
         if plan.nodes == 2 || plan.nodes > 7 {
             return Err(Failure::usage(format!(
-                "--nodes {}: a cluster starts with 1, or 3 to 7 nodes; two lose their quorum with either",
+                "--nodes {}: a cluster starts with 1, or 3 to 7 nodes; two nodes lose their quorum if either \
+                 one fails",
                 plan.nodes
             )));
         }
         if plan.base_port.checked_add(plan.nodes * PORTS_PER_NODE).is_none() {
             return Err(Failure::usage(format!(
-                "--base-port {}: {} nodes need {} ports from there on",
+                "--base-port {}: {} nodes need {} consecutive ports from this one",
                 plan.base_port,
                 plan.nodes,
                 plan.nodes * PORTS_PER_NODE
@@ -113,7 +114,9 @@ impl LocalCluster {
         let give_up = clock.now() + patience;
         while let Some(address) = nodes.iter().find_map(NodePlace::address_in_use) {
             if clock.now() >= give_up {
-                return Err(Failure::usage(format!("{address} is in use; give --base-port")));
+                return Err(Failure::usage(format!(
+                    "{address} is in use; choose other ports with --base-port"
+                )));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -123,7 +126,7 @@ impl LocalCluster {
                     .with_context(|| format!("{} is not readable", record.display()))?;
                 if made != plan {
                     return Err(Failure::usage(format!(
-                        "{} was made with --nodes {} --base-port {}; give the same or another --dir",
+                        "{} was created with --nodes {} --base-port {}; use the same options or a different --dir",
                         dir.display(),
                         made.nodes,
                         made.base_port
@@ -332,7 +335,7 @@ fn own_program() -> anyhow::Result<PathBuf> {
     if open.exists() {
         return Ok(open.to_owned());
     }
-    std::env::current_exe().context("cannot find this program's own file")
+    std::env::current_exe().context("cannot find the path of the quorate binary")
 }
 
 /// Whether a node serves clients.
@@ -387,7 +390,10 @@ mod tests {
         let taken = std::net::TcpListener::bind(("127.0.0.1", plan.base_port + 2)).unwrap();
         let error = LocalCluster::prepare(dir.path(), plan).err().unwrap();
         let address = taken.local_addr().unwrap();
-        assert_eq!(error.to_string(), format!("{address} is in use; give --base-port"));
+        assert_eq!(
+            error.to_string(),
+            format!("{address} is in use; choose other ports with --base-port")
+        );
         assert!(!dir.path().join("cluster.json").exists());
     }
 

@@ -108,7 +108,7 @@ pub enum SpecificationError {
     )]
     Unretained,
     /// The value is not valid for the property.
-    #[error("topic property {key} cannot be {value:?}; it is {legal}")]
+    #[error("topic property {key} cannot be {value:?}; it must be {legal}")]
     IllegalValue {
         /// The property's key.
         key: &'static str,

@@ -76,7 +76,7 @@ fn members(list: Element<'_>, port: u16) -> anyhow::Result<Vec<String>> {
     for member in outer.flat_map(|one| [vec![one], one.children(&["member"])].concat()) {
         for text in member.text()?.split([',', ';']).flat_map(str::split_whitespace) {
             let legal = "write it as in n1.example, 10.0.0.3:5701 or 10.0.0.3-7";
-            let wrong = || member.refuse(format!("{text:?} is no member; {legal}"));
+            let wrong = || member.refuse(format!("{text:?} is not a valid member; {legal}"));
             let mut found = addresses(text, port).ok_or_else(wrong)?;
             found.retain(|seed| !seeds.contains(seed));
             seeds.append(&mut found);

@@ -86,7 +86,9 @@ fn translate(
     let sources = FILES.map(|file| Source::read(dir, file));
     if sources.iter().all(|source| matches!(source, Ok(None))) {
         let (dir, files) = (dir.display(), FILES.join(", "));
-        return Err(Failure::usage(format!("{dir} has none of {files}; name the server's etc")));
+        return Err(Failure::usage(format!(
+            "{dir} has none of {files}; specify the server's etc directory"
+        )));
     }
     let [server, replication, connectors, grid, roles, principals] = sources;
     let server = xml::read(server?, "server", to, server::read)?;

@@ -72,7 +72,8 @@ fn branches(replication: Element<'_>) -> anyhow::Result<(&'static str, Value)> {
             return Err(entry.refuse(format!("{text:?} is a selector; write a path such as a/b")));
         }
         let path = TopicPath::parse(&text);
-        let path = path.map_err(|error| entry.refuse(format!("{text:?} is no path: {error}")))?;
+        let path =
+            path.map_err(|error| entry.refuse(format!("{text:?} is not a valid path: {error}")))?;
         paths.push(path.as_str().to_owned());
     }
     Ok((if first.name() == "excludes" { "exclude" } else { "include" }, paths.into()))

@@ -116,7 +116,7 @@ impl<'a> Element<'a> {
             match element.children(&[name])[..] {
                 [] => return Ok(None),
                 [child] => element = child,
-                [_, second, ..] => return Err(second.refuse("it is there twice; remove one")),
+                [_, second, ..] => return Err(second.refuse("it appears twice; remove one")),
             }
         }
         Ok(Some(element))
@@ -203,5 +203,5 @@ impl<'a> Element<'a> {
 
 fn reason(name: &str) -> &'static str {
     let found = REASONS.iter().find(|(names, _)| names.split(' ').any(|one| one == name));
-    found.map_or("the import knows no setting for it", |(_, reason)| reason)
+    found.map_or("there is no equivalent setting", |(_, reason)| reason)
 }

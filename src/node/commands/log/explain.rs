@@ -35,7 +35,7 @@ pub(super) fn run(arguments: &Explain) -> anyhow::Result<ExitCode> {
             Subject::Topic(path.map_err(|error| Failure::usage(error.to_string()))?)
         }
         (None, Some(session)) => Subject::Session(session),
-        (None, None) => return Err(Failure::usage("give --topic or --session")),
+        (None, None) => return Err(Failure::usage("specify --topic or --session")),
     };
     let mut count = 0_u64;
     let explained = explain(&arguments.dir, &subject, |explained| {

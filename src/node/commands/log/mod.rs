@@ -134,7 +134,9 @@ fn steady<T>(
         match (found, holder) {
             (Ok(found), holder) if holder.is_none() || !is_wrong(&found) => return Ok(found),
             (Err(error @ InspectError::NotANode { .. }), _) => {
-                let text = format!("{error}; name that of one node, such as quorate-dev/n1");
+                let text = format!(
+                    "{error}; specify the data directory of one node, such as quorate-dev/n1"
+                );
                 return Err(Failure::usage(text));
             }
             (Err(error), None) => {
