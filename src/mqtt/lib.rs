@@ -78,7 +78,7 @@ impl MqttListener {
             event = event::MQTT_OPEN,
             address = %local,
             is_encrypted = tls.is_some(),
-            "the listener for MQTT is open"
+            "the MQTT listener is open"
         );
         let context = gateway.context();
         let (shared, front) = (Arc::clone(context), Arc::clone(front));

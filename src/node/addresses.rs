@@ -97,7 +97,11 @@ pub(super) async fn await_addresses(settings: &[ListenSetting], waiting: &Waitin
         waiting.set(clock, missing.clone());
         let Some(reason) = missing else { return };
         if logged.as_ref() != Some(&reason) {
-            tracing::warn!(event = event::ADDRESS_MISSING, reason, "the node waits for an address");
+            tracing::warn!(
+                event = event::ADDRESS_MISSING,
+                reason,
+                "the node is waiting for an address"
+            );
             logged = Some(reason);
         }
         tokio::time::sleep(MISSING_INTERVAL).await;

@@ -59,7 +59,7 @@ pub(super) fn why_clients_are_kept_out(
             return Some("the certificate has expired".to_owned());
         }
         let fault = endpoint.get()?.receive_fault()?;
-        Some(format!("the port for clients receives nothing: {}", fault.error))
+        Some(format!("the client port cannot receive packets: {}", fault.error))
     }
 }
 
@@ -131,7 +131,7 @@ fn log_stall(trouble: Option<DiskTrouble>, logged: &mut bool) {
         Some(trouble) if stalled => {
             tracing::warn!(event = event::FLUSH_STALLED, "{trouble}");
         }
-        _ => tracing::info!(event = event::FLUSH_RETURNED, "the disk answers again"),
+        _ => tracing::info!(event = event::FLUSH_RETURNED, "the disk is responding again"),
     }
 }
 

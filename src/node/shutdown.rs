@@ -89,7 +89,7 @@ pub(super) fn spawn_quorum_duty(supervisor: &Supervisor, replication: &Replicati
                 if lost {
                     ending.request_exit(Exit {
                         code: ExitCode::QUORUM_LOST,
-                        reason: "the quorum is lost and the settings say shutdown".to_owned(),
+                        reason: "the quorum is lost, and cluster.on_quorum_loss is shutdown".to_owned(),
                     });
                 }
             }

@@ -276,7 +276,7 @@ fn announce(replication: &Replication, addresses: &ListenAddresses, web: Option<
         peer = %addresses.peer,
         http = %addresses.http,
         web = web.map(WebAddress::as_str),
-        "the node serves"
+        "the node is serving clients"
     );
 }
 
@@ -294,8 +294,8 @@ async fn listen_for_browsers(
             if !settings.requires_web_port && source.kind() == ErrorKind::AddrInUse =>
         {
             let warning = format!(
-                "web.listen is not set, and another program uses its default, {address}: the node \
-                 does not serve browsers; set web.listen to a free port"
+                "web.listen is not set, and another program uses its default, {address}: the node runs \
+                 without a web port; set web.listen to a free port"
             );
             tracing::warn!(event = event::SETTING_DOUBTFUL, warning, "setting");
             Ok(None)

@@ -148,8 +148,8 @@ pub(super) fn doubt(settings: &NodeSettings, files: &TlsFiles, node: &Identity) 
     let shows_nodes = !web.plain && web.certificate.is_none() && !key_beside(&files.ca).exists();
     (shows_nodes && !web.listen.ip().is_loopback() && !node.suits_browsers()).then(|| {
         format!(
-            "web.certificate is not set: browsers see {}, and Safari refuses certificates that are valid for more than \
-             825 days; make one with `quorate cert web {}`",
+            "web.certificate is not set: browsers see {}, and Safari refuses certificates that are valid for \
+             more than 825 days; create one with `quorate cert web {}`",
             files.certificate.display(),
             settings.name
         )

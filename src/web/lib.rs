@@ -142,7 +142,7 @@ impl WebListener {
             event = event::HTTP_OPEN,
             %address,
             is_encrypted = self.is_encrypted(),
-            "the listener for browsers is open"
+            "the web port is open"
         );
         let router = router(&context);
         let accepting = listener::run(context, self, router);

@@ -174,7 +174,7 @@ async fn serve(
             never = systemd::report_start(&listen) => match never {},
             // Dropping the future cancels the start.
             () = &mut stop => {
-                return Ok(Exit { code: ExitCode::DONE, reason: "stopped at the start".to_owned() });
+                return Ok(Exit { code: ExitCode::DONE, reason: "stopped during startup".to_owned() });
             }
             started = starting => started,
         };
@@ -198,7 +198,7 @@ async fn serve(
         tracing::warn!(
             event = event::MEMBER_RETURNS,
             reason,
-            "the node starts again, to join anew"
+            "the node is restarting to rejoin the cluster"
         );
         ports_due = Some(Clock::system().now() + PORT_PATIENCE);
     }
@@ -260,7 +260,7 @@ async fn pass_over_hangups() {
         while hangup.recv().await.is_some() {
             tracing::info!(
                 event = event::HANGUP,
-                "SIGHUP: certificates and authorities are read again, other settings at a start"
+                "SIGHUP: reloading the certificates and CAs; other settings are read only at startup"
             );
         }
     }

@@ -23,7 +23,7 @@ pub(super) async fn report_start(listen: &[ListenSetting]) -> Infallible {
         }
         tokio::time::sleep(MISSING_INTERVAL).await;
     }
-    notify(&[NotifyState::Status("starting: reads its log, or waits for other nodes")]);
+    notify(&[NotifyState::Status("starting: reading the log, or waiting for other nodes")]);
     std::future::pending().await
 }
 

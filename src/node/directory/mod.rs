@@ -121,7 +121,7 @@ impl LockedDirectory {
         }
         if let Err(error) = tighten(dir) {
             let dir = dir.display();
-            tracing::warn!(event = event::DIRECTORY_READABLE, %dir, %error, "other users may read the directory");
+            tracing::warn!(event = event::DIRECTORY_READABLE, %dir, %error, "other users can read the data directory");
         }
         let directory = Self { dir: dir.to_owned(), lock: Arc::new(lock) };
         // Files of a killed process do not describe this one.
@@ -155,9 +155,9 @@ impl LockedDirectory {
                     let dir = dir.display();
                     ending.request_exit(Exit {
                         code: ExitCode::DAMAGED,
-                        reason: format!("{dir} was deleted, moved or replaced while the node ran"),
+                        reason: format!("{dir} was deleted, moved or replaced while the node was running"),
                     });
-                    tracing::error!(event = event::DIRECTORY_GONE, %dir, "the directory is gone");
+                    tracing::error!(event = event::DIRECTORY_GONE, %dir, "the data directory is gone");
                 }
             }
         });
@@ -202,7 +202,7 @@ impl LockedDirectory {
             }
             Err(error) => {
                 let path = path.display();
-                tracing::warn!(event = event::NOTE_NOT_WRITTEN, %error, "{path} is not written");
+                tracing::warn!(event = event::NOTE_NOT_WRITTEN, %error, "{path} could not be written");
                 Ok(())
             }
             Ok(()) => Ok(()),
@@ -309,7 +309,7 @@ async fn replace_in_time(path: &Path, text: &str) {
             Err(error) if is_full(&error) => {}
             Err(error) => {
                 let path = path.display();
-                tracing::warn!(event = event::NOTE_NOT_WRITTEN, %error, "{path} is not written");
+                tracing::warn!(event = event::NOTE_NOT_WRITTEN, %error, "{path} could not be written");
                 return;
             }
         }

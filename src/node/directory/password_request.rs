@@ -184,7 +184,7 @@ impl Requests {
             principal = is_known.then_some(request.principal.as_str()),
             refusal =
                 refusal.map(|text| if is_known { text } else { "there is no such principal" }),
-            "a new password was requested through the node's directory"
+            "a new password was requested through the node's data directory"
         );
         // The command reports a missing answer, and the line above has the result.
         let _unanswered = timeout(LINE_PATIENCE, send(&mut stream, &answer)).await;

@@ -25,9 +25,9 @@ use quorate_model::topic::specification::TopicType;
 /// The settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeSettings {
-    /// The node's name, as in its certificate.
+    /// The node's name, which must match its certificate.
     pub name: NodeName,
-    /// The node's own directory.
+    /// The node's data directory.
     pub dir: PathBuf,
     /// How the node uses its machine.
     pub node: MachineSettings,
@@ -72,156 +72,159 @@ const RECONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 settings! { written;
     /// Which node this is.
     IdentitySettings "" {
-        /// The node's name, as in its certificate.
+        /// The node's name, which must match its certificate.
         name: NodeName = NodeName::parse("n1").expect("the name is legal");
-        /// The node's own directory.
+        /// The node's data directory.
         dir: PathBuf = written.base.join("data").join(name.as_str()), shown "data/NAME";
     }
 
     /// How a node uses its machine.
     MachineSettings "node." {
-        /// Threads that serve clients. Replication has two more.
+        /// The number of threads that serve clients. Replication uses two additional threads.
         workers: Option<u32> = None, shown "the cores that it may use", from Some(1) => Some(1_024);
     }
 
     /// Where and when a node serves clients.
     ClientListenSettings "client." {
-        /// UDP address for clients; port 0 takes any free one.
+        /// The UDP address for clients. Port 0 picks a free port.
         listen: SocketAddr = loopback(7400);
-        /// The address that clients are sent to.
+        /// The address that the cluster gives to clients for this node.
         advertise: Option<NodeAddress> = None, shown "as listen";
-        /// What must hold before the client port opens. Until the node has caught up, an open port
-        /// sends clients on to other nodes.
+        /// The conditions that must be met before the client port opens. Until the node has caught up, an open port
+        /// redirects clients to other nodes.
         start_when: StartWhen = StartWhen::ALL, shown "both";
-        /// Addresses or networks that many clients share (load balancers, NAT): limits by address
-        /// do not apply there.
+        /// Addresses or networks that many clients share, such as a load balancer or NAT gateway. Per-address limits do
+        /// not apply to them.
         proxies: Vec<IpNet> = Vec::new(), shown "none";
-        /// Clients may show a certificate of the cluster's authority instead of a password: its subject is
-        /// their principal. `quorate cert client` makes one.
+        /// Whether clients may log in with a certificate from the cluster's CA (mTLS) instead of a password. The
+        /// certificate's subject is the principal. `quorate cert client` creates one.
         certificates: bool = false;
-        /// The longest UDP payload to and from clients. On a network with jumbo frames longer packets make deliveries
-        /// cheaper, and connecting dearer.
+        /// The maximum UDP payload to and from clients. On a network with jumbo frames, larger packets reduce the CPU
+        /// cost per delivery but make connection setup more expensive.
         packet_bytes: u32 = 1_452, from 1_200 => 6_000;
-        /// After restarts and failures the node asks clients that came from other nodes to move on, until sessions are
-        /// spread evenly.
+        /// Whether the node asks clients to move in order to rebalance sessions after restarts and failures.
         rebalance: bool = true;
     }
 
     /// Where a node listens for other nodes.
     PeerListenSettings "peer." {
-        /// UDP address for peers; port 0 takes any free one.
+        /// The UDP address for traffic from other nodes. Port 0 picks a free port.
         listen: SocketAddr = loopback(7401);
-        /// The address that peers are sent to.
+        /// The address that other nodes use to reach this node.
         advertise: Option<NodeAddress> = None, shown "as listen";
     }
 
     /// Where a node serves health, metrics and status.
     HttpSettings "http." {
-        /// TCP address for health, metrics and status, without authentication.
+        /// The TCP address for health checks, metrics and status. It has no authentication.
         listen: SocketAddr = loopback(7402);
     }
 
     /// Where a node serves browsers.
     WebSettings "web." {
-        /// TCP address for browsers and scripts: WebSocket, REST, event streams and the console; port 0 takes any
-        /// free one.
+        /// The TCP address of the web port, which serves the console, the HTTP API, event streams and WebSockets. Port
+        /// 0 picks a free port.
         listen: SocketAddr = loopback(7403);
-        /// The address that browsers are sent to, as in `https://n1.example:7403`.
+        /// The URL that the cluster gives to browsers for this node, such as `https://n1.example:7403`.
         advertise: Option<WebAddress> = None, shown "as listen";
-        /// HTTP without encryption, on loopback only: for development, and behind a proxy that encrypts. Without
-        /// certificates of your own it is always so.
+        /// Whether to serve unencrypted HTTP, for development or behind a reverse proxy that terminates TLS. This is
+        /// allowed on loopback only. Without tls settings, the web port is always unencrypted.
         plain: bool = false;
-        /// The certificate for browsers, who refuse those that are valid for more than 825 days. `quorate cert web`
-        /// makes one. Without it a node that finds the key of tls.ca beside it makes its own.
+        /// The certificate for browsers, which reject certificates that are valid for more than 825 days. `quorate cert
+        /// web` creates one. If this is not set and the CA's key is next to tls.ca, the node creates one itself.
         certificate: Option<PathBuf> = None, shown "made by the node, or tls.certificate";
-        /// Its private key.
+        /// The private key for the certificate.
         key: Option<PathBuf> = None, shown "as certificate";
-        /// Origins of pages that may use the node, as in `https://app.example`, beside the nodes' own.
+        /// The origins of other web pages that may use the node (CORS), such as `https://app.example`.
         origins: Vec<WebAddress> = Vec::new(), shown "none";
     }
 
     /// Where and how a node serves MQTT.
     MqttSettings "mqtt." {
-        /// TCP address for MQTT without encryption; the usual port is 1883.
+        /// The TCP address for unencrypted MQTT. The usual port is 1883.
         listen: Option<SocketAddr> = None, shown "off";
-        /// TCP address for MQTT over TLS, with the certificate for browsers; the usual port is 8883.
+        /// The TCP address for MQTT over TLS, which uses the certificate for browsers. The usual port is 8883.
         tls_listen: Option<SocketAddr> = None, shown "off";
-        /// Where clients reach `mqtt.listen` of this node. Other nodes name it to their clients when they stop.
+        /// The address at which clients reach this node's `mqtt.listen`. Other nodes redirect their clients to it when
+        /// they stop.
         advertise: Option<NodeAddress> = None, shown "none";
-        /// The same for `mqtt.tls_listen`.
+        /// The address at which clients reach this node's `mqtt.tls_listen`, for the same purpose.
         tls_advertise: Option<NodeAddress> = None, shown "none";
-        /// The longest Keep Alive of a client of version 5; zero: any.
+        /// The maximum Keep Alive of an MQTT 5 client. Zero means no limit.
         keep_alive_max: Duration = Duration::ZERO,
             from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
-        /// Clients do not learn that they lack a permission, and version 3.1.1 acknowledges refused messages.
+        /// Whether to hide from clients that they lack a permission. In MQTT 3.1.1, refused messages are then
+        /// acknowledged.
         hide_refusals: bool = false;
-        /// Messages with QoS 1 or 2 that a client of version 5 may have unacknowledged.
+        /// How many unacknowledged QoS 1 and QoS 2 messages an MQTT 5 client may have.
         receive_maximum: u32 = 64, from 1 => u16::MAX as u32;
-        /// Messages a second that the clients of one principal may publish at this node; further ones wait.
+        /// How many messages per second the clients of one principal may publish on this node. Further messages are
+        /// delayed.
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
-        /// Retained messages a second that this node sends to the new subscriptions of one principal; further ones wait.
+        /// How many retained messages per second this node sends to the new subscriptions of one principal. Further
+        /// messages are delayed.
         retained_rate_max: u32 = 100_000, from 128 => 100_000_000;
-        /// Topics in the cluster that the messages and wills of one principal may have added.
+        /// How many topics the messages and wills of one principal may add to the cluster.
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
-        /// Filters that begin with a wildcard, in all sessions of one principal.
+        /// How many filters that start with a wildcard one principal may have across all its sessions.
         leading_wildcards_max: u32 = 1_024, from 0 => u32::MAX;
-        /// What a message that is not retained does if its name has no topic.
+        /// What to do with a non-retained message whose topic does not exist.
         missing_topic: MissingTopic = MissingTopic::Pass;
-        /// The type of the topics that messages add.
+        /// The type of the topics that MQTT messages add.
         topic_type: Option<TopicType> = None, shown "by the message";
     }
 
     /// How the cluster is bootstrapped, its quorum and its timers.
     ClusterSettings "cluster." {
-        /// Peer addresses at which other nodes may be; the node's own may be among them. 10.0.0.3-7:7401
-        /// is five addresses.
+        /// The peer addresses of the nodes to contact, which may include this node. The range 10.0.0.3-7:7401 means
+        /// five addresses.
         seeds: Vec<NodeAddress> = Vec::new(), shown "none";
-        /// Nodes on the local network that have the same name here find each other by multicast DNS, in
-        /// addition to seeds.
+        /// A discovery name. Nodes on the local network that have the same name find each other by multicast DNS, in
+        /// addition to the seeds.
         multicast: Option<String> = None, shown "off";
-        /// How many nodes bootstrap the cluster: its initial voters. Required with seeds. With 0 the
-        /// node never bootstraps one and only joins; an empty node that reaches a cluster joins it
-        /// in any case.
+        /// How many nodes bootstrap the cluster as its initial voters. Required with seeds. With 0, the node only joins
+        /// an existing cluster. An empty node that reaches an existing cluster always joins it.
         expect: u32 = 1, from 0 => 7;
-        /// What the node becomes when it joins: voter, or replica, which serves clients and never
-        /// votes.
+        /// The role that the node takes when it joins: voter or replica. A replica serves clients but never votes.
         role: NodeRole = NodeRole::Voter;
-        /// The name of the member from which a replica gets the log.
+        /// The name of the member from which a replica receives the log.
         upstream: Option<NodeName> = None, shown "the leader";
-        /// Voters that must be connected for the cluster to serve.
+        /// How many voters must be connected for the cluster to serve clients.
         quorum: Option<u32> = None, shown "a majority",
             from Some(expect / 2 + 1) => Some(if expect == 0 { 7 } else { expect });
-        /// Without a quorum: suspend (sessions wait, writes are refused) or shutdown (exit code 75).
+        /// What a node does without a quorum. With suspend, sessions wait and writes are refused. With shutdown, the
+        /// node exits with code 75.
         on_quorum_loss: OnQuorumLoss = OnQuorumLoss::Suspend;
-        /// The newest feature level that the node agrees to. The cluster uses the highest one that all its
-        /// members agree to; a member's cannot be lowered below it again.
+        /// The highest feature level that the node accepts. The cluster uses the highest level that all members accept.
+        /// This setting cannot be lowered below the cluster's level.
         feature_level: u32 = u32::from(FeatureLevel::NEWEST.0), from 1 => u32::from(FeatureLevel::NEWEST.0);
-        /// Between two heartbeats of a leader. This and the next four are times on a quick network; nodes that are far
-        /// apart or flush slowly lengthen them by themselves.
+        /// The interval between the leader's heartbeats. This timer and the next four assume a fast network. Nodes that
+        /// are far apart or flush slowly extend them automatically.
         heartbeat: Duration = Duration::from_millis(50), from HEARTBEAT_MIN => HEARTBEAT_MAX;
-        /// When the leader's lease is over, another node campaigns after at least this time: 3 heartbeats or more.
+        /// The minimum time that a node waits to start an election after the leader's lease has expired. It must be at
+        /// least 3 times heartbeat.
         election_min: Duration = Duration::from_millis(150), from heartbeat * 3 => TIMEOUT_MAX;
-        /// And after at most this time: half as long again as election_min or more. Also the lease that each
-        /// heartbeat gives the leader.
+        /// The maximum time for that wait, and also the length of the lease that each heartbeat gives the leader. It
+        /// must be at least 1.5 times election_min.
         election_max: Duration = Duration::from_millis(300), from election_min * 3 / 2 => TIMEOUT_MAX;
-        /// After this time without a quorum a node stops serving.
+        /// How long a node can be without a quorum before it stops serving clients.
         quorum_timeout: Duration = election_max * 2, shown "twice election_max",
             from election_max * 2 => TIMEOUT_MAX;
-        /// After this time without contact to a node its sessions are detached: twice election_max
-        /// or more.
+        /// How long a node can be unreachable before its sessions count as disconnected. It must be at least twice
+        /// election_max.
         node_lost_timeout: Duration = Duration::from_secs(2).max(election_max * 2),
             from election_max * 2 => TIMEOUT_MAX;
-        /// After this time without contact to a member it is removed, unless fewer than three voters
-        /// would remain. Longer than any restart or repair of a machine takes.
+        /// How long a member may be unreachable before it is removed automatically, unless fewer than three voters
+        /// would remain. Choose a time longer than any restart or repair of a machine.
         dead_member_timeout: Option<Duration> = None, shown "never",
             from Some(Duration::from_secs(60)) => Some(Duration::from_secs(365 * 24 * 3600));
     }
 
     /// What is replicated, and what stays on the node. Equal on all nodes of a cluster.
     ReplicationSwitches "replication." {
-        /// Topics that are replicated: include = ["a/b"] only these branches, exclude = ["a/b"] all others. The
-        /// rest is in each node's local log, and may differ from node to node. It cannot be changed for an existing
-        /// cluster.
+        /// Which topics are replicated: include = ["a/b"] replicates only these branches, and exclude = ["a/b"] all
+        /// others. The remaining topics are in each node's local log and may differ between nodes. This cannot be
+        /// changed for an existing cluster.
         topics: ReplicatedTopics = ReplicatedTopics::default(), shown "all";
         /// Whether sessions can move to other nodes. If not, they end with the node that serves them.
         sessions: bool = true;
@@ -229,58 +232,58 @@ settings! { written;
 
     /// Files with certificates, as written: all three or none.
     TlsSettings "tls." {
-        /// The cluster's certificate authority.
+        /// The certificate of the cluster's CA.
         ca: Option<PathBuf> = None, shown "generated, on loopback only";
         /// The node's certificate.
         certificate: Option<PathBuf> = None, shown "generated, on loopback only";
-        /// Its private key.
+        /// The private key for the certificate.
         key: Option<PathBuf> = None, shown "generated, on loopback only";
     }
 
     /// How much of the log is kept.
     LogSettings "log." {
-        /// Size of one file of the log.
+        /// The size of one log file.
         segment_bytes: u64 = 64 << 20, from 4 << 20 => 1 << 30;
-        /// Log kept beyond what snapshots need, by size.
+        /// Retention by size: how much log is kept beyond what snapshots need.
         retain_bytes: u64 = (2 << 30).max(segment_bytes), from segment_bytes => 1 << 50;
-        /// Log kept beyond what snapshots need, by age.
+        /// Retention by age: how long the log is kept beyond what snapshots need.
         retain_age: Duration = Duration::from_secs(24 * 3600);
-        /// A snapshot is taken when the log since the last one is four times its size, or this long,
-        /// whichever comes first.
+        /// The node takes a snapshot when the log has grown by this amount since the last snapshot, or by four times
+        /// the size of that snapshot, whichever comes first.
         snapshot_bytes: u64 = (512 << 20).max(segment_bytes), from segment_bytes => 1 << 50;
-        /// The log and the snapshots are read this often to find and repair what the disk has lost.
+        /// How often the log and the snapshots are checked for corruption and repaired.
         scrub_interval: Duration = Duration::from_secs(24 * 3600),
             from Duration::from_secs(60) => Duration::from_secs(365 * 24 * 3600);
     }
 
     /// Who may connect.
     SecuritySettings "security." {
-        /// File with the first password of admin; used once, when the cluster is bootstrapped.
-        /// `quorate admin password` changes it.
+        /// The file that contains the initial password of admin. It is used only when the cluster is bootstrapped.
+        /// `quorate admin password` changes the password later.
         admin_password_file: Option<PathBuf> = None, shown "generated and printed once";
-        /// Whether clients without credentials may read; used once, when the cluster is
-        /// bootstrapped. `quorate admin anonymous` changes it.
+        /// Whether clients without credentials may connect and read. This is used only when the cluster is
+        /// bootstrapped. `quorate admin anonymous` changes it later.
         anonymous: Option<bool> = None, shown "false";
     }
 
     /// Bounds of one node.
     LimitSettings "limits." {
-        /// Connections of clients, and sessions that the node serves.
+        /// The maximum number of connections, and of sessions, that the node serves.
         connections: u32 = 20_000, from 1 => 1_000_000;
-        /// Proposals in flight on this node.
+        /// The maximum number of commands in flight on the node.
         permits: u32 = 16_384, from 1 => 1 << 20;
-        /// Requests in flight per session.
+        /// The maximum number of commands in flight per session.
         session_in_flight: u32 = 1_024, from 1 => 1_024;
-        /// Events that wait for one session before it lags.
+        /// How many events can be queued for a session before it counts as a slow client.
         session_queue_events: u32 = 4_096, from 1 => 1 << 20;
         /// The longest reconnect timeout that a client may ask for.
         session_reconnect_timeout_max: Duration = RECONNECT_TIMEOUT_MAX,
             from Duration::ZERO => RECONNECT_TIMEOUT_MAX;
-        /// How long a session waits for its client, unless the client asks for another time.
+        /// How long a session waits for its client to reconnect, unless the client requests a different timeout.
         session_reconnect_timeout: Duration =
             Duration::from_secs(60).min(session_reconnect_timeout_max),
             from Duration::ZERO => session_reconnect_timeout_max;
-        /// Recent events kept in memory.
+        /// How much memory the node uses to keep recent events.
         journal_bytes: u64 = 64 << 20, from 1 << 20 => 1 << 40;
         /// The memory that the node plans with. The two limits below follow from it.
         memory_bytes: Option<u64> = None, shown "what the machine or container has",
@@ -295,13 +298,14 @@ settings! { written;
 
     /// What is logged, and in which format.
     TelemetrySettings "telemetry." {
-        /// Format of log lines: human or json.
+        /// The format of log lines: human or json.
         log_format: LogFormat = LogFormat::Human;
-        /// Which lines are logged: a level, or directives such as info,quorate::peer=debug.
+        /// The log level, or filter directives such as info,quorate::peer=debug.
         log_filter: String = "info".to_owned();
-        /// Where traces are sent by OTLP over HTTP; needs a program with the feature `otlp`.
+        /// The OpenTelemetry (OTLP over HTTP) endpoint for traces. Requires a binary built with the feature `otlp`.
         otlp: Option<hyper::Uri> = None, shown "off";
-        /// One in so many commands is traced; with 0 only those whose `traceparent` asks for it.
+        /// The sampling rate: one in this many commands is traced. With 0, a command is traced only if its
+        /// `traceparent` requests it.
         trace_one_in: u32 = 1_000;
     }
 }
@@ -366,7 +370,7 @@ pub struct TlsFiles {
     pub ca: PathBuf,
     /// The node's certificate.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The private key for the certificate.
     pub key: PathBuf,
 }
 

@@ -208,7 +208,7 @@ fn what_is_printed_means_the_same() {
         assert_eq!(again, NodeSettings { warnings, requires_web_port: true, ..settings });
     }
     let printed = parse("").unwrap().to_toml();
-    let first = "# The node's name, as in its certificate. Default: n1\nname = \"n1\"\n";
+    let first = "# The node's name, which must match its certificate. Default: n1\nname = \"n1\"\n";
     assert!(printed.starts_with(first), "{printed}");
     assert!(printed.contains("\n[cluster]\n"));
     assert!(printed.contains("# seeds is not set\n"));

@@ -24,11 +24,11 @@ events! {
     NODE_STOPPING = "Q-003";
     /// The node shut down cleanly.
     NODE_STOPPED = "Q-004";
-    /// The node serves clients; the fields say where.
+    /// The node is serving clients. The fields list its addresses.
     NODE_SERVES = "Q-005";
-    /// A task or thread panicked; the node ends with exit code 70.
+    /// A task or thread panicked. The node exits with code 70.
     TASK_PANICKED = "Q-010";
-    /// A task did not end in time during shutdown and was aborted.
+    /// A task did not finish in time during shutdown and was aborted.
     TASK_ABORTED = "Q-011";
     /// A setting is valid but not recommended.
     SETTING_DOUBTFUL = "Q-020";
@@ -38,19 +38,19 @@ events! {
     NOTE_NOT_WRITTEN = "Q-022";
     /// Log lines could not be written and are lost.
     LOG_LINES_LOST = "Q-023";
-    /// One event was logged too often; most of its lines were left out.
+    /// One event was logged too often, so most of its lines were suppressed.
     LOG_LINES_LEFT_OUT = "Q-024";
-    /// Other users can read the node's directory, and its permissions could not be changed.
+    /// Other users can read the data directory, and its permissions could not be changed.
     DIRECTORY_READABLE = "Q-025";
-    /// The node received SIGHUP, and checks its certificate files.
+    /// The node received SIGHUP and is checking its certificate files.
     HANGUP = "Q-026";
-    /// The node was drained: it serves no clients any more, and continues to replicate and vote.
+    /// The node was drained. It no longer serves clients, but continues to replicate and vote.
     NODE_DRAINED = "Q-027";
     /// A new password was requested by `quorate node password`; it is set unless the line has a `refusal`.
     PASSWORD_REQUESTED = "Q-028";
     /// The socket for `quorate node password` could not be opened; the node runs without it.
     PASSWORD_SOCKET_FAILED = "Q-029";
-    /// Spans of traces were dropped.
+    /// Trace spans were dropped.
     SPANS_LOST = "Q-040";
 
     /// The log was opened; the fields say what was found.
@@ -88,23 +88,23 @@ events! {
     LOG_REPLACED = "Q-115";
     /// A hole in the log cannot be filled yet: no reachable peer has the missing entries.
     REPAIR_WAITS = "Q-116";
-    /// Quarantined files take up much space on this disk.
+    /// Quarantined files are using a large amount of disk space.
     QUARANTINE_LARGE = "Q-117";
-    /// A flush has not returned for seconds; the node is not ready until it does.
+    /// A flush has been stalled for several seconds. The node is not ready until it completes.
     FLUSH_STALLED = "Q-118";
-    /// A stalled flush returned.
+    /// A stalled flush completed.
     FLUSH_RETURNED = "Q-119";
     /// The process lacks file descriptors, memory or permissions to write its files.
     PROCESS_LACKS = "Q-120";
-    /// The node's directory was deleted, moved or replaced; the node ends with exit code 73.
+    /// The data directory was deleted, moved or replaced. The node exits with code 73.
     DIRECTORY_GONE = "Q-121";
     /// The cluster has lost entries that this node knew to be committed.
     COMMITTED_LOST = "Q-122";
     /// A new lineage begins after committed entries were lost: clients start over.
     LINEAGE_BEGUN = "Q-123";
-    /// The log and the snapshots were searched for damage.
+    /// The log and the snapshots were checked for corruption.
     SCRUBBED = "Q-124";
-    /// The log after a snapshot is kept for the member that receives it.
+    /// The log after a snapshot is being retained for the member that is receiving the snapshot.
     LOG_KEPT = "Q-125";
     /// The node's record of its peers cannot be read or written.
     PEERS_FORGOTTEN = "Q-130";
@@ -117,7 +117,7 @@ events! {
     LEADER_CHANGED = "Q-202";
     /// The node lost contact with the quorum.
     QUORUM_LOST = "Q-203";
-    /// The node reaches the quorum again.
+    /// The node has regained contact with the quorum.
     QUORUM_REGAINED = "Q-204";
     /// The node belongs to another cluster.
     WRONG_CLUSTER = "Q-205";
@@ -129,27 +129,27 @@ events! {
     SNAPSHOT_REFUSED = "Q-208";
     /// The cluster rejected this node's start.
     START_REJECTED = "Q-209";
-    /// The leader declared a node lost after too long a silence; its sessions are detached.
+    /// The leader declared an unreachable node lost. Its sessions now count as disconnected.
     NODE_LOST = "Q-210";
     /// The node may vote again: its log holds everything that it could have acknowledged, or no other node relies
     /// on its votes.
     VOTES_AGAIN = "Q-211";
-    /// The node's state had diverged and was replaced by one that a majority shares.
+    /// The node's state had diverged and was replaced with the majority's state.
     STATE_RESYNCED = "Q-212";
-    /// This node cannot lead at present and transfers leadership.
+    /// This node cannot currently act as the leader and is transferring leadership.
     HANDED_OVER = "Q-213";
     /// A node has been recorded as a member: it receives the log from now on.
     MEMBER_ADDED = "Q-214";
-    /// The leader has taken a step towards the recorded members: a node receives the log, votes, or
-    /// has left.
+    /// The leader applied one step of a membership change: a node started to receive the log, became a voter, or left.
     MEMBERS_CHANGED = "Q-215";
-    /// This node was removed from its cluster, or; its files are set aside, and it joins anew.
+    /// This node was removed from its cluster, or lost its log. It sets its files aside and rejoins as a new
+    /// member.
     MEMBER_SET_ASIDE = "Q-216";
-    /// The log or the newest vote of this node is lost beyond repair; it joins its cluster anew.
+    /// This node's log or latest vote is lost beyond repair. It rejoins its cluster as a new member.
     MEMBER_UNPROVEN = "Q-217";
-    /// The leader removes a member that has been silent for `cluster.dead_member_timeout`.
+    /// The leader is removing a member that has been unreachable for `cluster.dead_member_timeout`.
     MEMBER_DEAD = "Q-218";
-    /// This node was removed while it was silent; it starts again in the same process, to join anew.
+    /// This node was removed while it was unreachable. It restarts within the same process and rejoins as a new member.
     MEMBER_RETURNS = "Q-219";
     /// This replica gets the log from its upstream.
     FEED_BEGUN = "Q-220";
@@ -176,52 +176,52 @@ events! {
     NAME_IN_USE = "Q-304";
     /// A peer cannot be reached; logged once until it is reached or the reason changes.
     PEER_UNREACHABLE = "Q-305";
-    /// A node runs from a copy or an older state of a member's directory.
+    /// A node is running from a copy or an outdated version of a member's data directory.
     DIRECTORY_REFUSED = "Q-306";
 
-    /// Receiving from a UDP socket fails; logged once until it works or the error changes.
+    /// Receiving from a UDP socket is failing; logged once until it recovers or the error changes.
     RECEIVE_FAILS = "Q-310";
-    /// The UDP socket receives again.
+    /// The UDP socket is receiving again.
     RECEIVES_AGAIN = "Q-311";
-    /// Multicast is on in the settings, and the system does not allow it.
+    /// Multicast is enabled in the settings, but the operating system does not allow it.
     MULTICAST_FAILS = "Q-312";
-    /// The system has refused a further socket on the port for clients; fewer workers receive packets.
+    /// The operating system refused an additional socket on the client port, so fewer workers receive packets.
     PORT_NOT_SHARED = "Q-313";
-    /// A setting names a listen address that this machine does not have; the node waits for it.
+    /// A setting specifies a listen address that this machine does not have. The node waits for the address.
     ADDRESS_MISSING = "Q-314";
 
-    /// The listener for clients is open.
+    /// The client port is open.
     CLIENTS_WELCOME = "Q-400";
-    /// The listener for clients is closed.
+    /// The client port is closed.
     CLIENTS_CLOSED = "Q-401";
     /// A client violated the protocol and was disconnected.
     CLIENT_REFUSED = "Q-402";
-    /// A client reads more slowly than its session's topics change; values may be left out.
+    /// A client is reading more slowly than its topics change, so it may skip values.
     SESSION_BEHIND = "Q-403";
-    /// The client of a session that was behind has received everything.
+    /// A slow client has caught up.
     SESSION_CAUGHT_UP = "Q-404";
     /// The HTTP listener is open.
     HTTP_OPEN = "Q-410";
-    /// A listener for MQTT is open.
+    /// An MQTT listener is open.
     MQTT_OPEN = "Q-411";
     /// A login, will, message or filter of an MQTT client was refused (each once per connection), or it violated the protocol.
     MQTT_REFUSED = "Q-412";
-    /// The topics of a remote server have been copied, and are followed.
+    /// The topics of a remote server have been copied and are being kept up to date.
     REMOTE_COPIED = "Q-420";
-    /// The link to a remote server fails; logged once until it works again or the reason changes.
+    /// The link to a remote server is failing; logged once until it recovers or the reason changes.
     REMOTE_FAILS = "Q-421";
-    /// A value of a remote server is not legal here; the copy keeps the one before.
+    /// A value from a remote server is invalid in this cluster. The copy keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";
-    /// An authentication handler has not answered in time.
+    /// An authentication handler did not respond in time.
     AUTHENTICATION_HANDLER_SILENT = "Q-501";
-    /// The renewed certificate and authorities were loaded and are used for new connections.
+    /// The renewed certificate and CAs were loaded and are used for new connections.
     CERTIFICATE_RENEWED = "Q-510";
     /// The node's certificate file changed, and the new certificate cannot be used.
     CERTIFICATE_NOT_USABLE = "Q-511";
-    /// A certificate of the node expires soon, or has expired: the field `file` says which.
+    /// One of the node's certificates expires soon or has expired. The field `file` identifies it.
     CERTIFICATE_ENDS = "Q-512";
 }
 

@@ -121,17 +121,17 @@ pub const ALL: &[Metric] = &[
     ),
     seconds(
         "quorate_command_seconds",
-        "Time from accepting a command until it is answered; one sample for commands that are answered together, of the oldest.",
+        "Time from accepting a command until it is answered. Commands that are answered together yield one sample, for the oldest.",
     ),
     counter(
         "quorate_commands_applied_total",
         &[],
-        "Commands of all nodes that this node has applied; after a start, those since the last snapshot again.",
+        "Commands from all nodes that this node has applied, including commands replayed since the last snapshot at startup.",
     ),
     counter(
         "quorate_updates_applied_total",
         &[],
-        "Changed values of topics, among the commands that this node has applied.",
+        "Topic value changes among the commands that this node has applied.",
     ),
     counter(
         "quorate_events_delivered_total",
@@ -148,14 +148,18 @@ pub const ALL: &[Metric] = &[
         ..counter(
             "quorate_network_received_bytes_total",
             &[EDGE],
-            "Payload of the UDP datagrams received.",
+            "Payload bytes of the UDP datagrams received.",
         )
     },
     Metric {
         unit: Unit::Bytes,
-        ..counter("quorate_network_sent_bytes_total", &[EDGE], "Payload of the UDP datagrams sent.")
+        ..counter(
+            "quorate_network_sent_bytes_total",
+            &[EDGE],
+            "Payload bytes of the UDP datagrams sent.",
+        )
     },
-    gauge("quorate_topics_present", Unit::Count, "Topics that exist."),
+    gauge("quorate_topics_present", Unit::Count, "Number of topics."),
     gauge(
         "quorate_state_bytes",
         Unit::Bytes,
@@ -174,7 +178,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_web_requests_failed_total",
         &[STATUS],
-        "Requests on the port for browsers that were answered with an error, by HTTP status.",
+        "Requests on the web port that were answered with an error, by HTTP status.",
     ),
     // Node
     Metric {
@@ -182,7 +186,7 @@ pub const ALL: &[Metric] = &[
         ..gauge(
             "quorate_build_info",
             Unit::Count,
-            "Always 1; the labels are the program's version and the commit that it was built from.",
+            "Always 1. The labels are the binary's version and the commit that it was built from.",
         )
     },
     Metric {
@@ -197,7 +201,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_web_certificate_remaining_seconds",
         Unit::Seconds,
-        "The same of the certificate for browsers, if that is another one.",
+        "Time until the certificate for browsers expires, if the node has a separate one.",
     ),
     // Consensus
     Metric {
@@ -208,14 +212,14 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_leader_changes_total",
         &[],
-        "Times that the leader changed, or was lost, as this node saw it.",
+        "Leader changes and leader losses that this node has observed.",
     ),
     Metric {
         labels: &[("follower", &[])],
         ..gauge(
             "quorate_follower_lag_entries",
             Unit::Count,
-            "Entries of the leader's log that a follower has not confirmed; 0 on nodes that do not lead.",
+            "Entries of the leader's log that a follower has not confirmed; 0 on nodes other than the leader.",
         )
     },
     gauge("quorate_log_last_index", Unit::Count, "The newest entry in this node's log."),
@@ -232,7 +236,11 @@ pub const ALL: &[Metric] = &[
         Unit::Bytes,
         "Size of the commands that have been admitted and are not answered yet.",
     ),
-    gauge("quorate_proposals_permits", Unit::Count, "Commands that the node admits at once."),
+    gauge(
+        "quorate_proposals_permits",
+        Unit::Count,
+        "Maximum number of commands in flight on the node.",
+    ),
     counter(
         "quorate_log_committed_lost_total",
         &[],
@@ -240,7 +248,7 @@ pub const ALL: &[Metric] = &[
     ),
     // Storage
     gauge("quorate_log_bytes", Unit::Bytes, "Size of this node's log segments."),
-    gauge("quorate_log_queue_bytes", Unit::Bytes, "Bytes that wait to be written to the log."),
+    gauge("quorate_log_queue_bytes", Unit::Bytes, "Bytes waiting to be written to the log."),
     seconds(
         "quorate_log_flush_seconds",
         "Time from passing entries to the log until they are flushed.",
@@ -254,21 +262,21 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_disk_free_bytes",
         Unit::Bytes,
-        "Free space on the disk of the node's directory, as available to the node.",
+        "Disk space available to the node in its data directory.",
     ),
     counter("quorate_snapshots_written_total", &[], "Snapshots that this node has written."),
-    seconds("quorate_snapshot_write_seconds", "Time that writing a snapshot took."),
-    gauge("quorate_snapshot_bytes", Unit::Bytes, "Size of the snapshot that was written last."),
+    seconds("quorate_snapshot_write_seconds", "Time taken to write a snapshot."),
+    gauge("quorate_snapshot_bytes", Unit::Bytes, "Size of the latest snapshot written."),
     counter(
         "quorate_snapshots_installed_total",
         &[],
-        "Snapshots of other nodes that this node has installed, because it was too far behind.",
+        "Snapshots from other nodes that this node has installed because it was too far behind.",
     ),
     gauge("quorate_quarantine_bytes", Unit::Bytes, "Size of the quarantined files."),
     gauge(
         "quorate_last_full_scrub_timestamp_seconds",
         Unit::Seconds,
-        "When the node last finished searching its log and snapshots for damage, as Unix time; 0 before the first time.",
+        "Unix time at which the node last finished checking its log and snapshots for corruption; 0 before the first check.",
     ),
     // Sessions
     gauge("quorate_sessions_hosted", Unit::Count, "Sessions that are connected to this node now."),
@@ -290,7 +298,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_authentications_failed_total",
         &[("kind", &["anonymous", "password", "token", "certificate", "unchecked"])],
-        "Credentials that were refused; unchecked: too many wrong ones had come from the address.",
+        "Credentials that were refused. The reason `unchecked` means that too many failed logins had come from the address.",
     ),
     counter(
         "quorate_authentication_handlers_silent_total",
@@ -305,7 +313,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_states_held",
         Unit::Count,
-        "Former states of the topics that are kept for clients that have not read the values after a change of their selections.",
+        "Previous states of the topics that are kept for clients that have not yet read the initial values of a changed selection.",
     ),
     gauge(
         "quorate_reader_bytes",
@@ -318,7 +326,11 @@ pub const ALL: &[Metric] = &[
         &[],
         "Times that a reader lost a previous state of the topics, or could not read the past, for lack of memory.",
     ),
-    counter("quorate_wills_published_total", &[], "Wills that this node has had published."),
+    counter(
+        "quorate_wills_published_total",
+        &[],
+        "Wills that were published at this node's request.",
+    ),
     // MQTT
     counter(
         "quorate_mqtt_packets_received_total",
@@ -336,13 +348,13 @@ pub const ALL: &[Metric] = &[
                 "disconnect",
             ],
         )],
-        "Packets of MQTT clients after CONNECT.",
+        "Packets received from MQTT clients after CONNECT.",
     ),
     counter("quorate_mqtt_messages_sent_total", &[], "Messages that were sent to MQTT clients."),
     gauge(
         "quorate_mqtt_messages_unacknowledged",
         Unit::Count,
-        "Those of them with QoS 1 or 2 that are in flight.",
+        "QoS 1 and QoS 2 messages in flight to MQTT clients.",
     ),
     counter(
         "quorate_mqtt_refusals_total",
@@ -353,22 +365,22 @@ pub const ALL: &[Metric] = &[
                 "0x8c", "0x8f", "0x90", "0x93", "0x94", "0x95", "0x97", "0x99",
             ],
         )],
-        "Refused connections, messages and filters, and violations, by reason code of MQTT 5.",
+        "Refused connections, messages and filters, and protocol violations, by MQTT 5 reason code.",
     ),
     counter(
         "quorate_mqtt_takeovers_total",
         &[],
-        "Connections that were ended by another one with their client identifier.",
+        "Connections that were closed because another connection used the same client identifier.",
     ),
     counter(
         "quorate_mqtt_rate_limited_total",
         &[],
-        "Messages after which a connection waited for mqtt.publish_rate_max.",
+        "Messages after which a connection was delayed by mqtt.publish_rate_max.",
     ),
     counter(
         "quorate_mqtt_hidden_topics_total",
         &[],
-        "Updates that a subscriber did not get, as their path has a + or a #.",
+        "Updates that were not sent to an MQTT subscriber because their path contains + or #.",
     ),
     // Connections
     counter("quorate_connections_accepted_total", &[EDGE], "Handshakes that succeeded."),
@@ -386,7 +398,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_connections_lost_total",
         &[CAUSE],
-        "Client connections that ended without a closing message.",
+        "Client connections that were lost without a closing message.",
     ),
     counter(
         "quorate_address_validations_total",
@@ -396,7 +408,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_first_packets_dropped_total",
         &[EDGE],
-        "First packets of connections that were dropped because too many were waiting.",
+        "Initial connection packets that were dropped because too many were waiting.",
     ),
     counter(
         "quorate_datagrams_unknown_total",
@@ -406,7 +418,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_receives_failed_total",
         &[EDGE],
-        "Errors of the operating system when receiving from a UDP socket.",
+        "Operating system errors while receiving from a UDP socket.",
     ),
     // Peers
     gauge("quorate_peers_connected", Unit::Count, "Peers that are connected now."),
