@@ -17,7 +17,7 @@ const UNKNOWN = [402, 403];
 const ALARMING = ['quarantined', 'poisoned', 'read-only'];
 
 const problem = problemText();
-const [where, user, alarms, main] = [h('span'), h('span'), h('p', { role: 'status' }), h('main', 'Looking for a node.')];
+const [where, user, alarms, main] = [h('span'), h('span'), h('p', { role: 'status' }), h('main', 'Connecting to a node.')];
 const links = PAGES.map((name) => h('a', { href: address(name) }, name[0].toUpperCase() + name.slice(1)));
 
 /** The session, which another node continues when the one that serves it ends. @type {Api.Session} */
@@ -77,16 +77,16 @@ function frame() {
   const isStale = quorum && quorum.live < quorum.needed;
   const last = seen.get('');
   const age = last ? `up to ${Math.ceil((Date.now() - last) / 1000)} s old` : 'of an unknown age';
-  const stale = isStale && h('b', { class: 'bad' }, `Stale: what you see is ${age}.`);
+  const stale = isStale && h('b', { class: 'bad' }, `Stale: this data is ${age}.`);
   fill(where, `You are on ${me.node}. `, status && `Leader: ${leader ?? 'none'}. `, stale);
   const found = [];
-  if (!me.isConnected) found.push('Looking for a node.');
-  if (isStale) found.push('There is no quorum: changes wait for it.');
+  if (!me.isConnected) found.push('Connecting to a node.');
+  if (isStale) found.push('There is no quorum. Changes are delayed until it returns.');
   for (const { name, state } of nodes) {
-    if (!state) found.push(`${name} is away.`);
+    if (!state) found.push(`${name} is unreachable.`);
     else if (ALARMING.includes(state)) found.push(`${name} is ${state}.`);
   }
-  if (new Set(nodes.map((node) => node.state_hash).filter(Boolean)).size > 1) found.push('The states of the members differ.');
+  if (new Set(nodes.map((node) => node.state_hash).filter(Boolean)).size > 1) found.push('The state hashes of the members differ.');
   if (alarms.textContent !== found.join(' ')) fill(alarms, found.join(' '));
 }
 

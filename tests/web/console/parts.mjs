@@ -181,13 +181,13 @@ quorate_peer_connected_timestamp_seconds{peer="n3"} 1000000
   page.status({ nodes, quorum: { live: 2, needed: 2, voters: 3 }, missing_links: [], leader: 'n1', term: 4 });
   const [one, two, three] = page.element.rows('Connections between members');
   assert.deepEqual([one.slice(0, 3), two, three], [
-    ['n1', '·', '0.4 ms'], ['n2', 'connected', '·', 'down'], ['n3', 'away', 'away', '·'],
+    ['n1', '·', '0.4 ms'], ['n2', 'connected', '·', 'down'], ['n3', 'unreachable', 'unreachable', '·'],
   ]);
   assert.match(one[3], /^down since 1970-01-1/);
 
   page.element.all((element) => element.tag === 'select')[0].value = 'n2';
   for (const [button, query, effects] of [
-    ['Drain it …', { drain_member: 'n2' }, ['Sessions that move7', 'Nodes that serve clients thenn1']],
+    ['Drain it …', { drain_member: 'n2' }, ['Sessions that move7', 'Nodes left to serve clientsn1']],
     ['Remove it …', { remove_member: 'n2' }, ['Voters3 → 2', 'Live2 → 1', 'NO QUORUM']],
   ]) {
     page.element.button(button).send('click');
@@ -210,7 +210,7 @@ test('settings that differ between the nodes come first and are marked', async (
   const remotes = [{ remote: { name: 'paris' }, position: '401.65535.4294967295' }];
   const { element } = settings({ read: async () => ({ nodes: details, remotes, views: [], collectors: [], mappings: [], locks: [] }) });
   await drawn();
-  assert.deepEqual(element.rows('Settings of the nodes'), [['dir', '/a', '/b'], ['cluster.expect', '2', '2']]);
+  assert.deepEqual(element.rows('Node settings'), [['dir', '/a', '/b'], ['cluster.expect', '2', '2']]);
   assert.equal(element.all((one) => one.className === 'changed').length, 2);
   assert.ok(element.textContent.includes('n3: not connected'));
   assert.deepEqual(element.rows('Remote servers'), [['{"name":"paris"}', '401']]);

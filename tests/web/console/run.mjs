@@ -87,7 +87,7 @@ try {
   step(`${serving} has ended: another node continues, and none of ${values.length} values is missing`);
 
   await open('network');
-  const away = page.locator('tr.away', { hasText: 'away since' });
+  const away = page.locator('tr.away', { hasText: 'unreachable since' });
   await away.filter({ hasText: serving }).waitFor();
   step('its row is grey, with the time');
 
@@ -104,7 +104,7 @@ try {
   step('its connections are down, and another member is made the leader');
 
   await open('settings');
-  await page.getByRole('table', { name: 'Settings of the nodes' }).getByRole('row', { name: 'client.listen' }).waitFor();
+  await page.getByRole('table', { name: 'Node settings' }).getByRole('row', { name: 'client.listen' }).waitFor();
   await open('log?kind=line&text=Q-005');
   await page.getByRole('cell', { name: 'INFO Q-005', exact: true }).first().waitFor();
   step('settings and log lines of the nodes are shown');

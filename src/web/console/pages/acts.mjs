@@ -36,8 +36,8 @@ export function shell({ me }, path, text, version) {
 export function add(context, done) {
   const [path, type] = [h('input', { required: true, placeholder: 'a/b/c' }), choice(['json', 'string', 'int64', 'double', 'binary'])];
   const [value, properties] = [h('textarea', { rows: 4 }), h('textarea', { rows: 2, placeholder: 'CONFLATION=off' })];
-  ask('Add a topic', [field('Path', path), field('Type', type), field('Value', value, 'Binary as base64. Empty: no value yet.'),
-    field('Properties', properties, 'One KEY=VALUE on each line.')], 'Add', async () => {
+  ask('Add a topic', [field('Path', path), field('Type', type), field('Value', value, 'Use base64 for binary. Leave empty for no value.'),
+    field('Properties', properties, 'One KEY=VALUE per line.')], 'Add', async () => {
     const pairs = properties.value.split('\n').filter(Boolean).map((line) => line.split(/=(.*)/s, 2));
     const topic = { path: path.value, specification: { type: type.value, properties: Object.fromEntries(pairs) } };
     if (value.value) await context.command({ set_topic: { ...topic, constraint: ['no_topic'], value: typed(type.value, value.value) } });

@@ -119,7 +119,7 @@ export function log({ read, entry }) {
   });
 
   return {
-    element: article('Log', h('div', { class: 'bar' }, field('Show', kind), field('With the text', text)), problems, list.element),
+    element: article('Log', h('div', { class: 'bar' }, field('Show', kind), field('Containing', text)), problems, list.element),
     update(now) {
       kind.value = now.kind ?? '';
       text.value = now.text ?? '';

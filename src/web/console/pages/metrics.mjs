@@ -39,7 +39,7 @@ export function metrics({ read, samples }) {
       if (pages.firstChild) return;
       /** @param {Answer.Member} node */
       const link = ({ name, http }) => http && [' ', h('a', { href: `http://${http}/metrics` }, name)];
-      fill(pages, 'All metrics, in the text format of Prometheus:', nodes.map(link));
+      fill(pages, 'All metrics in the Prometheus text format:', nodes.map(link));
     },
     update(now) {
       range.value = now.range ?? '60';

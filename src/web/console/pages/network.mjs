@@ -5,9 +5,9 @@ import { ask } from '../parts/dialog.mjs';
 import { ms } from '../parts/samples.mjs';
 import { table } from '../parts/table.mjs';
 
-const REMOVED = 'The node leaves for good. It can join again with an empty directory.';
-const DRAINED = 'It continues to replicate and to vote, and another node leads. It serves clients again after a restart.';
-const REPLACED = 'Then start a node of the same name with an empty directory. It joins, and votes once it has caught up.';
+const REMOVED = 'The node is removed permanently. It can rejoin with an empty data directory.';
+const DRAINED = 'The node continues to replicate and vote, but gives up leadership. It serves clients again after a restart.';
+const REPLACED = 'Then start a node of the same name with an empty data directory. It joins, and votes once it has caught up.';
 
 /** @type {MakePage} */
 export function network({ read, samples, refresh }) {
@@ -49,7 +49,7 @@ export function network({ read, samples, refresh }) {
     fill(summary, facts([
       ['Quorum', `${live} of ${voters} voters, ${needed} needed`], ['Spare voters', live < needed ? 'no quorum' : live - needed],
       ['Leader', leader], ['Term', term], ['State', index && `${hashes.size > 1 ? 'DIFFERS' : 'equal'} at entry ${index}`],
-      ['Memory of the state', size === undefined ? null : `${bytes(size)}${limit ? ` of ${bytes(limit)}` : ''}`],
+      ['State size', size === undefined ? null : `${bytes(size)}${limit ? ` of ${bytes(limit)}` : ''}`],
     ]));
     members.show(nodes);
     fill(links, matrix(status, samples.nodes));
@@ -59,7 +59,7 @@ export function network({ read, samples, refresh }) {
 
   function lead() {
     const name = chosen.value;
-    const text = `${status.leader ?? 'Nobody'} leads now. The quorum stays as it is, and writes pause for a moment.`;
+    const text = `${status.leader ?? 'No node'} is the leader now. The quorum does not change, and writes pause briefly.`;
     ask(`Make ${name} the leader`, h('p', text), 'Make it the leader', () => read({ transfer_leadership: name }).then(refresh), name);
   }
 
@@ -68,7 +68,7 @@ export function network({ read, samples, refresh }) {
     const { sessions } = status.nodes.find((node) => node.name === name) ?? {};
     const left = status.nodes.filter((node) => node.state === 'ready' && node.name !== name).map((node) => node.name);
     ask(`Drain ${name}`, [
-      facts([['Sessions that move', count(sessions)], ['Nodes that serve clients then', left.join(', ') || 'NONE']]),
+      facts([['Sessions that move', count(sessions)], ['Nodes left to serve clients', left.join(', ') || 'NONE']]),
       !left.length && h('p', { class: 'bad' }, 'This will be refused: start another node first.'), h('p', DRAINED),
     ], 'Drain', () => read({ drain_member: name }).then(refresh), name);
   }
@@ -84,7 +84,7 @@ export function network({ read, samples, refresh }) {
     const [alive, enough] = [left.filter((node) => node.state).length, Math.max(majority(left.length), wanted)];
     ask(`${verb} ${name}`, [
       facts([['Voters', `${voters} → ${left.length}`], ['Needed', `${needed} → ${enough}`], ['Live', `${live} → ${alive}`],
-        ['Spare voters then', alive < enough ? 'NO QUORUM' : alive - enough]]),
+        ['Spare voters afterwards', alive < enough ? 'NO QUORUM' : alive - enough]]),
       alive < enough && h('p', { class: 'bad' }, 'The removal waits until enough others are live. Start them first.'), h('p', what),
     ], verb, () => read({ remove_member: name }).then(refresh), name);
   };
@@ -103,7 +103,7 @@ export function network({ read, samples, refresh }) {
 
 /** @param {Answer.Member} node */
 function stateOf({ state, seen, transfer }) {
-  if (!state) return seen ? `away since ${clock(seen)}` : 'away';
+  if (!state) return seen ? `unreachable since ${clock(seen)}` : 'unreachable';
   return transfer ? `${state}, ${bytes(transfer.received_bytes)} of ${bytes(transfer.file_bytes)}` : state;
 }
 
@@ -116,7 +116,7 @@ function matrix({ nodes, missing_links: missing }, samples) {
   /** @param {Answer.Member} one @param {Answer.Member} other */
   const cell = (one, other) => {
     if (one === other) return h('td', '·');
-    if (!one.state) return h('td', { class: 'quiet' }, 'away');
+    if (!one.state) return h('td', { class: 'quiet' }, 'unreachable');
     const figure = (/** @type {string} */ name) => samples.get(one.name)?.now?.[`quorate_peer_${name}_seconds ${other.name}`];
     const [time, last] = [figure('round_trip'), figure('connected_timestamp')];
     const isThere = other.state && time !== 0 && !pairs.has(`${one.name} ${other.name}`);

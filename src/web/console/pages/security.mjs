@@ -50,11 +50,11 @@ export function security({ read }) {
   const send = (check) => read({ change_security: {
     id: String(Math.floor(Math.random() * 2 ** 53)), script: script.value, replaces: replaces.checked, expected: version, check,
   } });
-  const check = async () => fill(result, `It can be applied to version ${await send(true)}.`);
+  const check = async () => fill(result, `The script is valid for version ${await send(true)} of the rules.`);
 
   async function apply() {
     await check();
-    ask('Apply the script', h('p', replaces.checked ? 'ALL rules are replaced.' : 'It changes parts of the rules.'), 'Apply', async () => {
+    ask('Apply the script', h('p', replaces.checked ? 'The script replaces ALL rules.' : 'The script changes some of the rules.'), 'Apply', async () => {
       fill(result, `The rules have version ${await send(false)}.`);
       await load();
     });
@@ -70,8 +70,8 @@ export function security({ read }) {
     element: article('Security', problem, title, h('h2', 'Who may do what'),
       bar(question, field('May', principal), field('do', permission), field('at', path), h('button', 'Ask'), answer),
       principals.element, permissions.element, revisions.element, h('h2', 'Script editor'),
-      field('Script', script, 'One statement on each line. All of it is applied, or nothing.'),
-      h('label', replaces, ' It replaces all rules, principals included'),
+      field('Script', script, 'One statement per line. The script is applied atomically.'),
+      h('label', replaces, ' Replace all rules, including principals'),
       wrong, result, h('div', { class: 'bar' }, button('Check', check, wrong), button('Apply …', apply, wrong), field('Version', chosen),
         button('Edit the rules of this version', edit, wrong))),
     update(now) {
@@ -89,7 +89,7 @@ const NAME = '"((?:[^"\\\\]|\\\\.)*)"';
 const PRINCIPAL = new RegExp(`^add principal ${NAME} hash ${NAME} \\[(.*?)\\](?: locked by ${NAME})?$`);
 const ROLE = new RegExp(`^set ${NAME} (?:path ${NAME} permissions|(permissions|default path permissions|includes)) \\[(.*)\\]$`);
 /** @type {Record<string, string>} */
-const PLACES = { permissions: 'the whole cluster', 'default path permissions': 'paths without a rule', includes: 'has those of the roles' };
+const PLACES = { permissions: 'the whole cluster', 'default path permissions': 'paths without a rule', includes: 'includes the roles' };
 
 /** A statement as the cluster prints it: the parts of a principal, or a row of the permissions. @param {string} line */
 function parse(line) {

@@ -24,7 +24,7 @@ export function sessions({ read, command, me }) {
     ['Principal', who],
     ['Client', ({ info: { properties } }) => [properties.$Client, properties.$ClientId].filter(Boolean).join(': ')],
     ['Node', (one) => one.info.node],
-    ['State', (one) => (one.connected ? 'connected' : 'waits for its client'), { mark: (one) => one.connected && 'good' }],
+    ['State', (one) => (one.connected ? 'connected' : 'disconnected'), { mark: (one) => one.connected && 'good' }],
     ['Selections', 'selections', { value: (one) => one.selections }],
     ['Roles', (one) => one.info.roles.join(' ')],
   ], { key: (one) => one.info.session, mark: (one) => !one.connected && 'away' });
@@ -52,7 +52,7 @@ export function sessions({ read, command, me }) {
     const wrong = problemText();
     fill(detail, h('h2', id),
       facts([['Principal', who(one)], ['Node', one.info.node], ['Opened at', one.opened],
-        ['Waits for its client', `${one.reconnect_timeout_ms / 1000} s`], ['Roles', one.info.roles.join(', ')]]),
+        ['Reconnect timeout', `${one.reconnect_timeout_ms / 1000} s`], ['Roles', one.info.roles.join(', ')]]),
       facts(Object.entries(one.info.properties)), h('p', `Selections: ${one.selections}`),
       h('ul', (one.selected ?? []).map(({ select, selector, scope }) => h('li', !select && 'not ', h('code', selector), scope && ` (${scope})`))),
       h('div', { class: 'bar' }, button('Close …', () => close([id]), wrong)), wrong);

@@ -3,7 +3,7 @@
 import { article, facts, fill, h } from '../parts/dom.mjs';
 import { table } from '../parts/table.mjs';
 
-const NODES = 'Settings of the nodes';
+const NODES = 'Node settings';
 /** Title, query, and the member of its answer. @type {[string, Answer.ListName, Answer.ListMember][]} */
 const LISTS = [
   ['Topic views', 'views', 'views'], ['Metric collectors', 'collectors', 'collectors'], ['Branch mappings', 'branch_mappings', 'mappings'],

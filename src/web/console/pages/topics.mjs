@@ -64,7 +64,7 @@ export function topics(context) {
     if (type !== 'unsubscribed' && values.size === LIVE_MAX && !values.has(path)) {
       stop?.();
       stop = undefined;
-      fill(problem, `More than ${count(LIVE_MAX)} topics: their values are not followed any more. Choose a narrower selector.`);
+      fill(problem, `More than ${count(LIVE_MAX)} topics match, so live updates have stopped. Choose a narrower selector.`);
       return;
     }
     const one = values.get(path) ?? { path, time: NaN, updates: 0, counted: 0, rate: 0 };

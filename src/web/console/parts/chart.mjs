@@ -18,7 +18,7 @@ export function chart(title, print) {
    */
   function show(lines, begin, end) {
     const keys = lines.map(([name, points], at) => h('li', { class: `line${at % DASHES.length}` }, `${name} ${print(points.at(-1)?.[1])}`));
-    fill(legend, keys.length ? keys : h('li', 'No figures yet.'));
+    fill(legend, keys.length ? keys : h('li', 'No data yet.'));
     const [width, height] = [canvas.clientWidth, canvas.clientHeight];
     canvas.width = width * devicePixelRatio;
     canvas.height = height * devicePixelRatio;
