@@ -316,16 +316,16 @@ pub struct WireWill {
     pub delay_ms: u64,
 }
 
-/// How long a session holds a lock, or waits for it.
+/// How long a session keeps holding a lock, or keeps waiting for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "server", serde(rename_all = "snake_case"))]
 #[cbor(index_only)]
 pub enum LockScope {
-    /// Until its connection is lost.
+    /// The lock is released when the session's connection is lost.
     #[n(1)]
     Connection,
-    /// Until the session ends: it keeps the lock while its client reconnects, to whichever node.
+    /// The lock is released when the session ends. The session keeps it while its client reconnects to any node.
     #[n(2)]
     Session,
 }
@@ -339,18 +339,18 @@ impl Growing for LockScope {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum SessionControl {
-    /// End the sessions. Their clients are disconnected and cannot resume them.
+    /// Closes the sessions. Their clients are disconnected and cannot resume them.
     #[n(0)]
     Close,
-    /// Change their roles and properties.
+    /// Changes the sessions' roles and properties.
     #[n(1)]
     Change(#[n(0)] SessionChange),
-    /// Select or deselect topics for them.
+    /// Selects or deselects topics on behalf of the sessions.
     #[n(2)]
     #[cbor(map)]
     Select {
-        /// The scope of the selection; empty is the default scope. `None` means all scopes of a
-        /// session, and is legal only for a deselection.
+        /// The scope of the selection. An empty string is the default scope. `None` means all scopes of a session, and
+        /// is valid only for a deselection.
         #[n(0)]
         scope: Option<String>,
         /// The selector of the topics.
@@ -362,22 +362,22 @@ pub enum SessionControl {
     },
 }
 
-/// A change of a session's roles and properties. Adding what it has, or removing what it lacks, has no
-/// effect.
+/// A change to a session's roles and properties. Adding a role that the session already has, or removing a role or
+/// property that it does not have, has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(default))]
 #[cbor(map)]
 pub struct SessionChange {
-    /// New values of properties, by key.
+    /// The properties to set, by key.
     #[cbor(n(0), default, decode_with = "cbor::texts::<_, { limits::PROPERTIES_MAX }>")]
     pub set: BTreeMap<String, String>,
-    /// Keys of properties to remove.
+    /// The keys of the properties to remove.
     #[cbor(n(1), default, decode_with = "cbor::list::<_, _, { limits::PROPERTIES_MAX }>")]
     pub remove: Vec<String>,
-    /// Roles to add.
+    /// The roles to add.
     #[cbor(n(2), default, decode_with = "cbor::list::<_, _, { limits::ROLES_MAX }>")]
     pub add_roles: Vec<String>,
-    /// Roles to remove.
+    /// The roles to remove.
     #[cbor(n(3), default, decode_with = "cbor::list::<_, _, { limits::ROLES_MAX }>")]
     pub remove_roles: Vec<String>,
 }

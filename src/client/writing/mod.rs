@@ -1,4 +1,4 @@
-//! Commands of a client: topics, values, removals.
+//! The client's write operations: adding, updating and removing topics.
 
 mod placement;
 pub(crate) mod publisher;
@@ -31,36 +31,37 @@ use quorate_protocol::topic::{ConstraintNode, WireSpecification};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AddedTopic {
-    /// Its identifier: the cheapest target of updates.
+    /// The topic's identifier. Updating a topic by its identifier is more efficient than by its path.
     pub topic: TopicId,
-    /// `false` if the topic existed before the call.
+    /// Whether this call created the topic. It is `false` if the topic already existed.
     pub created: bool,
     /// The command's index in the log.
     pub index: Index,
 }
 
-/// An update that can carry a constraint and add its topic.
+/// An update that can have a constraint (compare-and-set), and can add its topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SetTopic<'a> {
     /// The path of the topic to set.
     pub path: &'a TopicPath,
-    /// The specification with which the topic is added if it is missing.
+    /// The specification that is used to add the topic if it does not exist.
     pub specification: Option<&'a Specification>,
-    /// A condition that must hold when the update is applied, as nodes in prefix order. An empty list
-    /// always holds.
+    /// A condition that must be satisfied when the update is applied, as a list of nodes in prefix order. An empty list
+    /// is always satisfied.
     pub constraint: &'a [ConstraintNode],
     /// The new value.
     pub value: Value<'a>,
 }
 
 impl Client {
-    /// Adds a topic, or returns the existing one with the same specification. A [`TopicType`] is a
+    /// Adds a topic, or returns the existing topic if it has the same specification. You can pass a [`TopicType`] as a
     /// specification with default properties.
     ///
     /// [`TopicType`]: crate::TopicType
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 302 if the topic exists with another specification.
+    /// Returns a [`RequestError`] if the request fails. The code is 302 (`ExistsMismatch`) if the topic exists with a
+    /// different specification.
     pub async fn add_topic(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -73,11 +74,10 @@ impl Client {
         added(self.answer(&command).await?)
     }
 
-    /// As [`add_topic`](Self::add_topic), without waiting for the answer, which is a
-    /// [`Detail::Topic`].
+    /// Like [`add_topic`](Self::add_topic), but does not wait for the result, which is a [`Detail::Topic`].
     ///
     /// # Errors
-    /// [`RequestError`] if the session is over.
+    /// Returns a [`RequestError`] if the session has ended.
     pub async fn begin_add_topic(
         &self,
         path: &TopicPath,
@@ -93,7 +93,7 @@ impl Client {
     /// Looks up an existing topic.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 301 if there is none.
+    /// Returns a [`RequestError`] if the request fails. The code is 301 (`NoSuchTopic`) if the topic does not exist.
     pub async fn open_topic(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -103,21 +103,21 @@ impl Client {
         added(self.answer(&command).await?)
     }
 
-    /// Sends an update; waits only for a place in the window. Updates of one client are applied in the
-    /// order of these calls.
+    /// Sends an update without waiting for its acknowledgement. The call waits only while too many commands are in
+    /// flight. A client's updates are applied in the order of these calls.
     ///
     /// # Errors
-    /// [`RequestError`] if the value is too large or the session is over; the outcome is in the
-    /// [`Pending`].
+    /// Returns a [`RequestError`] if the value is too large or the session has ended. Await the [`Pending`] to learn
+    /// the outcome of the update itself.
     pub async fn update(&self, target: &Target, value: Value<'_>) -> Result<Pending, RequestError> {
         self.update_with(target, value, UpdateOptions::default()).await
     }
 
-    /// As [`update`](Self::update), with options: publish the value even if it is unchanged, publish it
-    /// without storing it, or send headers.
+    /// Like [`update`](Self::update), but with options to publish the value even if it is unchanged, to publish it
+    /// without storing it, or to send headers.
     ///
     /// # Errors
-    /// As [`update`](Self::update).
+    /// Returns the same errors as [`update`](Self::update).
     pub async fn update_with(
         &self,
         target: &Target,
@@ -131,12 +131,12 @@ impl Client {
         Ok(Pending { request, answer })
     }
 
-    /// Sets an existing topic and waits for the outcome, at most
+    /// Sets the value of an existing topic and waits for the acknowledgement. The timeout is
     /// [`Patience::request`](crate::Patience::request).
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 301 if there is no such topic, with 305 if the value is not
-    /// of its type.
+    /// Returns a [`RequestError`] if the request fails. The code is 301 (`NoSuchTopic`) if the topic does not exist,
+    /// and 305 (`IncompatibleValue`) if the value does not match the topic's type.
     pub async fn set(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -146,10 +146,10 @@ impl Client {
         self.answer_of(pending).await
     }
 
-    /// As [`set`](Self::set), with options.
+    /// Like [`set`](Self::set), but with options.
     ///
     /// # Errors
-    /// As [`set`](Self::set).
+    /// Returns the same errors as [`set`](Self::set).
     pub async fn set_with(
         &self,
         path: impl TryInto<TopicPath, Error: Into<RequestError>>,
@@ -161,19 +161,21 @@ impl Client {
         self.answer_of(pending).await
     }
 
-    /// Sets a topic under a constraint, adding it first if a specification is given.
+    /// Sets a topic's value if a constraint is satisfied (compare-and-set). If a specification is given, a missing
+    /// topic is added first.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 306 if the constraint does not hold.
+    /// Returns a [`RequestError`] if the request fails. The code is 306 (`UnsatisfiedConstraint`) if the constraint is
+    /// not satisfied.
     pub async fn set_topic(&self, set: SetTopic<'_>) -> Result<Answered, RequestError> {
         let pending = self.begin_set_topic(set).await?;
         self.answer_of(pending).await
     }
 
-    /// As [`set_topic`](Self::set_topic), without waiting for the answer.
+    /// Like [`set_topic`](Self::set_topic), but does not wait for the result.
     ///
     /// # Errors
-    /// [`RequestError`] if the value is too large or the session is over.
+    /// Returns a [`RequestError`] if the value is too large or the session has ended.
     pub async fn begin_set_topic(&self, set: SetTopic<'_>) -> Result<Pending, RequestError> {
         self.admit_value(&set.value)?;
         let command = ClientCommand::SetTopic {
@@ -185,12 +187,12 @@ impl Client {
         self.command(&command, None).await
     }
 
-    /// Opens an update stream, which is the only writer of a topic until another one is opened or the topic is
-    /// set in another way.
+    /// Opens an update stream. The stream is the topic's only writer, and stays valid until another stream is opened or
+    /// the topic is set in another way.
     ///
     /// # Errors
-    /// [`RequestError`]; refused with 301 without a specification if there is no such topic, with
-    /// 306 if the constraint does not hold.
+    /// Returns a [`RequestError`] if the request fails. The code is 301 (`NoSuchTopic`) if the topic does not exist and
+    /// no specification is given, and 306 (`UnsatisfiedConstraint`) if the constraint is not satisfied.
     pub async fn open_stream(
         &self,
         path: &TopicPath,
@@ -211,11 +213,11 @@ impl Client {
         }
     }
 
-    /// Removes all topics that `selector` matches, page by page; returns their number. Not atomic: other
-    /// sessions may see some of the topics removed and some not.
+    /// Removes all topics that match `selector`, and returns how many were removed. The topics are removed in batches,
+    /// not atomically, so other sessions may see a partial removal.
     ///
     /// # Errors
-    /// [`RequestError`]; pages before the failed one are removed.
+    /// Returns a [`RequestError`] if a batch fails. The topics in earlier batches stay removed.
     pub async fn remove(&self, selector: &str) -> Result<u64, RequestError> {
         let ranges = Selector::parse(selector)?.ranges();
         let mut removed = 0;
@@ -246,21 +248,22 @@ impl Client {
         }
     }
 
-    /// Adds a selection to a named scope of the session, without creating an event stream. The events
-    /// of its topics go to every [`subscribe`](Self::subscribe)d stream whose selector matches. Returns
-    /// when the cluster has applied the selection; the values follow on those streams. Scopes whose names begin
-    /// with `stream-` are those of `subscribe`: do not use them.
+    /// Adds a selection to a named scope of the session, without creating an event stream. Events of the selected
+    /// topics are delivered to every stream from [`subscribe`](Self::subscribe) whose selector matches. The call
+    /// returns when the cluster has applied the selection, and the values then follow on those streams.
+    ///
+    /// Do not use scope names that begin with `stream-`, because `subscribe` uses them.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn select(&self, scope: &str, selector: &str) -> Result<(), RequestError> {
         self.selection(scope, selector, true).await
     }
 
-    /// Removes topics from a scope of the session.
+    /// Deselects topics in a scope of the session.
     ///
     /// # Errors
-    /// [`RequestError`].
+    /// Returns a [`RequestError`] if the request fails.
     pub async fn deselect(&self, scope: &str, selector: &str) -> Result<(), RequestError> {
         self.selection(scope, selector, false).await
     }

@@ -67,7 +67,7 @@ pub struct UpdatePage {
 }
 
 impl UpdatePage {
-    /// For nodes: a last page of a complete history.
+    /// Creates the last page of a complete history. This constructor is intended for the server.
     #[doc(hidden)]
     #[must_use]
     pub fn new(topic: TopicId, topic_type: u8, values: Vec<PastUpdate>) -> Self {
@@ -96,7 +96,7 @@ pub struct PastUpdate {
 }
 
 impl PastUpdate {
-    /// For nodes. `headers` is a CBOR map.
+    /// Creates a past update, where `headers` is a CBOR map. This constructor is intended for the server.
     #[doc(hidden)]
     #[must_use]
     pub fn new(

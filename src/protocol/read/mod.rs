@@ -72,19 +72,19 @@ pub struct Read {
     pub query: Query,
 }
 
-/// How current an answer must be.
+/// The consistency level of a read, which determines how current its result must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 #[cbor(index_only)]
 pub enum Level {
-    /// At least as current as the session's own last answered command.
+    /// The result includes at least the session's own last acknowledged command.
     #[default]
     #[n(0)]
     Local,
-    /// At least as current as anything answered to any client before the read was sent.
+    /// The result includes everything that was acknowledged to any client before the read was sent.
     #[n(1)]
     Linearizable,
-    /// As `local`, but also answered without a quorum, with its age.
+    /// Like `Local`, but the read also succeeds without a quorum, and the result reports its age.
     #[n(2)]
     Stale,
 }

@@ -65,10 +65,10 @@ pub struct Recipients {
 #[cfg_attr(feature = "server", serde(rename_all = "snake_case"))]
 #[cbor(index_only)]
 pub enum HandlerPurpose {
-    /// It answers requests.
+    /// The handler replies to requests.
     #[n(1)]
     Requests,
-    /// It is notified of selections that match no topic.
+    /// The handler is notified of selections that match no topic.
     #[n(2)]
     MissingTopics,
 }
@@ -78,13 +78,13 @@ pub enum HandlerPurpose {
 #[cfg_attr(feature = "server", derive(serde::Serialize, serde::Deserialize))]
 #[cbor(map)]
 pub struct HandlerKey {
-    /// The kind of calls that it receives.
+    /// The kind of calls that the handler receives.
     #[n(0)]
     pub purpose: HandlerPurpose,
-    /// The root of the branch that it handles.
+    /// The root of the branch that the handler is registered for.
     #[n(1)]
     pub path: String,
-    /// The session that registered it.
+    /// The session that registered the handler.
     #[n(2)]
     pub session: SessionId,
 }
@@ -94,22 +94,22 @@ pub struct HandlerKey {
 #[cfg_attr(feature = "server", derive(serde::Serialize))]
 #[cbor(map)]
 pub struct ListedHandler {
-    /// Its purpose, path and session.
+    /// The handler's purpose, path and session.
     #[n(0)]
     pub key: HandlerKey,
-    /// The principal of its session; empty is anonymous.
+    /// The principal of the handler's session. It is empty for an anonymous session.
     #[cbor(n(1), default)]
     pub principal: String,
-    /// The node that serves its session, or did last.
+    /// The node that is serving the handler's session, or that served it most recently.
     #[n(2)]
     pub node: String,
-    /// Whether its session is connected. A handler that is not connected receives no calls.
+    /// Whether the handler's session is connected. A handler that is not connected receives no calls.
     #[n(3)]
     pub connected: bool,
-    /// The keys of the properties that it receives of the requesting or selecting session.
+    /// The keys of the session properties that the handler receives from the requesting or selecting session.
     #[cbor(n(4), default, decode_with = "cbor::list::<_, _, PROPERTIES_MAX>")]
     pub properties: Vec<String>,
-    /// The command that registered it.
+    /// The index of the command that registered the handler.
     #[n(5)]
     pub since: Index,
 }
@@ -168,7 +168,7 @@ pub struct MissingTopics {
     /// The session that made the selection.
     #[n(3)]
     pub session: SessionId,
-    /// The properties of that session for which the handler has asked.
+    /// The properties of that session that the handler has requested.
     #[cbor(n(4), default, decode_with = "cbor::texts::<_, { 2 * PROPERTIES_MAX }>")]
     pub properties: BTreeMap<String, String>,
     /// The node that serves that session.
