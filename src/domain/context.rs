@@ -27,12 +27,17 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// The work that the command may do. A node's local log has a state limit without the feature level.
+    /// The work that the command may do.
     pub(super) fn work(&self) -> Work {
-        match self.feature_level >= FeatureLevel::BUDGETS || self.state_limit.is_some() {
-            true => Work::OF_COMMAND,
-            false => Work::UNLIMITED,
-        }
+        work_at(self.feature_level, self.state_limit)
+    }
+}
+
+/// The work that a command may do. A node's local log has a state limit without the feature level.
+pub(super) fn work_at(feature_level: FeatureLevel, state_limit: Option<StateLimit>) -> Work {
+    match feature_level >= FeatureLevel::BUDGETS || state_limit.is_some() {
+        true => Work::OF_COMMAND,
+        false => Work::UNLIMITED,
     }
 }
 

@@ -93,6 +93,10 @@ pub const PAGE_VISITS_MAX: usize = 10_000;
 /// Work that one command may spend on comparing selectors, constraints and filters. A unit is an estimate of one nanosecond
 /// of CPU time in the worst case. It depends only on the command and the state, so every node counts the same.
 pub const COMMAND_WORK_MAX: usize = 25_000_000;
+/// Work of compiling the regular expressions of one command, in the same units.
+pub const COMPILING_WORK_MAX: usize = 16_000_000;
+/// Work of comparing the selectors of topic views with one path in one step, in the same units.
+pub const VIEW_COMPARISON_WORK_MAX: usize = COMMAND_WORK_MAX / 2;
 /// Commands of one session that may be unanswered; its answer ring keeps at least as many.
 pub const SESSION_IN_FLIGHT_MAX: usize = 1_024;
 /// Bytes that the details of a session's kept answers may take before pages of removals are

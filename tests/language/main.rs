@@ -20,3 +20,4 @@ mod sender;
 mod series;
 mod session_ends;
 mod views;
+mod work;

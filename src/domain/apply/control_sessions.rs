@@ -297,6 +297,18 @@ impl ControlSessions {
     }
 }
 
+/// Work of changing a scope, without its entries.
+const SCOPE_WORK: usize = 2_000;
+/// Work of copying an entry of a scope.
+const ENTRY_WORK: usize = 60;
+
+/// The most work that [`scopes_with`] takes.
+fn search_work(session: &Session, ranges: &[PathRange]) -> usize {
+    let selections = session.selections();
+    // The memory of a selector grows with the number and the length of its ranges.
+    (selections.bytes() - selections.compiled_bytes()).saturating_mul(ranges.len()) / 2
+}
+
 /// The scopes in which a session may have selected something in these ranges: in others a deselection would be an entry
 /// without effect.
 fn scopes_with<'a>(session: &'a Session, ranges: &[PathRange]) -> Vec<&'a str> {
@@ -319,19 +331,27 @@ impl ControlSessions {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Result<usize, Rejection> {
-        let mut work = context.work();
+        // Comparisons that run out of work keep a superfluous entry. Visits that run out of it refuse the command.
+        let (mut work, mut visits) = (context.work(), context.work());
         let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
         // It shares all that is not changed.
         let mut selected = sessions.clone();
         let mut changes = Vec::new();
-        let mut count = 0;
+        let (ranges, mut count) = (selector.ranges(), 0);
         for session in self.sessions.iter().filter_map(|id| sessions.get(*id)) {
             let before = changes.len();
             let scopes: Vec<&str> = match scope {
                 Some(scope) => vec![scope],
-                None => scopes_with(session, &selector.ranges()),
+                None if visits.spend(|| search_work(session, &ranges)) => {
+                    scopes_with(session, &ranges)
+                }
+                None => return Err(Rejection::TooExpensive),
             };
             for scope in scopes {
+                let entries = session.selections().entries(scope).len();
+                if !visits.spend(|| SCOPE_WORK + entries * ENTRY_WORK) {
+                    return Err(Rejection::TooExpensive);
+                }
                 let change =
                     selected.select_for(session.id(), scope, select, selector.clone(), &mut work);
                 changes.extend(change.map_err(rejection)?.map(|change| (session.id(), change)));

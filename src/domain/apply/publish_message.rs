@@ -175,7 +175,7 @@ impl PublishMessage {
         let retyped = topic_type.and_then(|topic_type| retyped(topic_type, &update.value));
         let retyped = retyped.map(|value| SetByPath { path: update.path.clone(), value });
         let update @ SetByPath { path, value } = retyped.as_ref().unwrap_or(update);
-        if *topic == TopicAction::Remove && is_removable(topics, sessions, views, path)
+        if *topic == TopicAction::Remove && is_removable(topics, sessions, views, path, context)
             || (options.transient || *is_will) && topic_type.is_none()
         {
             check_writer(sessions.locks(), path, session, None)?;
@@ -217,11 +217,12 @@ pub(super) fn is_removable(
     sessions: &SessionTable,
     views: &ViewTable,
     path: &TopicPath,
+    context: &Context,
 ) -> bool {
     topics.at(path).is_none_or(|topic| {
         topics.of_messages().principal_of(topic.info().id).is_some()
             && !sessions.wills().need_topic(path)
-            && !views.selects(path)
+            && !views.may_select(path, context.work())
     })
 }
 

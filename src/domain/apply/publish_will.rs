@@ -140,7 +140,7 @@ impl PublishWill {
         let context = &Context { origin, ..*context };
         if will.removes_topic
             && !topics.remotes().holds(path)
-            && is_removable(topics, sessions, views, path)
+            && is_removable(topics, sessions, views, path, context)
         {
             let _is_no_value = publish_last(topics, context, effects, path, value, options);
             return Ok(Outcome::Done);

@@ -83,11 +83,11 @@ impl CommandRules for RemoveTopics {
 }
 
 impl RemoveTopics {
-    /// The topics that it would remove now, at most.
+    /// The topics that it would remove now with this work, at most.
     #[must_use]
-    pub fn matching(&self, topics: &TopicTree) -> Vec<TopicId> {
+    pub fn matching(&self, topics: &TopicTree, work: Work) -> Vec<TopicId> {
         let selector = Selector::parse(&self.selector);
-        let page = |it| page(topics, &it, self.from.as_ref(), Work::UNLIMITED, |_| true).ok();
+        let page = |it| page(topics, &it, self.from.as_ref(), work, |_| true).ok();
         selector.ok().and_then(page).map_or_else(Vec::new, |(matching, _)| matching)
     }
 

@@ -7,6 +7,7 @@ use crate::security::permission::PathPermission;
 use crate::security::rights::Rights;
 use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
+use crate::work::Work;
 
 /// Whether a session of these rights and this principal may send a command. The owner of a topic may always set and
 /// remove it.
@@ -51,7 +52,7 @@ pub fn updates_unknown(command: &Command, topics: &TopicTree) -> bool {
 }
 
 /// Whether such a session may remove all topics that a command would remove now, for a machine that does not know the
-/// session's permissions.
+/// session's permissions. `work` is what that machine gives a command, so that both end the page at the same topic.
 ///
 /// # Errors
 /// [`Denied`] names the missing permission.
@@ -60,11 +61,12 @@ pub fn authorize_removal(
     rights: &Rights,
     principal: &str,
     topics: &TopicTree,
+    work: Work,
 ) -> Result<(), Denied> {
     if rights.decided_everywhere(PathPermission::ModifyTopic) == Some(true) {
         return Ok(());
     }
-    let matching = command.matching(topics);
+    let matching = command.matching(topics, work);
     let mut infos = matching.iter().filter_map(|id| topics.get(*id)).map(Topic::info);
     match infos.all(|info| may_remove(info, rights, principal)) {
         true => Ok(()),

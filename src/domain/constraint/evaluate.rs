@@ -2,6 +2,7 @@
 //! [`super`].
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::cmp::Ordering;
 
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
@@ -84,7 +85,8 @@ fn holds_json(conditions: &[JsonCondition], topic: TopicView<'_>) -> bool {
 /// A value as the lenient comparisons see it.
 #[derive(Debug)]
 pub(super) enum Subject<'a> {
-    Text(Cow<'a, str>),
+    /// With the number that it is, once a comparison has needed that.
+    Text(Cow<'a, str>, OnceCell<Option<Scalar>>),
     Number {
         number: Scalar,
         text: Cow<'a, str>,
@@ -102,7 +104,7 @@ impl<'a> Subject<'a> {
         let shown = || Cow::Owned(value::to_text(topic.topic_type, Some(bytes)));
         Some(match topic.topic_type {
             TopicType::Binary => Self::Other,
-            TopicType::String => Self::Text(String::from_utf8_lossy(bytes)),
+            TopicType::String => Self::Text(String::from_utf8_lossy(bytes), OnceCell::new()),
             TopicType::Json => std::str::from_utf8(bytes).map_or(Self::Other, Self::of_json),
             TopicType::Int64 => {
                 Self::Number { number: Scalar::Integer(value::int64(bytes)?), text: shown() }
@@ -116,7 +118,9 @@ impl<'a> Subject<'a> {
     /// The JSON value that `text` writes.
     pub(super) fn of_json(text: &'a str) -> Self {
         match Scan::new(text).next_token() {
-            Ok(Some(Token::String(escaped))) => Self::Text(json::unescape(escaped)),
+            Ok(Some(Token::String(escaped))) => {
+                Self::Text(json::unescape(escaped), OnceCell::new())
+            }
             Ok(Some(Token::Number(text))) => match number(text) {
                 Some(number) => Self::Number { number, text: Cow::Borrowed(text) },
                 None => Self::Other,
@@ -129,7 +133,7 @@ impl<'a> Subject<'a> {
 
     fn text(&self) -> Option<&str> {
         match self {
-            Self::Text(text) | Self::Number { text, .. } => Some(text),
+            Self::Text(text, _) | Self::Number { text, .. } => Some(text),
             Self::Boolean(boolean) => Some(if *boolean { "true" } else { "false" }),
             Self::Null => Some("null"),
             Self::Other => None,
@@ -138,7 +142,7 @@ impl<'a> Subject<'a> {
 
     fn number(&self) -> Option<Scalar> {
         match self {
-            Self::Text(text) => number(text),
+            Self::Text(text, read) => read.get_or_init(|| number(text)).clone(),
             Self::Number { number, .. } => Some(number.clone()),
             _ => None,
         }

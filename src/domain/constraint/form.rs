@@ -1,6 +1,6 @@
 //! The parts of a constraint, and which combinations can never hold.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
@@ -110,15 +110,21 @@ pub(super) enum ValueTest {
 }
 
 impl ValueTest {
-    fn excludes(&self, other: &Self) -> bool {
+    /// The value that it requires exactly.
+    fn subject(&self) -> Option<Subject<'_>> {
+        let Self::Is { topic_type, bytes } = self else { return None };
+        Subject::of(TopicView { topic_type: *topic_type, value: Some(bytes) })
+    }
+
+    /// `subject` is [`Self::subject`].
+    fn excludes(&self, subject: Option<&Subject<'_>>, other: &Self) -> bool {
         match (self, other) {
             (Self::Is { .. }, Self::Is { .. }) => self != other,
             (Self::Lenient(one), Self::Lenient(two)) => one.excludes(two),
-            (Self::Is { topic_type, bytes }, Self::Lenient(lenient))
-            | (Self::Lenient(lenient), Self::Is { topic_type, bytes }) => {
-                let view = TopicView { topic_type: *topic_type, value: Some(bytes) };
-                !Subject::of(view).is_some_and(|subject| holds_lenient(lenient, &subject))
+            (Self::Is { .. }, Self::Lenient(lenient)) => {
+                !subject.is_some_and(|subject| holds_lenient(lenient, subject))
             }
+            (Self::Lenient(_), Self::Is { .. }) => other.excludes(other.subject().as_ref(), self),
         }
     }
 }
@@ -133,15 +139,23 @@ pub(super) enum PlaceTest {
 }
 
 impl PlaceTest {
-    fn excludes(&self, other: &Self) -> bool {
+    /// The value that it requires exactly.
+    fn subject(&self) -> Option<Subject<'_>> {
+        let Self::Is(text) = self else { return None };
+        Some(Subject::of_json(text))
+    }
+
+    /// `subject` is [`Self::subject`].
+    fn excludes(&self, subject: Option<&Subject<'_>>, other: &Self) -> bool {
         match (self, other) {
             (Self::Absent, Self::Absent) => false,
             (Self::Absent, _) | (_, Self::Absent) => true,
             (Self::Is(one), Self::Is(two)) => !json::same_tokens(one, two),
             (Self::Lenient(one), Self::Lenient(two)) => one.excludes(two),
-            (Self::Is(text), Self::Lenient(lenient)) | (Self::Lenient(lenient), Self::Is(text)) => {
-                !holds_lenient(lenient, &Subject::of_json(text))
+            (Self::Is(_), Self::Lenient(lenient)) => {
+                !subject.is_some_and(|subject| holds_lenient(lenient, subject))
             }
+            (Self::Lenient(_), Self::Is(_)) => other.excludes(other.subject().as_ref(), self),
         }
     }
 }
@@ -228,15 +242,16 @@ impl Form {
     fn is_possible(&self) -> bool {
         let mut parts = Vec::new();
         self.collect(&mut parts);
-        let mut pairs = parts
-            .iter()
-            .enumerate()
-            .flat_map(|(at, one)| parts.iter().skip(at + 1).map(move |two| (one, two)));
-        let parts_are_possible = match self {
-            Self::And(parts) | Self::Or(parts) => parts.iter().all(Self::is_possible),
+        are_compatible(parts) && self.alternatives_are_possible()
+    }
+
+    /// The conditions of a nested `and` are among those of the outer one, so only alternatives remain to be checked.
+    fn alternatives_are_possible(&self) -> bool {
+        match self {
+            Self::And(parts) => parts.iter().all(Self::alternatives_are_possible),
+            Self::Or(parts) => parts.iter().all(Self::is_possible),
             _ => true,
-        };
-        parts_are_possible && !pairs.any(|(one, two)| one.excludes(two))
+        }
     }
 
     fn size(&self) -> (usize, usize) {
@@ -289,12 +304,50 @@ enum Part<'a> {
     Place(&'a JsonCondition),
 }
 
-impl Part<'_> {
-    fn excludes(&self, other: &Self) -> bool {
+/// Whether no two of these conditions exclude each other. Each exact value is parsed once, although there are up to two
+/// thousand pairs: the shortest of a place is compared with all other conditions, and then represents the equal ones.
+fn are_compatible(mut parts: Vec<Part<'_>>) -> bool {
+    parts.sort_by_key(|part| Reverse(part.exact().map_or(usize::MAX, |(_, bytes)| bytes)));
+    while let Some(one) = parts.pop()
+        && !parts.is_empty()
+    {
+        let subject = one.subject();
+        if parts.iter().any(|two| one.excludes(subject.as_ref(), two)) {
+            return false;
+        }
+        if let Some((place, _)) = one.exact() {
+            parts.retain(|two| two.exact().is_none_or(|(other, _)| other != place));
+        }
+    }
+    true
+}
+
+impl<'a> Part<'a> {
+    /// If it requires an exact value: the place, where none is the whole value, and the value's length.
+    fn exact(&self) -> Option<(Option<&'a Pointer>, usize)> {
+        match *self {
+            Self::Value(ValueTest::Is { bytes, .. }) => Some((None, bytes.len())),
+            Self::Place(JsonCondition { pointer, test: PlaceTest::Is(text) }) => {
+                Some((Some(pointer), text.len()))
+            }
+            _ => None,
+        }
+    }
+
+    fn subject(&self) -> Option<Subject<'a>> {
+        match *self {
+            Self::Value(test) => test.subject(),
+            Self::Place(condition) => condition.test.subject(),
+            Self::NoValue | Self::NoTopic | Self::Json => None,
+        }
+    }
+
+    /// `subject` is [`Self::subject`].
+    fn excludes(&self, subject: Option<&Subject<'_>>, other: &Self) -> bool {
         match (self, other) {
-            (Self::Value(one), Self::Value(two)) => one.excludes(two),
+            (Self::Value(one), Self::Value(two)) => one.excludes(subject, two),
             (Self::Place(one), Self::Place(two)) => {
-                one.pointer == two.pointer && one.test.excludes(&two.test)
+                one.pointer == two.pointer && one.test.excludes(subject, &two.test)
             }
             (Self::Value(ValueTest::Is { topic_type, .. }), Self::Json)
             | (Self::Json, Self::Value(ValueTest::Is { topic_type, .. })) => {

@@ -1,4 +1,4 @@
-//! The limit of the state, and the limit of the work that a constraint may take.
+//! The limit of the state, and the limits of work that are checked before a command is applied.
 //!
 //! No command computes its own growth. Near the limit it is applied beside a clone of the state, which takes its place again if the
 //! command has enlarged the state beyond the limit. So every command is measured by the same count as the state itself.
@@ -7,6 +7,7 @@
 //! cluster could not recover without them.
 
 use super::Machine;
+use super::cost::{check_compiling, compiling_work};
 use crate::command::target::{Access, Target};
 use crate::command::{AnyUpdate, Command, Listen, Parts, Select, Update, UpdateWith};
 use crate::context::{Context, Decision, Effects};
@@ -109,6 +110,7 @@ impl Claim {
 
 impl Machine {
     /// Applies a command of `command_bytes`, unless it takes too much work or too much memory.
+    #[inline]
     pub(super) fn apply_within_budget(
         &mut self,
         command: Command,
@@ -116,12 +118,30 @@ impl Machine {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        self.check_constraint_work(&command, context)?;
         let growth_max = GROWTH_BYTES_MAX + GROWTH_PER_BYTE_MAX * command_bytes as u64;
+        let is_near = |limit: StateLimit| self.state_bytes() + growth_max > limit.topics_bytes();
+        let is_near_limit = context.state_limit.is_some_and(is_near);
+        // Most commands are updates, which have neither expressions nor constraints.
+        if is_near_limit || !matches!(command, Command::Update(_)) {
+            return self.check_and_apply(command, is_near_limit, context, effects);
+        }
+        command.apply(self.parts(), context, effects)
+    }
+
+    #[inline(never)]
+    fn check_and_apply(
+        &mut self,
+        command: Command,
+        is_near_limit: bool,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Decision {
+        if context.work().is_limited() {
+            check_compiling(compiling_work(&command))?;
+            self.check_constraint_work(&command, context)?;
+        }
         let trial = context.state_limit.zip(Claim::of(&command, context.origin.session));
-        let trial = trial.filter(|(limit, claim)| {
-            *claim == Claim::Sessions || self.state_bytes() + growth_max > limit.topics_bytes()
-        });
+        let trial = trial.filter(|(_, claim)| is_near_limit || *claim == Claim::Sessions);
         let Some((limit, claim)) = trial else {
             return command.apply(self.parts(), context, effects);
         };

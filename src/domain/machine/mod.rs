@@ -7,6 +7,7 @@
 mod budget;
 #[cfg(test)]
 mod budget_tests;
+pub mod cost;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -15,6 +16,7 @@ mod hash_tests;
 pub mod invariants;
 mod new_cluster;
 pub mod snapshot;
+pub mod steps;
 
 use crate::apply::deal::deal;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
@@ -25,7 +27,7 @@ use crate::command::disclosure::authorize_indirect;
 use crate::command::entry::{Payload, Proposal};
 use crate::command::{Command, DeriveTopics, Sender, SetWill};
 use crate::configuration::Configuration;
-use crate::context::{Context, Effects};
+use crate::context::{Context, Effects, work_at};
 use crate::effect::Event;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
@@ -42,6 +44,7 @@ use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
 use crate::views::{CatchUp, ViewTable, derive};
+use crate::work::Work;
 
 /// The replicated state at an exact index.
 #[derive(Debug, Clone, Default)]
@@ -108,30 +111,48 @@ impl Machine {
 
     /// Applies the entry of index `entry`. Total: a rejection is an outcome.
     pub fn apply(&mut self, entry: u64, payload: &Payload) -> Applied {
-        self.clock.applied = entry;
-        // Leaders keep log time rising; the machine does not depend on it.
-        self.clock.log_time_ms = self.clock.log_time_ms.max(payload.log_time_ms);
-        self.clock.wall_time_ms = payload.wall_time_ms;
-        let mut applied = Applied {
-            outcomes: Vec::with_capacity(payload.proposals.len()),
-            events: Vec::with_capacity(payload.proposals.len()),
-        };
+        let mut applied = self.begin_entry(entry, payload);
         // An index has 16 bits for the place in the entry, and so has the count of a payload.
         let mut offsets = 0..=u16::MAX;
         let state_limit = self.configuration.state_limit();
         for together in payload.proposals.chunks(LOOKED_AHEAD) {
             self.look_at_topics_of(together);
             for (proposal, offset) in together.iter().zip(&mut offsets) {
-                let at = Index::new(entry, offset);
-                let (index, outcome) =
-                    self.apply_one(at, proposal, state_limit, &mut applied.events);
-                applied.outcomes.push(Answered { origin: proposal.origin, index, outcome });
+                self.apply_proposal(Index::new(entry, offset), proposal, state_limit, &mut applied);
             }
         }
+        self.end_entry();
+        applied
+    }
+
+    /// Advances the clock to an entry. Returns room for its results.
+    fn begin_entry(&mut self, entry: u64, payload: &Payload) -> Applied {
+        self.clock.applied = entry;
+        // Leaders keep log time rising; the machine does not depend on it.
+        self.clock.log_time_ms = self.clock.log_time_ms.max(payload.log_time_ms);
+        self.clock.wall_time_ms = payload.wall_time_ms;
+        Applied {
+            outcomes: Vec::with_capacity(payload.proposals.len()),
+            events: Vec::with_capacity(payload.proposals.len()),
+        }
+    }
+
+    #[inline]
+    fn apply_proposal(
+        &mut self,
+        at: Index,
+        proposal: &Proposal,
+        state_limit: Option<StateLimit>,
+        applied: &mut Applied,
+    ) {
+        let (index, outcome) = self.apply_one(at, proposal, state_limit, &mut applied.events);
+        applied.outcomes.push(Answered { origin: proposal.origin, index, outcome });
+    }
+
+    fn end_entry(&mut self) {
         if !self.views.is_empty() {
             self.note_room_for_views(self.configuration.state_limit());
         }
-        applied
     }
 
     /// Prefetches the topics that these commands update. A processor overlaps many cache misses
@@ -177,6 +198,12 @@ impl Machine {
     #[must_use]
     pub fn state_bytes(&self) -> u64 {
         self.topics_bytes() + self.sessions_bytes()
+    }
+
+    /// The work that the next command may do.
+    #[must_use]
+    pub fn command_work(&self) -> Work {
+        work_at(self.configuration.feature_level(), self.configuration.state_limit())
     }
 
     /// The newest applied entry; zero before the first.
@@ -363,10 +390,9 @@ impl Machine {
     fn accept(&mut self, proposal: &Proposal) -> Result<Command, Rejection> {
         let command =
             Command::decode(proposal.command.clone()).map_err(|error| error.rejection())?;
-        // A node's local log stays at a low feature level, and no other node reads it.
-        let is_local = Index::new(self.clock.applied, 0).0 & LOCAL != 0;
-        let is_readable = is_local && matches!(command, Command::SetCapacity(_));
-        if command.feature_level() > self.configuration.feature_level() && !is_readable {
+        if command.feature_level() > self.configuration.feature_level()
+            && !self.is_capacity_of_local_log(&command)
+        {
             // As the members decide that cannot read it. Their hosts have refused it before.
             return Err(Rejection::Undecodable);
         }
@@ -384,6 +410,13 @@ impl Machine {
             self.check_rights(session, &command)?;
         }
         Ok(command)
+    }
+
+    /// A node's local log stays at feature level 3, at which it checks no permissions, but its state needs a limit too. No
+    /// other node reads that log, so it may contain this one command of a higher level.
+    fn is_capacity_of_local_log(&self, command: &Command) -> bool {
+        let is_local_log = Index::new(self.clock.applied, 0).0 & LOCAL != 0;
+        is_local_log && matches!(command, Command::SetCapacity(_))
     }
 
     fn execute(
@@ -424,7 +457,7 @@ impl Machine {
         let Self { topics, sessions, configuration, rights, .. } = self;
         configuration.trees().follow(effects.own(), sessions);
         withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
-        deal(effects.own_mut(), sessions, configuration, rights);
+        deal(effects.own_mut(), sessions, configuration, rights, context);
         effects.finish();
         if former_level < FeatureLevel::SECURITY
             && self.configuration.feature_level() >= FeatureLevel::SECURITY

@@ -65,13 +65,14 @@ pub fn session_rights(replication: &Replication) -> SessionRights {
     let rights = RightsCache::default();
     SessionRights {
         newest: Box::new(move || newest.view()),
-        may_send: Box::new(move |session, command, topics| {
+        may_send: Box::new(move |session, command, local| {
+            let topics = local.topics();
             let view = replication.view();
             view.session(session).is_some_and(|record| {
                 let (rights, principal) = (rights.of(&view, record), record.principal());
                 let permitted = match command {
                     Command::RemoveTopics(remove) => {
-                        authorize_removal(remove, &rights, principal, topics)
+                        authorize_removal(remove, &rights, principal, topics, local.command_work())
                     }
                     other => {
                         let asker = Asker { rights: &rights, principal };

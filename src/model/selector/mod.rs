@@ -23,6 +23,8 @@
 //! The `regex` crate's tables define which characters belong to a Unicode class: a change of its
 //! version is a change of the cluster's feature level.
 
+#[cfg(feature = "machine")]
+pub mod compiling;
 mod dialect;
 mod error;
 mod matching;

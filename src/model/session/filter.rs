@@ -208,14 +208,19 @@ impl Condition {
         const LOOKUP_WORK: usize = 100;
         /// Work of comparing two short texts.
         const TEXT_WORK: usize = 10;
+        // The value of `$Roles` is put together for each look-up.
+        let lookup = |key: &str| match key {
+            "$Roles" => LOOKUP_WORK * (1 + 2 * session.roles().len()),
+            _ => LOOKUP_WORK,
+        };
         match self {
             Self::All => 1,
-            Self::Has(_) => LOOKUP_WORK,
+            Self::Has(key) => lookup(key),
             Self::HasRoles(roles) => TEXT_WORK * roles.len() * (1 + session.roles().len()),
-            Self::In(_, values) => LOOKUP_WORK + TEXT_WORK * values.len(),
+            Self::In(key, values) => lookup(key) + TEXT_WORK * values.len(),
             Self::Matches(key, _, compiled_bytes) => {
                 let bytes = session.property(key).map_or(0, |own| 1 + own.len());
-                expression_work(*compiled_bytes, bytes).saturating_add(2 * LOOKUP_WORK)
+                expression_work(*compiled_bytes, bytes).saturating_add(2 * lookup(key))
             }
             Self::Not(condition) => condition.work(session),
             Self::Every(conditions) | Self::Any(conditions) => {

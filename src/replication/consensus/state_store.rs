@@ -17,7 +17,7 @@ use crate::consensus::raft_types::{
     Entry, Kind, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, log_id, parts,
 };
 use crate::log_state::snapshots::SnapshotFile;
-use crate::log_state::state::EntryId;
+use crate::log_state::state::{EntryId, Turn};
 use crate::log_state::{AppliedLog, Content, Ordered};
 
 /// The consensus engine of this node.
@@ -26,6 +26,12 @@ pub(crate) type Raft = openraft::Raft<Types, StateStore>;
 /// Commands, or events of few commands, that are applied before the thread yields to other tasks,
 /// such as elections, which a long replay would delay otherwise.
 const APPLIED_PER_TURN: usize = 1_024;
+
+/// The work since the thread last yielded, as commands or events and as time.
+struct Held {
+    amount: usize,
+    turn: Turn,
+}
 
 /// The adapter; clones share the replica.
 #[derive(Debug, Clone)]
@@ -53,16 +59,16 @@ impl StateStore {
     }
 
     /// Applies an entry; `held` counts the work since the thread last yielded.
-    async fn apply_entry(&self, entry: &Entry, held: &mut usize) -> io::Result<()> {
-        *held += self.log_state.apply(ordered(entry))?;
-        if *held >= APPLIED_PER_TURN {
-            *held = 0;
+    async fn apply_entry(&self, entry: &Entry, held: &mut Held) -> io::Result<()> {
+        held.amount += self.log_state.apply_in_turns(ordered(entry), &mut held.turn).await?;
+        if held.amount >= APPLIED_PER_TURN {
+            held.amount = 0;
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    async fn apply_unread(&self, mut unread: Range<u64>, held: &mut usize) -> io::Result<()> {
+    async fn apply_unread(&self, mut unread: Range<u64>, held: &mut Held) -> io::Result<()> {
         let log = self.log.as_ref().ok_or_else(|| io::Error::other("apply has no log to read"))?;
         while !unread.is_empty() {
             let page = log.next_page(&mut unread).await?;
@@ -107,7 +113,7 @@ impl RaftStateMachine<Types> for StateStore {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + Send,
     {
-        let mut held = 0;
+        let mut held = Held { amount: 0, turn: Turn::begin() };
         while let Some((entry, responder)) = entries.try_next().await? {
             match entry.unread() {
                 Some(unread) => self.apply_unread(unread, &mut held).await?,

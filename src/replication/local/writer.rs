@@ -9,7 +9,7 @@ use std::io;
 use quorate_storage::{Record, RecordKind};
 
 use super::log::TERM;
-use crate::log_state::state::EntryId;
+use crate::log_state::state::{EntryId, Turn};
 use crate::log_state::storage::durably;
 use crate::log_state::{AppliedLog, Content, Ordered};
 use quorate_domain::command::entry::{Payload, Proposal};
@@ -18,17 +18,16 @@ use quorate_domain::id::{Origin, SessionId};
 use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
 use quorate_domain::machine::Machine;
 use quorate_domain::outcome::Rejection;
-use quorate_domain::topic::tree::TopicTree;
 use quorate_runtime::clock::{Clock, milliseconds};
 use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal};
 
-type PermissionCheck = Box<dyn Fn(SessionId, &Command, &TopicTree) -> bool + Send + Sync>;
+type PermissionCheck = Box<dyn Fn(SessionId, &Command, &Machine) -> bool + Send + Sync>;
 
 /// What sessions may do. The cluster's log says that, and the local one does not know it.
 pub struct SessionRights {
     /// The newest state of the cluster's log that the node has.
     pub newest: Box<dyn Fn() -> Machine + Send + Sync>,
-    /// Whether a session may now send a command that is applied to these topics.
+    /// Whether a session may now send a command that is applied to this state of the local log.
     pub may_send: PermissionCheck,
 }
 
@@ -73,7 +72,8 @@ impl Writer {
                 Record { kind: RecordKind::Commands, index, term: TERM, payload: payload.clone() };
             durably(|done| self.log_state.log.append(vec![record.clone()], done)).await?;
             let id = EntryId { term: TERM, index };
-            self.log_state.apply(Ordered { id, content: Content::Commands(payload) })?;
+            let entry = Ordered { id, content: Content::Commands(payload) };
+            self.log_state.apply_in_turns(entry, &mut Turn::begin()).await?;
         }
     }
 
@@ -97,7 +97,7 @@ impl Writer {
                 state.apply(index, &Payload { log_time_ms, wall_time_ms, proposals });
                 applied = place;
                 let is_permitted = Command::decode(command.clone())
-                    .is_ok_and(|command| (self.rights.may_send)(session, &command, state.topics()));
+                    .is_ok_and(|command| (self.rights.may_send)(session, &command, &state));
                 if !is_permitted {
                     let code = Rejection::PermissionDenied.code();
                     *command = Command::Refused(Refused { code }).encode();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::log_state::journal::Block;
 use crate::log_state::replay::indexing::ineffective;
 use crate::log_state::replay::outline::Outline;
-use crate::log_state::state::EntryId;
+use crate::log_state::state::{EntryId, Prepared, State, Turn};
 use crate::log_state::{AppliedLog, Outdated};
 use quorate_domain::command::Command;
 use quorate_domain::command::entry::{Payload, Proposal};
@@ -54,8 +54,27 @@ impl AppliedLog {
     /// the journal. Returns how much it was: the number of its commands or of its events, whichever is
     /// greater. An entry that cannot be applied stops the node: it would be skipped otherwise.
     pub(crate) fn apply(&self, entry: Ordered) -> io::Result<usize> {
+        self.apply_or_stop(entry, None)
+    }
+
+    /// As [`Self::apply`], but other tasks run between the commands of a slow entry, and after it.
+    pub(crate) async fn apply_in_turns(
+        &self,
+        entry: Ordered,
+        turn: &mut Turn,
+    ) -> io::Result<usize> {
+        let prepared = match &entry.content {
+            Content::Commands(payload) => self.state.prepare(entry.id.index, payload, turn).await,
+            Content::Other { .. } => None,
+        };
+        let amount = self.apply_or_stop(entry, prepared)?;
+        turn.yield_if_over().await;
+        Ok(amount)
+    }
+
+    fn apply_or_stop(&self, entry: Ordered, prepared: Option<Prepared>) -> io::Result<usize> {
         let index = entry.id.index;
-        self.apply_entry(entry).inspect_err(|reason| {
+        self.apply_entry(entry, prepared).inspect_err(|reason| {
             self.supervisor.request_exit(Exit {
                 code: match Outdated::is_in(reason) {
                     true => ExitCode::WRONG_CLUSTER,
@@ -66,7 +85,7 @@ impl AppliedLog {
         })
     }
 
-    fn apply_entry(&self, entry: Ordered) -> io::Result<usize> {
+    fn apply_entry(&self, entry: Ordered, prepared: Option<Prepared>) -> io::Result<usize> {
         let Ordered { id, content } = entry;
         let index = id.index;
         #[cfg(feature = "otlp")]
@@ -76,7 +95,7 @@ impl AppliedLog {
             let mut state = self.state.lock();
             let applied = match content {
                 Content::Commands(payload) => {
-                    let applied = apply_commands(&mut state.machine, index, payload, outline)?;
+                    let applied = apply_commands(&mut state, index, payload, prepared, outline)?;
                     self.check_level(&state.machine).map_err(io::Error::other)?;
                     state.removed_unasked.extend(&applied.removed_unasked);
                     applied
@@ -113,13 +132,17 @@ impl AppliedLog {
 }
 
 fn apply_commands(
-    machine: &mut Machine,
+    state: &mut State,
     index: u64,
     bytes: Bytes,
+    prepared: Option<Prepared>,
     outline: &Outline,
 ) -> io::Result<Applied> {
     let payload = Payload::decode(bytes).map_err(io::Error::other)?;
-    let applied = std::panic::catch_unwind(AssertUnwindSafe(|| machine.apply(index, &payload)))
+    let adopted = prepared.and_then(|prepared| state.adopt(prepared));
+    let machine = &mut state.machine;
+    let apply = || adopted.unwrap_or_else(|| machine.apply(index, &payload));
+    let applied = std::panic::catch_unwind(AssertUnwindSafe(apply))
         .map_err(|panic| io::Error::other(format!("apply panicked: {}", panic_text(&*panic))))?;
     outline.record(index, &payload.proposals, &applied.events);
     let configures =

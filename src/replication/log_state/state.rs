@@ -1,15 +1,21 @@
 //! The state of a log state: the machine, what it has applied, and its hash after each recent entry.
 //!
-//! The lock is held for one entry at a time and for O(1) clones; readers work on their clone.
+//! The lock is held for one entry at a time and for O(1) clones; readers work on their clone. An entry that may be slow
+//! is applied to a clone too, in turns, so that health probes and Raft are answered between its commands.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use crate::log_state::shrinkage::{Peak, StateSize};
+use quorate_domain::command::entry::Payload;
 use quorate_domain::id::NodeId;
-use quorate_domain::machine::Machine;
+use quorate_domain::machine::{Applied, Machine};
+use quorate_runtime::clock::Clock;
 
 /// Entries whose state hash is remembered.
 pub(crate) const HASHES_KEPT: usize = 4_096;
@@ -18,6 +24,9 @@ pub(crate) const HASHES_KEPT: usize = 4_096;
 pub(crate) const LANDMARK_EVERY: u64 = 1_024;
 /// How many of those are remembered.
 const LANDMARKS_KEPT: usize = 4_096;
+
+/// How long the thread applies commands before it yields to other tasks. The command in progress is finished first.
+const TURN: Duration = Duration::from_millis(5);
 
 /// Place of an entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +62,46 @@ pub(crate) struct State {
     pub(super) requested_snapshot: Option<u64>,
 }
 
+/// The time for which the thread has applied commands without yielding. No result depends on it.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    began: Instant,
+    length: Duration,
+}
+
+/// The result of applying an entry to a clone of the state.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    /// [`State::last`] and [`State::resyncs`] when the clone was taken.
+    basis: (Option<EntryId>, u64),
+    machine: Machine,
+    applied: Applied,
+}
+
+impl Turn {
+    pub(crate) fn begin() -> Self {
+        Self { began: Clock::system().now(), length: TURN }
+    }
+
+    /// Lets other tasks run if the turn is over, and begins the next.
+    pub(crate) async fn yield_if_over(&mut self) {
+        if Clock::system().since(self.began) >= self.length {
+            tokio::task::yield_now().await;
+            self.began = Clock::system().now();
+        }
+    }
+}
+
 impl State {
+    /// Replaces the machine by the prepared one, and returns the entry's results. None: the state was replaced meanwhile, and
+    /// the entry has to be applied again.
+    pub(super) fn adopt(&mut self, prepared: Prepared) -> Option<Applied> {
+        (prepared.basis == (self.last, self.resyncs)).then(|| {
+            self.machine = prepared.machine;
+            prepared.applied
+        })
+    }
+
     /// Records that the entry `id` has been applied to the machine.
     pub(crate) fn applied(&mut self, id: EntryId) {
         self.hashes.push(id.index, self.machine.hash());
@@ -91,6 +139,29 @@ impl AppliedState {
         // Apply catches panics of the machine and stops the node; a reader could at most see the
         // state before or within that entry, and nothing is served any more.
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Applies the next entry to a clone, in turns and without the lock, if it may be slow. Otherwise the result is none, as it
+    /// is after a fault, which the caller meets again when it applies the entry itself.
+    pub(super) async fn prepare(
+        &self,
+        index: u64,
+        payload: &Bytes,
+        turn: &mut Turn,
+    ) -> Option<Prepared> {
+        let (basis, machine) = {
+            let state = self.lock();
+            let is_slow = state.machine.may_be_slow(payload);
+            is_slow.then(|| ((state.last, state.resyncs), state.machine.clone()))?
+        };
+        let payload = Payload::decode(payload.clone()).ok()?;
+        // Boxed, so that the futures of the callers stay small.
+        let mut steps = Box::new(machine.steps(index, &payload));
+        while catch_unwind(AssertUnwindSafe(|| steps.advance())).ok()? {
+            turn.yield_if_over().await;
+        }
+        let (machine, applied) = steps.finish();
+        Some(Prepared { basis, machine, applied })
     }
 
     /// An O(1) clone of the newest applied state.
@@ -154,7 +225,12 @@ impl Hashes {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Poll;
+
     use super::*;
+    use quorate_domain::command::entry::Proposal;
+    use quorate_domain::command::{AddMember, Command};
+    use quorate_domain::id::Origin;
 
     #[test]
     fn the_newest_hashes_are_kept_by_entry() {
@@ -182,5 +258,35 @@ mod tests {
         assert_eq!(hashes.at(oldest), Some(oldest * 3));
         assert_eq!((hashes.at(oldest + 1), hashes.at(oldest - LANDMARK_EVERY)), (None, None));
         assert_eq!(hashes.landmarks.len(), LANDMARKS_KEPT);
+    }
+
+    #[tokio::test]
+    async fn other_tasks_see_the_former_state_between_the_commands_of_a_slow_entry() {
+        let add = |nonce: u64| {
+            let add = AddMember { name: format!("n{nonce}"), nonce, replica: false };
+            Proposal { origin: Origin::default(), command: Command::AddMember(add).encode() }
+        };
+        let payload = Payload { proposals: (1..=3).map(add).collect(), ..Payload::default() };
+        let (state, bytes) = (AppliedState::default(), payload.encode());
+        let mut turn = Turn { length: Duration::ZERO, ..Turn::begin() };
+        let mut pauses = 0;
+        let prepared = {
+            let mut preparing = std::pin::pin!(state.prepare(1, &bytes, &mut turn));
+            loop {
+                match futures::poll!(&mut preparing) {
+                    Poll::Ready(prepared) => break prepared.unwrap(),
+                    Poll::Pending => pauses += 1,
+                }
+                assert_eq!(state.view().applied(), 0);
+            }
+        };
+        assert_eq!(pauses, 3);
+
+        let stale = state.prepare(1, &bytes, &mut turn).await.unwrap();
+        let mut whole = Machine::new();
+        assert_eq!(state.lock().adopt(prepared), Some(whole.apply(1, &payload)));
+        assert_eq!(state.view().hash(), whole.hash());
+        state.lock().resync(Machine::new());
+        assert_eq!(state.lock().adopt(stale), None);
     }
 }

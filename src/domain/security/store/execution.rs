@@ -11,9 +11,11 @@ use crate::security::script::{
 impl SecurityStore {
     /// Executes statements in order, up to the first that is refused.
     pub(super) fn execute_all(&mut self, script: &Script, by: &str) -> Result<(), ScriptError> {
+        // Counted once: a script may assign thousands of permissions.
+        let mut assigned: usize = self.paths.values().map(OrdMap::len).sum();
         script.statements.iter().try_for_each(|ScriptLine { line, column, statement }| {
             let (line, column) = (*line, *column);
-            self.execute(statement.clone(), by).map_err(|problem| ScriptError {
+            self.execute(statement.clone(), by, &mut assigned).map_err(|problem| ScriptError {
                 line,
                 column,
                 problem,
@@ -21,7 +23,13 @@ impl SecurityStore {
         })
     }
 
-    fn execute(&mut self, statement: Statement, by: &str) -> Result<(), Problem> {
+    /// `assigned` is the number of path permissions.
+    fn execute(
+        &mut self,
+        statement: Statement,
+        by: &str,
+        assigned: &mut usize,
+    ) -> Result<(), Problem> {
         match statement {
             Statement::AnonymousRoles(roles) => self.anonymous_roles = roles,
             Statement::NamedRoles(roles) => self.named_roles = roles,
@@ -33,15 +41,15 @@ impl SecurityStore {
             }
             Statement::PathPermissions { role, path, permissions } => {
                 self.check_role(&role, by)?;
-                let assigned: usize = self.paths.values().map(OrdMap::len).sum();
-                check_count(assigned, limits::PATH_PERMISSIONS_MAX, "path permissions")?;
+                check_count(*assigned, limits::PATH_PERMISSIONS_MAX, "path permissions")?;
                 let path = path.as_str().to_owned();
-                self.paths.entry(path).or_default().insert(role, permissions);
+                let former = self.paths.entry(path).or_default().insert(role, permissions);
+                *assigned += usize::from(former.is_none());
             }
             Statement::RemovePathPermissions { role, path } => {
                 self.check_role(&role, by)?;
                 if let Some(roles) = self.paths.get_mut(path.as_str()) {
-                    roles.remove(&role);
+                    *assigned -= usize::from(roles.remove(&role).is_some());
                     if roles.is_empty() {
                         self.paths.remove(path.as_str());
                     }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use crate::hash::{ItemKind, digest, item};
 use crate::limits;
+use crate::outcome::Rejection;
 use crate::session::filter::{Filtered, SessionFilter, SessionFilterError};
 use crate::topic::path::TopicPath;
+use crate::work::Work;
 
 /// Estimated memory of a row without its texts and compiled expressions, in bytes.
 const ROW_BYTES: usize = 256;
@@ -126,6 +128,23 @@ impl BranchMapping {
     pub fn target_for(&self, session: &impl Filtered) -> Option<&TopicPath> {
         let row = self.rows.iter().find(|row| row.filter.matches(session));
         row.map(MappingRow::target)
+    }
+
+    /// As [`Self::target_for`], unless that takes more than `work`.
+    pub(crate) fn target_within(
+        &self,
+        session: &impl Filtered,
+        work: &mut Work,
+    ) -> Result<Option<&TopicPath>, Rejection> {
+        for row in &self.rows {
+            if !work.spend(|| row.filter.work(session)) {
+                return Err(Rejection::TooExpensive);
+            }
+            if row.filter.matches(session) {
+                return Ok(Some(&row.target));
+            }
+        }
+        Ok(None)
     }
 
     /// The properties that its filters name.

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::Derivation;
+use super::{COMMAND_WORK_PER_WORK, Derivation};
 use crate::id::Index;
 use crate::limits::PAGE_VISITS_MAX;
 use crate::security::permission::PathPermission;
@@ -225,22 +225,28 @@ impl Derivation<'_, '_> {
         let rest = PathRange::new(start, Bound::Unbounded);
         let selector = self.views.get(number)?.definition.specification.selector().clone();
         let (mut sources, mut next, mut visits) = (Vec::new(), None, 0);
-        let work_of = |visits: usize| visits * comparisons(&selector) / 100;
+        let mut compared = 0;
+        let work_of = |visits: usize, compared: usize| {
+            (visits * comparisons(&selector) / 100).max(compared / COMMAND_WORK_PER_WORK)
+        };
         'all: for range in selector.ranges() {
             for topic in self.topics.range(range.intersection(&rest)) {
                 let path = &topic.info().path;
                 let is_enough = visits == PAGE_VISITS_MAX || sources.len() == PAGE_SOURCES_MAX;
-                if is_enough || work_of(visits) > self.work {
+                if is_enough || work_of(visits, compared) > self.work {
                     next = Some(path.clone());
                     break 'all;
                 }
                 visits += 1;
-                if selector.matches(path) {
+                let work = self.comparison_work(&selector, path);
+                // To count the work reads the path too.
+                compared += work.unwrap_or(COMMAND_WORK_PER_WORK);
+                if work.is_some() && selector.matches(path) {
                     sources.push((topic.info().id, path.clone()));
                 }
             }
         }
-        self.spend(work_of(visits));
+        self.spend(work_of(visits, compared));
         for (done, (id, source)) in sources.into_iter().enumerate() {
             // One at least, so that there is an end.
             if self.work == 0 && done > 0 {

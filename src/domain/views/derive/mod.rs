@@ -21,9 +21,10 @@ use super::timing::Reading;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::id::TopicId;
-use crate::limits::VIEW_CHAIN_MAX;
+use crate::limits::{COMMAND_WORK_MAX, VIEW_CHAIN_MAX, VIEW_COMPARISON_WORK_MAX, VIEW_WORK_MAX};
 use crate::security::permission::PathPermission;
 use crate::security::revisions::VersionedStore;
+use crate::selector::Selector;
 use crate::topic::info::TopicInfo;
 use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
@@ -37,6 +38,8 @@ const BYTES_PER_WORK: usize = 1_024;
 const PUBLISHED_PER_WORK: usize = 16 * BYTES_PER_WORK;
 /// Plain selectors that are compared with a path for one unit of work.
 const COMPARED_PER_WORK: usize = 16;
+/// The units of [`COMMAND_WORK_MAX`] in one unit of work.
+const COMMAND_WORK_PER_WORK: usize = COMMAND_WORK_MAX / VIEW_WORK_MAX;
 /// Updates that are counted as one search for the views that select a topic. Nodes search at the first update after they have
 /// loaded a snapshot or views were put. Without a share in each, thousands of topics could be updated in one entry of the log
 /// then, whose comparisons with thousands of selectors take seconds.
@@ -208,8 +211,7 @@ impl Derivation<'_, '_> {
             false => 1 + comparisons.min(few) + comparisons / UPDATES_PER_SEARCH,
         });
         let topic = self.topics.at(path).map(|topic| topic.info().id);
-        let views =
-            self.views.selectors.selecting(path, topic, from, usize::MAX, &self.views.limits);
+        let views = self.selecting(path, topic, from, usize::MAX);
         for (done, number) in views.into_iter().enumerate() {
             // One at least, so that there is an end.
             if self.work == 0 && done > 0 {
@@ -218,6 +220,30 @@ impl Derivation<'_, '_> {
             self.evaluate(number, path, topic, occasion);
         }
         None
+    }
+
+    /// At most `limit` views from a number on, among which are all that select a topic.
+    fn selecting(
+        &mut self,
+        path: &TopicPath,
+        topic: Option<TopicId>,
+        from: u64,
+        limit: usize,
+    ) -> Vec<u64> {
+        match self.views.selectors.slow_candidates(path, from, self.context.work()) {
+            Some(views) => {
+                self.compare(views.len());
+                views.into_iter().take(limit).collect()
+            }
+            None => self.views.selectors.selecting(path, topic, from, limit, &self.views.limits),
+        }
+    }
+
+    /// The work of comparing a selector with a path, as far as the feature level counts it. None: it is too much for one step, and
+    /// the view does not select the path.
+    fn comparison_work(&self, selector: &Selector, path: &TopicPath) -> Option<usize> {
+        let work = if self.context.work().is_limited() { selector.work(path) } else { 0 };
+        (work <= VIEW_COMPARISON_WORK_MAX).then_some(work)
     }
 
     /// Compares what a view makes of a source with what it has made of it. A topic that is known is not searched for.
@@ -242,8 +268,14 @@ impl Derivation<'_, '_> {
         let Some(view) = self.views.get(number) else { return };
         let work = Work::default();
         let topic = known.and_then(|id| self.topics.get(id)).or_else(|| self.topics.at(source));
-        let reading = read(self.topics, view, source, topic, &work);
-        self.spend(1 + work.done() / BYTES_PER_WORK);
+        let compared = self.comparison_work(specification.selector(), source);
+        let reading = match compared {
+            Some(_) => read(self.topics, view, source, topic, &work),
+            None => Err(Missing::NotSelected),
+        };
+        self.spend(
+            1 + work.done() / BYTES_PER_WORK + compared.unwrap_or(0) / COMMAND_WORK_PER_WORK,
+        );
         match specification.options.delay_ms {
             Some(delay_ms) => {
                 self.delay(&definition, source, former, reading, delay_ms, occasion);

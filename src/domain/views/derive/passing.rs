@@ -20,9 +20,7 @@ impl Derivation<'_, '_> {
             }
             let topic = self.topics.at(&turn.topic).map(|topic| topic.info().id);
             let views = match topic {
-                Some(_) => {
-                    self.views.selectors.selecting(&turn.topic, topic, next, 2, &self.views.limits)
-                }
+                Some(_) => self.selecting(&turn.topic, topic, next, 2),
                 // It was removed: nobody gets its value.
                 None => Vec::new(),
             };

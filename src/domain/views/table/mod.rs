@@ -27,6 +27,7 @@ use crate::outcome::Rejection;
 use crate::security::revisions::VersionedStore;
 use crate::security::rights::Rights;
 use crate::topic::path::TopicPath;
+use crate::work::Work;
 
 /// What never changes until the view is put again.
 #[derive(Debug, PartialEq, Eq)]
@@ -311,9 +312,10 @@ impl ViewTable {
         self.references
     }
 
-    /// Whether the selector of a view matches this path.
-    pub(crate) fn selects(&self, path: &TopicPath) -> bool {
-        !self.selectors.compare(path).is_empty()
+    /// Whether the selector of a view matches this path, or it takes too much work to find out.
+    pub(crate) fn may_select(&self, path: &TopicPath, work: Work) -> bool {
+        self.selectors.slow_candidates(path, 0, work).is_some()
+            || !self.selectors.compare(path).is_empty()
     }
 
     pub(super) fn get(&self, number: u64) -> Option<&View> {

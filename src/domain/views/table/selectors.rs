@@ -6,12 +6,16 @@ use imbl::{OrdMap, OrdSet};
 
 use super::ViewLimits;
 use crate::id::TopicId;
+use crate::limits::VIEW_COMPARISON_WORK_MAX;
 use crate::selector::Selector;
 use crate::topic::path::TopicPath;
 use crate::topic::tree::TopicTree;
+use crate::work::Work;
 
 /// Estimated memory of compiled expressions whose comparison takes as long as that of a plain selector, in bytes.
 const COMPILED_PER_COMPARISON: usize = 256;
+/// Estimated memory of selectors that take at most one unit of [`Work`] for each byte that they are compared with, in bytes.
+const SELECTOR_BYTES_PER_WORK: usize = 32;
 /// Estimated memory of what is remembered of one topic, in bytes.
 const TOPIC_BYTES: usize = 48;
 /// Estimated memory of a list of views without their numbers, in bytes.
@@ -31,6 +35,8 @@ const LIST_BYTES: usize = 64;
 pub(in crate::views) struct ViewSelectors {
     /// By the number of the view, with the selector's place in `order`.
     selectors: OrdMap<u64, (u64, Selector)>,
+    /// Estimated memory of these selectors, which bounds the work of comparing them.
+    bytes: usize,
     /// The views in the order in which they got their selectors.
     order: OrdMap<u64, u64>,
     /// The last place that was given in it. None is given twice.
@@ -84,6 +90,7 @@ impl ViewSelectors {
     /// Adds the selector of a view that has none.
     pub(super) fn insert(&mut self, view: u64, selector: &Selector) {
         self.newest += 1;
+        self.bytes += selector.bytes();
         self.order.insert(self.newest, view);
         self.selectors.insert(view, (self.newest, selector.clone()));
         let endings = Endings::of(selector.endings());
@@ -99,6 +106,7 @@ impl ViewSelectors {
     pub(super) fn remove(&mut self, view: u64) {
         let Some((place, selector)) = self.selectors.remove(&view) else { return };
         self.order.remove(&place);
+        self.bytes -= selector.bytes();
         let endings = Endings::of(selector.endings());
         for prefix in selector.prefixes() {
             let Some(prefixed) = self.prefixes.get_mut(&prefix) else { continue };
@@ -118,6 +126,33 @@ impl ViewSelectors {
     /// How many comparisons it takes to find the views that select the topic at a path. Zero: there is none.
     pub(in crate::views) fn comparisons(&self, path: &TopicPath) -> usize {
         self.candidates(path.as_str()).map(|candidates| candidates.comparisons).sum()
+    }
+
+    /// If it takes too much work to compare a path with all selectors in one step: the views that may select it, from a number
+    /// on, in the order of precedence. They are compared one by one then, and nothing is remembered.
+    pub(in crate::views) fn slow_candidates(
+        &self,
+        path: &TopicPath,
+        from: u64,
+        work: Work,
+    ) -> Option<Vec<u64>> {
+        // A selector may be compared with each path above this one too.
+        let compared: usize = beginnings(path.as_str()).map(|above| 1 + above.len()).sum();
+        let most = (self.bytes / SELECTOR_BYTES_PER_WORK).saturating_mul(compared);
+        if most <= VIEW_COMPARISON_WORK_MAX || !work.is_limited() {
+            return None;
+        }
+        let views = || self.candidates(path.as_str()).flat_map(|candidates| &candidates.views);
+        let mut works = views().filter_map(|view| self.selectors.get(view));
+        let left = works.try_fold(VIEW_COMPARISON_WORK_MAX, |left, (_, selector)| {
+            left.checked_sub(selector.work(path))
+        });
+        left.is_none().then(|| {
+            let mut views: Vec<u64> = views().copied().filter(|view| *view >= from).collect();
+            views.sort_unstable();
+            views.dedup();
+            views
+        })
     }
 
     /// All views that may select the topic at a path.

@@ -13,11 +13,13 @@ use quorate_domain::command::{
     SetByPath, SetTopic, SetWill, Subscribe, Unlisten, UnregisterHandler, Update, UpdateWith,
 };
 use quorate_domain::limits;
+use quorate_domain::machine::cost::{check_compiling, compiling_work};
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Rejection;
 use quorate_domain::security::authorizer::Denied;
 use quorate_domain::selector::Selector;
+use quorate_domain::selector::compiling::{selector_work, specification_work};
 use quorate_domain::session::locks::{LockScope, WRITER};
 use quorate_domain::session::profile::ProfileChange;
 use quorate_domain::session::trees::BranchMapping;
@@ -127,6 +129,7 @@ impl ParsedCommand {
         if let Some(bytes) = record {
             return Ok(CheckedCommand { bytes, note: None, is_expensive: false, feature_level });
         }
+        check_work(compiling_work(&command))?;
         if let Command::PutBranchMapping(PutBranchMapping { branch, rows }) = &command {
             // To compile its filters may take milliseconds.
             BranchMapping::new(branch.clone(), rows)
@@ -222,7 +225,14 @@ fn check_length(command: &Bytes) -> Result<(), InvalidRequest> {
 /// # Errors
 /// [`InvalidRequest`] names the reason.
 pub(crate) fn selector(text: &str) -> Result<Selector, InvalidRequest> {
+    check_work(selector_work(text))?;
     Selector::parse(text).map_err(|error| InvalidRequest::new(ErrorCode::InvalidSelector, error))
+}
+
+/// Refuses regular expressions whose compilation takes this work, as the state machine would.
+fn check_work(work: usize) -> Result<(), InvalidRequest> {
+    let text = "the regular expressions take too long to compile; use fewer, or fewer large sets of characters after (?i)";
+    check_compiling(work).map_err(|_| InvalidRequest::new(ErrorCode::TooExpensive, text))
 }
 
 /// A path that was given as text.
@@ -352,6 +362,7 @@ fn check_view(name: &str, specification: &str) -> Result<(), InvalidRequest> {
         let text = format!("the name of a view has 1 to {} bytes", limits::VIEW_NAME_BYTES_MAX);
         return Err(InvalidRequest::new(ErrorCode::InvalidView, text));
     }
+    check_work(specification_work(specification))?;
     let parsed = ViewSpecification::parse(specification);
     parsed.map(drop).map_err(|error| InvalidRequest::new(ErrorCode::InvalidView, error))
 }

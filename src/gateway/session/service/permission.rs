@@ -91,9 +91,7 @@ impl Session {
         let rights = newest.as_ref().unwrap_or(&self.rights);
         let asker = Asker { rights, principal: &self.principal };
         match (log, local) {
-            (Log::Node, Some(local)) => {
-                permit_in_local_log(command, asker, &view, local.view().topics())
-            }
+            (Log::Node, Some(local)) => permit_in_local_log(command, asker, &view, &local.view()),
             // A node without a local log gives no command a number for one.
             (Log::Cluster, _) | (Log::Node, None) => permit_in_cluster_log(command, asker, &view),
         }
@@ -112,20 +110,21 @@ fn permit_in_cluster_log(
 }
 
 /// The local log does not know the session's permissions: its writer asks for them to check again. `view` is the
-/// cluster's state, and `topics` are the local topics.
+/// cluster's state, and `local` is the local log's.
 fn permit_in_local_log(
     command: &Command,
     asker: Asker<'_>,
     view: &Machine,
-    topics: &TopicTree,
+    local: &Machine,
 ) -> Result<Permission, InvalidRequest> {
+    let topics = local.topics();
     check_rights(command, asker, view, topics)?;
     if updates_unknown(command, topics) {
         let text = "no topic has this identifier".to_owned();
         return Err(InvalidRequest { code: ErrorCode::NoSuchTopic, text });
     }
     if let Command::RemoveTopics(remove) = command {
-        authorize_removal(remove, asker.rights, asker.principal, topics)
+        authorize_removal(remove, asker.rights, asker.principal, topics, local.command_work())
             .map_err(InvalidRequest::denied)?;
         // Other topics may match when it is written.
         return Ok(Permission::CheckAgain);

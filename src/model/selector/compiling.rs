@@ -1,0 +1,169 @@
+//! The work of compiling the regular expressions in a text, estimated without compiling them.
+//!
+//! The size of the compiled form has its own limits, but three things take time and leave no trace in it: the set-up of each
+//! expression, reading the tables of named sets, and case folding, which visits every character of a set. The estimate reads
+//! only the text, also where an expression is quoted in another language, and errs on the high side.
+
+use super::parse::SEPARATOR;
+
+/// Work of setting up one expression, however small.
+const EXPRESSION_WORK: usize = 40_000;
+/// Work for each byte of a text with an expression.
+const BYTE_WORK: usize = 1_000;
+/// Work of reading a set that is named by `\p`.
+const NAMED_SET_WORK: usize = 100_000;
+/// The same for a set of characters by their age, which is made of a table for each version of Unicode.
+const AGE_SET_WORK: usize = 1_500_000;
+/// Work of folding the case of a named set.
+const NAMED_FOLD_WORK: usize = 500_000;
+/// Work of folding the case of a set that may have nearly all characters.
+const WIDE_FOLD_WORK: usize = 12_000_000;
+
+/// The most work that it takes to compile a selector.
+#[must_use]
+pub fn selector_work(text: &str) -> usize {
+    let members = members(text).filter(|member| member.starts_with(['?', '*']));
+    work(text, members.map(segment_expressions).sum())
+}
+
+/// The same for a text in which each expression follows the word `matches`, such as a session filter.
+#[must_use]
+pub fn conditions_work(text: &str) -> usize {
+    work(text, occurrences(text, "matches"))
+}
+
+/// The same for a text with such conditions and a selector, such as a topic view or a removal policy.
+#[must_use]
+pub fn specification_work(text: &str) -> usize {
+    // After a quote, a member may continue with another part of the text.
+    let is_path = |member: &&str| member.starts_with('>') && !member.contains(['\'', '"']);
+    let of_selector: usize = members(text).filter(|it| !is_path(it)).map(segment_expressions).sum();
+    work(text, of_selector + occurrences(text, "matches"))
+}
+
+fn work(text: &str, expressions: usize) -> usize {
+    if expressions == 0 {
+        return 0;
+    }
+    let named = occurrences(text, r"\p");
+    let names = || set_names(text);
+    let of_ages = names().filter(|name| name.contains("age=")).count() * AGE_SET_WORK;
+    let of_folds = match ignores_case(text) {
+        true => {
+            let wide = wide_folds(text) + names().filter(|name| name.ends_with("any")).count();
+            wide.saturating_mul(WIDE_FOLD_WORK).saturating_add(named * NAMED_FOLD_WORK)
+        }
+        false => 0,
+    };
+    let of_text = expressions * EXPRESSION_WORK + text.len() * BYTE_WORK;
+    of_folds.saturating_add(of_text + named * NAMED_SET_WORK + of_ages)
+}
+
+/// How often an ASCII word occurs, in either case.
+fn occurrences(text: &str, word: &str) -> usize {
+    let windows = text.as_bytes().windows(word.len());
+    windows.filter(|window| window.eq_ignore_ascii_case(word.as_bytes())).count()
+}
+
+/// What may be the members of a selector set.
+fn members(text: &str) -> impl Iterator<Item = &str> {
+    text.split(SEPARATOR).map(|member| member.trim_start_matches(['/', '#']))
+}
+
+/// The pieces between slashes that may need a regular expression.
+fn segment_expressions(member: &str) -> usize {
+    let segments = member.strip_prefix(['?', '*']).unwrap_or(member).split('/');
+    segments.filter(|segment| !is_plain(segment)).count()
+}
+
+/// Whether it has only literal characters and `.*`.
+fn is_plain(segment: &str) -> bool {
+    let mut bytes = segment.bytes();
+    while let Some(byte) = bytes.next() {
+        let is_plain = match byte {
+            b'\\' => bytes.next().is_some_and(|next| next.is_ascii_punctuation() && next != b'\\'),
+            b'.' => bytes.next() == Some(b'*'),
+            _ => !b"[(|+?*{^$".contains(&byte),
+        };
+        if !is_plain {
+            return false;
+        }
+    }
+    true
+}
+
+/// The names in `\p{…}` as the tables compare them: in lower case and without underscores.
+fn set_names(text: &str) -> impl Iterator<Item = String> {
+    let names =
+        text.split('\\').filter_map(|rest| rest.strip_prefix(['p', 'P'])?.strip_prefix('{'));
+    names.map(|rest| rest.split('}').next().unwrap_or("").replace('_', "").to_ascii_lowercase())
+}
+
+/// Whether a group may have the flag `i`.
+fn ignores_case(text: &str) -> bool {
+    let mut groups = text.split("(?").skip(1);
+    groups.any(|group| group.trim_start_matches(['s', 'm', '-']).starts_with('i'))
+}
+
+/// How often a set in brackets that may have nearly all characters is folded: at each closing bracket, and on both sides
+/// of `&&`. A set is negated after it has been folded, so `[^/]` is cheap, but `[[^/]x]` and `[\W_]` are not.
+fn wide_folds(text: &str) -> usize {
+    // A bracket between `\Q` and `\E` closes nothing.
+    let is_quoting = text.contains(r"\Q");
+    let (mut depth, mut is_wide, mut operations, mut folds) = (0_usize, false, 0, 0);
+    let mut before = [0_u8; 3];
+    for byte in text.bytes() {
+        match (before, byte) {
+            (_, b'[') => depth += 1,
+            _ if depth == 0 => {}
+            // It may be a member of the set. Whatever is in doubt keeps the set open.
+            ([.., b'\\' | b'['] | [_, b'\\', b'c'] | [_, b'[', b'^'], b']') => operations += 1,
+            (_, b']') => {
+                operations += 1;
+                depth -= usize::from(!is_quoting);
+            }
+            ([.., b'&'], b'&') => operations += 2,
+            ([.., b'['], b'^') => is_wide |= depth > 1,
+            ([.., b'\\'], b'D' | b'H' | b'S' | b'V' | b'W' | b'p' | b'P' | b'x' | b'u' | b'Q')
+            // The range ends beyond the alphabets.
+            | ([.., b'-' | b'\\'], 0xe3..) => is_wide = true,
+            _ => {}
+        }
+        if depth == 0 {
+            folds += if std::mem::take(&mut is_wide) { operations } else { 0 };
+            operations = 0;
+        }
+        before = [before[1], before[2], byte];
+    }
+    folds + if is_wide { operations } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selectors_without_regular_expressions_cost_nothing() {
+        for text in [">a.b/c+d", "a[b", "?a/.*/b//", r"?a\.b/c.*d", "#>a.b////>c.d////?e/.*"] {
+            assert_eq!(selector_work(text), 0, "{text}");
+        }
+        assert_eq!(conditions_work("Team in ['(?i)[\\W_]', 'b+']"), 0);
+    }
+
+    #[test]
+    fn only_sets_that_may_be_wide_count_as_folded() {
+        for (text, folds) in [
+            (r"[^/]+\S[a-z][а-я]", 0),
+            (r"[^\W_]+[a-z]", 1),
+            (r"[[[^a]b]c]", 3),
+            (r"[a&&\W]", 3),
+            ("[ -\u{10ffff}]", 1),
+            (r"[]\W]", 2),
+            (r"[\]\W]", 2),
+            (r"[\\]\\W]", 2),
+            (r"[\Q]\E\W]", 2),
+        ] {
+            assert_eq!(wide_folds(text), folds, "{text}");
+        }
+    }
+}
