@@ -28,10 +28,7 @@ const MISSED: [(&str, &str, bool); 5] = [
 
 async fn start(dir: tempfile::TempDir) -> Node {
     let retention = Retention { state_bytes: Some(STATE_BYTES), ..Retention::default() };
-    let node =
-        Node::start_in(dir, limits_for_readers(STATE_BYTES / 4, STATE_BYTES), retention).await;
-    stall_until_within(&node, 0).await;
-    node
+    Node::start_in(dir, limits_for_readers(STATE_BYTES / 4, STATE_BYTES), retention).await
 }
 
 /// Fills the state to 90 % of its limit, and leaves a session that is owed the messages. Returns the position before them.
@@ -75,6 +72,8 @@ async fn all_arrive_after(change: impl FnOnce(&Path)) {
     let dir = node.stop().await;
     change(&dir.path().join("log-outline"));
     let node = start(dir).await;
+    // From here on the budget knows the size of the state.
+    stall_until_within(&node, 0).await;
     let missed = MISSED.map(|(name, payload, _)| (name, payload));
     let missed = missed.into_iter().chain([("valve/last", "6")]);
 

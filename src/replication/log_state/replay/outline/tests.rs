@@ -34,8 +34,8 @@ impl Applied {
     fn of(entries: Vec<Payload>) -> Self {
         let entries: Vec<_> = [Payload::default()].into_iter().chain(entries).collect();
         let disk = Arc::new(SimulatedDisk::new());
-        let (log, mut writer, _) =
-            Log::open(disk, Path::new("log"), LogOptions::new(1, 2)).unwrap();
+        let options = LogOptions { segment_bytes: 256 << 10, ..LogOptions::new(1, 2) };
+        let (log, mut writer, _) = Log::open(disk, Path::new("log"), options).unwrap();
         let record = |(index, payload): (u64, &Payload)| {
             let commands: Vec<&[u8]> = payload.proposals.iter().map(|it| &it.command[..]).collect();
             Record { kind: RecordKind::Commands, index, term: 1, payload: commands.concat().into() }
