@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::harness::{Cluster, Owned, Workload, say, wait};
+use crate::lone_node::page_at;
 
 /// A stop takes less than a second of the node's own time; two busy cores may take longer for it.
 const STOPPED_WITHIN: Duration = Duration::from_secs(8);
@@ -101,4 +102,30 @@ fn a_drained_node_serves_no_clients_and_still_votes() {
     let refused = cluster.command(&["node", "drain"]).arg(&nothing).output().unwrap();
     let text = String::from_utf8_lossy(&refused.stderr);
     assert!(text.contains("is not the directory of a running node"), "{text}");
+}
+
+/// As the stop hook of the last pod of a cluster does.
+#[test]
+fn a_node_without_a_quorum_is_drained_without_waiting_for_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(dir.path(), &["--no-restart"]);
+    cluster.kill("n2");
+    cluster.kill("n3");
+    let ports = std::fs::read(cluster.dir.join("n1/ports.json")).unwrap();
+    let ports: serde_json::Value = serde_json::from_slice(&ports).unwrap();
+    let http = ports["http"].as_str().unwrap();
+    let has_noticed = || page_at(http, "/ready").contains("inquorate").then_some(());
+    assert!(wait(Duration::from_secs(60), has_noticed).is_some(), "{}", cluster.logs());
+    let mut drain = cluster.command(&["node", "drain", "--force", "--wait-safe", "60s"]);
+    let output = drain.arg(cluster.dir.join("n1")).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}\n{}", cluster.logs());
+    assert!(text.contains("the node has no quorum"), "{text}");
+    cluster.run_node("n2");
+    let is_drained = || {
+        let status = cluster.status()?;
+        let node = status["nodes"].as_array()?.iter().find(|node| node["name"] == "n1")?;
+        (node["state"] == "drained").then_some(())
+    };
+    assert!(wait(Duration::from_secs(60), is_drained).is_some(), "{}", cluster.logs());
 }

@@ -11,7 +11,7 @@ use clap::Subcommand;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use self::safe_stop::{Waited, status_of};
+use self::safe_stop::{Waited, is_inquorate, status_of};
 use crate::{Holder, PasswordRequestError, request_password};
 use quorate_cli::failure::Failure;
 use quorate_cli::security::admin::new_password;
@@ -149,7 +149,8 @@ async fn drained(http: SocketAddr) -> anyhow::Result<()> {
     let give_up = clock.now() + DRAIN_TIMEOUT;
     loop {
         let ready = page_of(http, "/ready").await.unwrap_or_default();
-        if ready.contains("no: drained") {
+        // Without a quorum it reports only that. It closes its connections all the same, and stays drained afterwards.
+        if ready.contains("no: drained") || is_inquorate(&ready) {
             return Ok(());
         }
         if clock.now() >= give_up {

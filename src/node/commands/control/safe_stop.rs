@@ -12,6 +12,8 @@ use quorate_runtime::clock::Clock;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a node has no quorum before the wait ends. During an election it may see none for a moment.
+const INQUORATE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How the wait has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub(super) enum Waited {
     Safe,
     /// The quorum needs every voter.
     NeverSafe,
+    /// The node has no quorum that its stop could end.
+    Inquorate,
     TimedOut,
     /// The node does not run any more.
     Stopped,
@@ -32,6 +36,7 @@ pub(super) async fn wait(
 ) -> Waited {
     let clock = Clock::system();
     let (began, mut progress_at) = (clock.now(), Duration::ZERO);
+    let mut quorate_at = began;
     while is_running() {
         let page = page_of(http, "/safe-to-stop").await.unwrap_or_default();
         if page.split(' ').nth(1) == Some("200") {
@@ -43,6 +48,12 @@ pub(super) async fn wait(
         if is_progress_due && needs_every_voter(http).await {
             output::note("warning: the quorum needs every voter, so waiting cannot help");
             return Waited::NeverSafe;
+        }
+        if !is_inquorate(&page_of(http, "/ready").await.unwrap_or_default()) {
+            quorate_at = clock.now();
+        } else if clock.since(quorate_at) >= INQUORATE_PATIENCE {
+            output::note("warning: the node has no quorum, so its stop interrupts no writes");
+            return Waited::Inquorate;
         }
         if waited >= patience {
             output::note(format!(
@@ -58,6 +69,11 @@ pub(super) async fn wait(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Waited::Stopped
+}
+
+/// Whether a node with this answer to `/ready` has lost its quorum.
+pub(super) fn is_inquorate(ready: &str) -> bool {
+    ready.contains("no: inquorate")
 }
 
 /// Whether the cluster has one or two voters, or a `cluster.quorum` of all; false if the node does not answer.
@@ -96,7 +112,7 @@ mod tests {
                 while stream.read_line(&mut request).await.unwrap_or(0) > 2 {}
                 let answer = if request.starts_with("GET /status") {
                     format!("200 OK\r\n\r\n{{\"quorum\":{{\"voters\":{voters},\"needed\":2}}}}")
-                } else if refusals == 0 {
+                } else if refusals == 0 || request.starts_with("GET /ready") {
                     "200 OK\r\n\r\nyes\n".to_owned()
                 } else {
                     refusals -= 1;
