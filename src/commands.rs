@@ -111,6 +111,12 @@ enum Subcommands {
     },
 }
 
+/// The definitions of all commands and their options, from which `docs/cli.md` is generated.
+#[must_use]
+pub fn command() -> clap::Command {
+    Arguments::command()
+}
+
 /// Parses the command line, runs the subcommand and gives the process's exit code.
 #[must_use]
 pub fn main() -> std::process::ExitCode {

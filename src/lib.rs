@@ -47,7 +47,7 @@ pub use quorate_web::probes;
 /// The command line.
 #[cfg(feature = "server")]
 pub mod cli {
-    pub use crate::commands::main;
+    pub use crate::commands::{command, main};
 }
 
 /// The gateway, with its fronts for MQTT and the web.

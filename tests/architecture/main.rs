@@ -6,6 +6,7 @@
 
 mod agreement;
 mod checks;
+mod command_line;
 mod crates;
 mod links;
 mod planted;
