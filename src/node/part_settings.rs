@@ -109,10 +109,15 @@ fn retention(settings: &NodeSettings) -> Retention {
         retain_age: settings.log.retain_age,
         scrub_interval: settings.log.scrub_interval,
         journal_bytes: settings.limits.journal_bytes as usize,
-        // The default is in whole mebibytes, since the memory of a machine differs slightly from boot to boot.
-        state_bytes: (settings.limits.state_bytes)
-            .or_else(|| Some(MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20)),
+        state_bytes: Some(state_bytes_per_log(settings)),
     }
+}
+
+/// The largest state of each log. With a local log, the two divide the node's share equally.
+fn state_bytes_per_log(settings: &NodeSettings) -> u64 {
+    // In whole mebibytes, since the memory of a machine differs slightly from boot to boot.
+    let share = MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20;
+    if settings.replication.topics.is_all() { share } else { share / 2 }
 }
 
 pub(super) fn timing(cluster: &ClusterSettings) -> Timing {
@@ -141,4 +146,24 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
 pub(crate) fn workers(settings: &NodeSettings) -> usize {
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     settings.node.workers.map_or_else(cores, |workers| workers as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_runtime::config::RunFlags;
+
+    use super::*;
+
+    #[test]
+    fn the_two_logs_together_hold_no_more_than_the_share_of_the_state() {
+        let mebibytes_per_log = |sections: &str| {
+            let text =
+                format!("name = 'n1'\ndir = 'n1'\n[limits]\nmemory_bytes = '512MiB'\n{sections}");
+            let settings = NodeSettings::parse(&text, Path::new("node.toml"), &RunFlags::default());
+            retention(&settings.unwrap()).state_bytes.map(|bytes| bytes >> 20)
+        };
+        assert_eq!(mebibytes_per_log(""), Some(170));
+        assert_eq!(mebibytes_per_log("[replication]\nsessions = false"), Some(170));
+        assert_eq!(mebibytes_per_log("[replication]\ntopics = { exclude = ['a'] }"), Some(85));
+    }
 }

@@ -12,7 +12,7 @@ pub use crate::id::CLIENT_ID;
 use crate::id::Index;
 use crate::limits;
 use crate::outcome::Rejection;
-use crate::security::store::{ROLE_CLIENT, ROLE_TOPIC_CONTROL};
+use crate::security::store::{PRINCIPAL_REMOVED, ROLE_CLIENT, ROLE_TOPIC_CONTROL};
 
 /// Estimated memory of a role or a property without its text, in bytes.
 const TEXT_BYTES: usize = 64;
@@ -40,7 +40,8 @@ const CHANGEABLE: [&str; 6] =
     ["$Country", "$Language", "$Latitude", "$Longitude", CONFLATION, EVENTS_PER_SECOND];
 
 /// Those that do not count for the limit of properties: members of the first versions do not add them.
-const BY_THE_CLUSTER: [&str; 4] = [START_TIME, CLIENT_ADDRESS, EXPIRY_TIME, GRANTED];
+const BY_THE_CLUSTER: [&str; 5] =
+    [START_TIME, CLIENT_ADDRESS, EXPIRY_TIME, GRANTED, PRINCIPAL_REMOVED];
 
 /// The property with the address from which the session was opened.
 pub const CLIENT_ADDRESS: &str = "$ClientIP";

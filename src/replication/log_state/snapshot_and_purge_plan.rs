@@ -112,6 +112,15 @@ impl Space {
     }
 }
 
+/// The segments of a log, without sealed ones that end where the log begins. An opening leaves such a segment when it
+/// carries all its entries over to a new one. Only a purge of later entries removes it, so a plan that counted on its space
+/// would wait for ever instead of taking the snapshot that this purge needs.
+fn unpurged_segments(log: &Log) -> Vec<SegmentSummary> {
+    let (first, mut segments) = (log.first_index(), log.segments());
+    segments.retain(|segment| !segment.sealed || segment.next_index > first);
+    segments
+}
+
 /// Whether a segment has no entry after `last`.
 fn ends_by(segment: &SegmentSummary, last: Option<u64>) -> bool {
     last.is_some_and(|index| segment.next_index <= index + 1)
@@ -136,7 +145,7 @@ impl Upkeep {
         let newest_bytes = snapshots.first().map(|kept| kept.file_bytes);
         let newest = snapshots.first().map(|kept| kept.id.index);
         let applied = log_state.state.last().map(|last| last.index);
-        let segments = self.log.segments();
+        let segments = unpurged_segments(&self.log);
         let segment_bytes = self.retention.segment_bytes;
         let grown = log_bytes_after(&segments, newest);
         let waits = waits_for_space(&self.log);
@@ -314,6 +323,7 @@ mod tests {
     use bytes::Bytes;
     use quorate_storage::disk::SimulatedDisk;
     use quorate_storage::snapshot::SnapshotHead;
+    use quorate_storage::{LogOptions, Record};
 
     use super::*;
 
@@ -344,5 +354,33 @@ mod tests {
         assert!(!whole_newest(&catalogue, 20).unwrap());
         assert!(whole_newest(&catalogue, 10).unwrap());
         assert!(catalogue.newest().unwrap().verified);
+    }
+
+    #[test]
+    fn a_log_that_waits_gets_a_snapshot_after_a_kill_at_the_beginning_of_a_segment() {
+        let disk = Arc::new(SimulatedDisk::new());
+        let open = || {
+            let options = LogOptions { segment_bytes: 4_096, ..LogOptions::new(1, 2) };
+            Log::open(disk.clone(), Path::new("log"), options).unwrap()
+        };
+        let (log, mut writer, _) = open();
+        for index in 0..2 {
+            let payload = Bytes::from(vec![1; 3_000]);
+            let record = Record { kind: RecordKind::Commands, index, term: 1, payload };
+            log.append(vec![record], Box::new(drop)).unwrap();
+            writer.step(None);
+        }
+        log.purge(0).unwrap();
+        // No durable mark follows the only entry of the last segment.
+        drop((log, writer));
+        let (log, _writer, _) = open();
+        let ranges: Vec<_> =
+            log.segments().iter().map(|it| it.first_index..it.next_index).collect();
+        assert_eq!(ranges, [1..1, 1..2]);
+
+        let (segments, newest) = (unpurged_segments(&log), Some(0));
+        let covered = sealed_bytes_upto(&segments, newest);
+        let space = Space { free: 1, needed: u64::MAX, covered, older: 0 };
+        assert!(space.gain(&segments, newest, Some(1), true) >= 3_000);
     }
 }
