@@ -117,7 +117,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Check { file, json } => {
                 let options = ScriptOptions { check: true, ..ScriptOptions::default() };
                 let version = change(&profile, &file, options).await?;
-                let text = format!("it can be applied to version {version}");
+                let text = format!("the script is valid for version {version} of the rules");
                 output::json_or_line(json, &json!({ "version": version }), text);
             }
             Subcommands::May { principal, action, path, json } => {

@@ -34,34 +34,38 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Move a node's clients to the other nodes, and leadership too. The node continues to replicate and
-    /// to vote, until it is restarted.
+    /// Move a node's clients and its leadership to other nodes.
+    ///
+    /// The node continues to replicate and vote. It serves clients again after a restart.
     Drain {
-        /// The node's directory.
+        /// The node's data directory.
         dir: PathBuf,
-        /// Even if no other node serves clients.
+        /// Drain the node even if no other node serves clients.
         #[arg(long)]
         force: bool,
-        /// First wait up to this long, such as 120s, until the cluster keeps its quorum without the node. When the
-        /// time is over, drain it with a warning.
+        /// First wait up to this long, such as 120s, until the cluster can keep its quorum without the node. After that
+        /// time, drain the node anyway and print a warning.
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait_safe: Option<Duration>,
     },
-    /// Let a node read its certificate, its key and the authorities again now. Without this it does so
-    /// within ten seconds.
+    /// Make a node reload its certificate, key and CA certificates now.
+    ///
+    /// A node also reloads changed files automatically within ten seconds.
     Reload {
-        /// The node's directory.
+        /// The node's data directory.
         dir: PathBuf,
     },
-    /// Replace a lost password in the whole cluster, without credentials: run it as the user of a running node, or as
-    /// root. The new one comes from a file or from standard input: one line.
+    /// Reset a lost password for the whole cluster, without credentials.
+    ///
+    /// Run this command as root or as the user of a running node. The new password is read as one line from a file or
+    /// from standard input.
     Password {
-        /// The node's directory.
+        /// The node's data directory.
         dir: PathBuf,
         /// The principal whose password is replaced.
         #[arg(long, default_value = "admin")]
         principal: String,
-        /// The file with the new password instead of standard input.
+        /// Read the new password from this file instead of standard input.
         #[arg(long)]
         file: Option<PathBuf>,
     },
@@ -78,7 +82,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
                 anyhow::ensure!(waited != Waited::Stopped, not_running(dir));
             }
             if !force && !runtime::block_on(others_serve(http))? {
-                let text = "no other node serves clients; --force drains this one all the same";
+                let text = "no other node serves clients; use --force to drain this node anyway";
                 return Err(Failure::with(ExitCode::FAILED, text.to_owned()));
             }
             signal(dir, Signal::USR1)?;
@@ -106,7 +110,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {
-    parse_duration(text).ok_or("give a number and a unit, such as 120s or 2m")
+    parse_duration(text).ok_or("specify a number and a unit, such as 120s or 2m")
 }
 
 fn not_running(dir: &Path) -> String {
@@ -125,12 +129,15 @@ fn signal(dir: &Path, signal: Signal) -> anyhow::Result<()> {
 fn http_of(dir: &Path) -> anyhow::Result<SocketAddr> {
     let path = dir.join("ports.json");
     let ports = std::fs::read(&path).with_context(|| match Holder::of(dir) {
-        Some(_) => format!("the node is starting, or has no space: cannot read {}", path.display()),
+        Some(_) => format!(
+            "cannot read {}; the node is still starting, or its disk is full",
+            path.display()
+        ),
         None => not_running(dir),
     })?;
     let ports: Value = serde_json::from_slice(&ports).context("ports.json is not readable")?;
     let http = ports.get("http").and_then(Value::as_str).unwrap_or_default();
-    http.parse().context("ports.json has no address of http")
+    http.parse().context("ports.json has no http address")
 }
 
 /// Whether another node than this one is ready, as far as this one knows.
