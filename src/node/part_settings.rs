@@ -115,8 +115,9 @@ fn retention(settings: &NodeSettings) -> Retention {
 
 /// The largest state of each log. With a local log, the two divide the node's share equally.
 fn state_bytes_per_log(settings: &NodeSettings) -> u64 {
-    // In whole mebibytes, since the memory of a machine differs slightly from boot to boot.
-    let share = MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20;
+    // The default is in whole mebibytes, since the memory of a machine differs slightly from boot to boot.
+    let planned = || MemoryPlan::of(&settings.limits).state_bytes >> 20 << 20;
+    let share = settings.limits.state_bytes.unwrap_or_else(planned);
     if settings.replication.topics.is_all() { share } else { share / 2 }
 }
 

@@ -373,6 +373,10 @@ impl Machine {
 
     /// Checks whether a session may send a command, or have the cluster send it, with the roles and permissions of now.
     fn check_rights(&mut self, session: SessionId, command: &Command) -> Result<(), Rejection> {
+        // To authorize a selector compiles it.
+        if self.command_work().is_limited() {
+            cost::check_compiling(cost::compiling_work(command))?;
+        }
         let session = self.sessions.get(session).ok_or(Rejection::NoSuchSession)?;
         let rights = self.rights.of(self.configuration.security(), session.roles());
         let principal = session.principal();
