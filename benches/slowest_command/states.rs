@@ -96,7 +96,7 @@ impl State {
             state.must(SENDER, Command::ControlSessions(ControlSessions { sessions, control }));
         }
         let mut random = Random(2);
-        for number in 0..state.scaled(1_000) {
+        for number in 0..state.scaled(300) {
             let selector = match number % 100 {
                 99 => format!("*{SLOW_EXPRESSION}{number}?"),
                 0..50 => format!(">long/{}", random_path(&mut random, 1, 1_000)),

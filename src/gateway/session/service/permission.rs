@@ -178,7 +178,7 @@ mod tests {
             let asker = Asker { rights, principal: "ann" };
             let cluster = permit_in_cluster_log(command, asker, &view);
             assert_eq!(cluster.map_err(|invalid| invalid.code), in_cluster_log, "{command:?}");
-            let local = permit_in_local_log(command, asker, &view, &TopicTree::default());
+            let local = permit_in_local_log(command, asker, &view, &Machine::new());
             assert_eq!(local.map_err(|invalid| invalid.code), in_local_log, "{command:?}");
         }
     }
