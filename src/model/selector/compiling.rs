@@ -8,6 +8,8 @@ use super::parse::SEPARATOR;
 
 /// Work of setting up one expression, however small.
 const EXPRESSION_WORK: usize = 40_000;
+/// Further work for an expression with a set that is not confined to ASCII, such as `.` or `[^/]`: its encodings need tables.
+const WIDE_EXPRESSION_WORK: usize = 100_000;
 /// Work for each byte of a text with an expression.
 const BYTE_WORK: usize = 1_000;
 /// Work of reading a set that is named by `\p`.
@@ -55,7 +57,10 @@ fn work(text: &str, expressions: usize) -> usize {
         }
         false => 0,
     };
-    let of_text = expressions * EXPRESSION_WORK + text.len() * BYTE_WORK;
+    let wide = text.bytes().filter(|byte| matches!(byte, b'.' | b'^' | b'\\' | 0xc0..)).count();
+    let of_expressions =
+        expressions * EXPRESSION_WORK + wide.min(expressions) * WIDE_EXPRESSION_WORK;
+    let of_text = of_expressions + text.len() * BYTE_WORK;
     of_folds.saturating_add(of_text + named * NAMED_SET_WORK + of_ages)
 }
 

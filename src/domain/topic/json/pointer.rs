@@ -55,10 +55,10 @@ impl Pointer {
     #[must_use]
     pub fn find<'a>(&self, text: &'a str) -> Option<&'a str> {
         let mut scan = Scan::new(text);
-        // Containers 1 to `followed` of the open ones are on the path; `counts` are their
-        // positions.
+        // Containers 1 to `followed` of the open ones are on the path. `ahead` has, for each array among them, the number of
+        // items before the searched one, until that item is reached.
         let (mut depth, mut followed) = (0_usize, 0_usize);
-        let mut counts: Vec<usize> = Vec::with_capacity(self.steps.len());
+        let mut ahead: Vec<Option<usize>> = Vec::with_capacity(self.steps.len());
         // The next value is the one that the last followed container was searched for.
         let mut on_the_way = true;
         let mut found: Option<(usize, usize)> = None;
@@ -75,7 +75,7 @@ impl Pointer {
             if let Token::Close(_) = token {
                 if followed == depth {
                     followed -= 1;
-                    counts.pop();
+                    ahead.pop();
                 }
                 depth -= 1;
                 if let Some((begun, _)) = target.take_if(|(_, outside)| *outside == depth) {
@@ -86,11 +86,10 @@ impl Pointer {
             }
             if depth > 0
                 && depth == followed
-                && let Some(count) = counts.last_mut().filter(|count| **count != usize::MAX)
+                && let Some(left) = ahead.last_mut()
+                && let Some(items) = *left
             {
-                let searched = self.steps.get(followed - 1);
-                on_the_way = searched.is_some_and(|step| is_index(step, *count));
-                *count += 1;
+                (on_the_way, *left) = (items == 0, items.checked_sub(1));
             }
             let is_target = on_the_way && followed == self.steps.len();
             if on_the_way {
@@ -102,8 +101,9 @@ impl Pointer {
                     found = None;
                     target = Some((start, depth));
                 } else if on_the_way {
+                    let step = self.steps.get(followed).filter(|_| container == Container::Array);
+                    ahead.push(step.and_then(|step| index_of(step)));
                     followed += 1;
-                    counts.push(if container == Container::Array { 0 } else { usize::MAX });
                 }
                 depth += 1;
             }
@@ -113,10 +113,10 @@ impl Pointer {
     }
 }
 
-/// `step` is the decimal text of `index`, without leading zeros.
-fn is_index(step: &str, index: usize) -> bool {
+/// The index of which `step` is the decimal text, without leading zeros.
+fn index_of(step: &str) -> Option<usize> {
     let plain = step == "0" || !step.starts_with('0');
-    plain && step.bytes().all(|byte| byte.is_ascii_digit()) && step.parse() == Ok(index)
+    step.parse().ok().filter(|_| plain && step.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 impl FromStr for Pointer {
