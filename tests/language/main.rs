@@ -20,4 +20,3 @@ mod sender;
 mod series;
 mod session_ends;
 mod views;
-mod work;

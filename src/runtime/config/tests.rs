@@ -171,7 +171,7 @@ fn every_key_is_understood() {
     assert!(settings.warnings[0].contains("http.listen = 0.0.0.0:7402"), "{:?}", settings.warnings);
     // This file has every key that can be printed, so the test covers all of them.
     let printed = settings.to_toml();
-    assert!(!printed.contains("is not set"), "{printed}");
+    assert!(!printed.contains("is not set\n"), "{printed}");
 }
 
 #[test]

@@ -456,20 +456,28 @@ mod tests {
             (
                 "TIME_SERIES_RETAINED_RANGE",
                 "10",
-                "TIME_SERIES_RETAINED_RANGE cannot be \"10\"; it is limit N",
+                "TIME_SERIES_RETAINED_RANGE cannot be \"10\"; it must be limit N",
             ),
             (
                 "CONFLATION",
                 "Off",
-                "topic property CONFLATION cannot be \"Off\"; it is off, conflate,",
+                "topic property CONFLATION cannot be \"Off\"; it must be off, conflate,",
             ),
-            ("PRIORITY", "", "topic property PRIORITY cannot be \"\"; it is low, default or high"),
+            (
+                "PRIORITY",
+                "",
+                "topic property PRIORITY cannot be \"\"; it must be low, default or high",
+            ),
             (
                 "PERSISTENT",
                 "yes",
-                "topic property PERSISTENT cannot be \"yes\"; it is true or false",
+                "topic property PERSISTENT cannot be \"yes\"; it must be true or false",
             ),
-            ("OWNER", "admin", "topic property OWNER cannot be \"admin\"; it is $Principal is"),
+            (
+                "OWNER",
+                "admin",
+                "topic property OWNER cannot be \"admin\"; it must be $Principal is",
+            ),
             ("OWNER", "$Principal is \"\"", "topic property OWNER cannot be"),
             ("OWNER", "$Principalis \"a\"", "topic property OWNER cannot be"),
             ("OWNER", "$Principal is \"a\" ", ""),

@@ -1,6 +1,6 @@
 //! Searches for the commands that hold the apply thread longest, and fails if one takes more than 50 ms of CPU time.
 //!
-//! `cargo bench -p quorate-domain --bench slowest_command -- [SEED [TRIALS [FILTER]]]` needs Linux. Without `--bench`, as
+//! `cargo bench --bench slowest_command -- [SEED [TRIALS [FILTER]]]` needs Linux. Without `--bench`, as
 //! under `cargo test`, it makes a short pass over small states and checks no time.
 #![expect(
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ mod search;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use quorate_domain as domain;
+use quorate::domain;
 
 use domain::command::entry::Payload;
 use domain::command::{Command, Sender};

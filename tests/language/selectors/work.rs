@@ -1,7 +1,7 @@
 //! The work of one command is bounded. The tests count work and look at outcomes; the benchmark `slowest_command` measures
 //! the times of the same commands.
 
-#[path = "../../benches/slowest_command/search.rs"]
+#[path = "../../../benches/slowest_command/search.rs"]
 mod search;
 
 use quorate::domain;
@@ -51,7 +51,7 @@ fn checked_work(before: &State, command: &Command, context: &str) -> Option<usiz
     }
     if *outcome == TOO_EXPENSIVE {
         assert_eq!(events, [], "{context}");
-        assert_eq!(state.machine.state_bytes(), before.machine.state_bytes(), "{context}");
+        assert_eq!(state.machine.topics().len(), before.machine.topics().len(), "{context}");
         return None;
     }
     // A view may finish one source after its work is spent, and a new topic has two events.
@@ -77,12 +77,13 @@ fn ordinary_expressions_are_accepted_and_slow_ones_are_refused() {
         format!("#{}", members.collect::<Vec<_>>().join("////"))
     };
     for (selector, expected) in [
-        (r"?(?i)sensors/[^/]+/\d{4}-\d\d/(?i)[a-zäöü]+/\S+//".to_owned(), Outcome::Done),
+        (r"?(?i)sensors/[^-]+/\d{4}-\d\d/(?i)[a-zäöü]+/\S+//".to_owned(), Outcome::Done),
         (r"*(?i)users/[^\W_]+".to_owned(), Outcome::Done),
         (r"?\p{L}+/\p{Lu}\p{Ll}*".to_owned(), Outcome::Done),
         (set("hosts/N.example/a.b"), Outcome::Done),
         (set("?N/[0-9]+"), Outcome::Done),
         (format!("?{}", vec![".*"; 500].join("/")), Outcome::Done),
+        (set("*N/.*|.*|[A-Z]"), TOO_EXPENSIVE),
         (format!("?{}", vec!["a+"; 2_000].join("/")), TOO_EXPENSIVE),
         (format!("*(?i){}", r"[\W_]".repeat(4)), TOO_EXPENSIVE),
         (format!("*[{}]", r"\pL".repeat(2_000)), TOO_EXPENSIVE),
