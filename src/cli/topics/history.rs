@@ -9,8 +9,9 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::output;
 use crate::profile::{ProfileArguments, watched};
-use quorate_client::{HistoryStart, PastUpdate, ReadLevel, UpdatePage};
+use quorate_client::{Client, HistoryStart, PastUpdate, ReadLevel, UpdatePage};
 use quorate_domain::id::Position;
+use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -41,6 +42,12 @@ pub(super) struct History {
 pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow::Result<ExitCode> {
     let path = parse_path(&history.path)?;
     let client = profile.connect(history.node.as_deref()).await?;
+    let printed = print_pages(&client, &path, &history).await;
+    client.close().await;
+    printed.map(|()| ExitCode::DONE)
+}
+
+async fn print_pages(client: &Client, path: &TopicPath, history: &History) -> anyhow::Result<()> {
     let (mut from, mut left) = (history.from, history.limit);
     let mut topic = None;
     // So that the lines can be loaded elsewhere.
@@ -55,7 +62,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
             newest_first: !history.oldest_first,
             limit: Some(left),
         };
-        let page = watched(&client, client.history_with_headers(query, ReadLevel::Linearizable))
+        let page = watched(client, client.history_with_headers(query, ReadLevel::Linearizable))
             .await
             .with_context(|| format!("cannot read the history of {path}"))?;
         if *topic.get_or_insert(page.topic) != page.topic {
@@ -93,8 +100,7 @@ pub(super) async fn run(profile: &ProfileArguments, history: History) -> anyhow:
              views explain` shows its source, which does"
         ));
     }
-    client.close().await;
-    Ok(ExitCode::DONE)
+    Ok(())
 }
 
 fn known_type(page: &UpdatePage, path: &str) -> anyhow::Result<TopicType> {

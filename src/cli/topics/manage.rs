@@ -321,8 +321,9 @@ fn lock_of_environment() -> anyhow::Result<ConstraintNode> {
 pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<ExitCode> {
     let path = parse_path(&get.path)?;
     let source = Source::open(profile, get.node.as_deref(), get.read).await?;
-    let page = source.fetch(one(&path)).await.context("cannot read the topic")?;
+    let page = source.fetch(one(&path)).await;
     source.close().await;
+    let page = page.context("cannot read the topic")?;
     let freshness = page.freshness;
     let topic = page.topics.into_iter().next();
     let Some(topic) = topic else { anyhow::bail!("no topic at {path}") };
@@ -338,6 +339,12 @@ pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<
 
 pub(super) async fn list(profile: &ProfileArguments, list: List) -> anyhow::Result<ExitCode> {
     let source = Source::open(profile, list.node.as_deref(), list.read).await?;
+    let listed = print_pages(&source, &list).await;
+    source.close().await;
+    listed.map(|()| ExitCode::DONE)
+}
+
+async fn print_pages(source: &Source, list: &List) -> anyhow::Result<()> {
     let mut from = None;
     let mut marked = list.json;
     loop {
@@ -366,11 +373,9 @@ pub(super) async fn list(profile: &ProfileArguments, list: List) -> anyhow::Resu
             Some(last) if page.more => {
                 from = Some(PathBound { path: last.path.to_string(), inclusive: false });
             }
-            _ => break,
+            _ => return Ok(()),
         }
     }
-    source.close().await;
-    Ok(ExitCode::DONE)
 }
 
 pub(super) async fn remove(profile: &ProfileArguments, remove: Remove) -> anyhow::Result<ExitCode> {
