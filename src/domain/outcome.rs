@@ -320,7 +320,7 @@ pub enum Rejection {
     #[error("the principal or the cluster has reached its session limit")]
     TooManySessions = 508,
     /// The command would enlarge the state beyond the cluster's limit.
-    #[error("the cluster has reached its memory limit for topics and sessions")]
+    #[error("the cluster has reached its state limit; remove topics or give the nodes more memory")]
     StateLimit = 515,
     /// The session has a handler of this kind at this path.
     #[error("the session already has a handler at this path")]

@@ -204,7 +204,7 @@ error_codes! {
     /// Some members cannot read the command yet, as they run an older version.
     FeatureLevel = 514, "some cluster members run a version that does not support this yet";
     /// The cluster's state has reached its memory limit. Removals, and updates that do not enlarge it, still work.
-    StateLimit = 515, "the cluster has reached its memory limit for topics and sessions";
+    StateLimit = 515, "the cluster has reached its state limit; remove topics or give the nodes more memory";
     /// The node failed in a way that is not the client's fault.
     Internal = 599, "the node had an internal error";
 

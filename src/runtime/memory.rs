@@ -33,6 +33,13 @@ impl MemoryPlan {
         Self::within(limits.memory_bytes.unwrap_or_else(available_bytes), limits)
     }
 
+    /// What a node with a full state and busy readers needs, without its connections.
+    #[must_use]
+    pub fn needed_bytes(&self, limits: &LimitSettings) -> u64 {
+        let parts = [limits.journal_bytes, self.state_bytes, self.reader_bytes];
+        parts.into_iter().fold(BASE_BYTES, u64::saturating_add)
+    }
+
     /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.
     fn within(total_bytes: u64, limits: &LimitSettings) -> Self {
         let spare = total_bytes.saturating_sub(BASE_BYTES + limits.journal_bytes);

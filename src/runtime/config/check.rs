@@ -4,6 +4,7 @@ use super::error::ConfigError;
 use super::settings::{
     ClusterSettings, MqttSettings, NodeRole, NodeSettings, TlsFiles, TlsSettings,
 };
+use crate::memory::MemoryPlan;
 
 /// Refuses settings that contradict each other; gives warnings of questionable ones.
 pub(super) fn check(settings: &NodeSettings) -> Result<Vec<String>, ConfigError> {
@@ -174,6 +175,17 @@ fn warnings(settings: &NodeSettings) -> Vec<String> {
         warnings.push(format!(
             "mqtt.listen = {address}: passwords and messages are not encrypted; prefer mqtt.tls_listen"
         ));
+    }
+    if let Some(memory_bytes) = settings.limits.memory_bytes {
+        let needed = MemoryPlan::of(&settings.limits).needed_bytes(&settings.limits);
+        if needed > memory_bytes {
+            warnings.push(format!(
+                "limits.memory_bytes = {} MiB: a full node needs {} MiB and can run out of memory; give it more, or \
+                 lower limits.state_bytes, limits.reader_bytes or limits.journal_bytes",
+                memory_bytes >> 20,
+                needed >> 20
+            ));
+        }
     }
     warnings
 }

@@ -175,6 +175,16 @@ fn every_key_is_understood() {
 }
 
 #[test]
+fn shares_that_exceed_the_memory_draw_a_warning() {
+    let warnings = |limits: &str| parse(&format!("[limits]\n{limits}")).unwrap().warnings;
+    assert!(warnings("memory_bytes = '512MiB'").is_empty());
+    assert!(warnings("memory_bytes = '100MiB'")[0].contains("needs 288 MiB"));
+    assert!(
+        warnings("memory_bytes = '512MiB'\nstate_bytes = '4GiB'")[0].contains("needs 4416 MiB")
+    );
+}
+
+#[test]
 fn nothing_at_all_is_a_single_node_on_loopback() {
     let settings = parse("").unwrap();
     assert_eq!(settings.dir, Path::new("/etc/q/data/n1"));
