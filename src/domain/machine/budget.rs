@@ -11,7 +11,7 @@ use super::cost::{check_compiling, compiling_work};
 use crate::command::target::{Access, Target};
 use crate::command::{AnyUpdate, Command, Listen, Parts, Select, Update, UpdateWith};
 use crate::context::{Context, Decision, Effects};
-use crate::effect::{Effect, Event};
+use crate::effect::{Effect, Event, SessionChange};
 use crate::id::{SessionId, TopicId};
 use crate::limits::{SMALL_SESSION_BYTES_MAX, SMALL_TOPIC_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::node::capacity::StateLimit;
@@ -215,11 +215,22 @@ impl Machine {
             Claim::Upkeep(id) if self.session(id).is_some_and(is_small) => true,
             // Sessions have the reserve also if the topics alone are above the limit, as after an upgrade.
             Claim::Session(_) | Claim::Upkeep(_) | Claim::Sessions => {
-                let of_sessions = self.sessions_bytes();
-                of_sessions <= before.sessions_bytes().max(limit.reserve_bytes())
-                    || bytes <= limit.bytes
+                let had = before.sessions_bytes().saturating_sub(before.exempt_bytes_ended(events));
+                self.sessions_bytes() <= had.max(limit.reserve_bytes()) || bytes <= limit.bytes
             }
         }
+    }
+
+    /// The memory of the sessions that these events end and that were admitted without regard to the limit. It is no room for a
+    /// session that takes their place.
+    fn exempt_bytes_ended(&self, events: &[Event]) -> u64 {
+        let ended = events.iter().filter_map(|event| match &event.effect {
+            Effect::Session(changed) if matches!(changed.change, SessionChange::Closed(_)) => {
+                self.session(changed.session)
+            }
+            _ => None,
+        });
+        ended.filter(|it| is_small_and_transient(it)).map(|it| it.usage().bytes as u64).sum()
     }
 }
 

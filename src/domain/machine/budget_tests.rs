@@ -9,7 +9,7 @@ use crate::command::{
     RemoveTopics, Select, SetCapacity, SetMemberRole, SetTopic, Update,
 };
 use crate::constraint::{Constraint, JsonCondition};
-use crate::id::{NodeId, SessionId};
+use crate::id::{CLIENT_ID, NodeId, SessionId};
 use crate::limits::COMMAND_WORK_MAX;
 use crate::node::feature_level::FeatureLevel;
 use crate::node::members::MemberRole;
@@ -180,6 +180,17 @@ fn a_cluster_that_is_above_a_new_limit_loses_nothing_and_admits_sessions() {
     assert_eq!(fixture.send(SessionId(refused), selection("?fill//", true)).0, Outcome::Done);
     assert_eq!(fixture.send(ONE, selection("?fill//", true)).0, FULL);
     assert_eq!(fixture.send(ONE, selection(">a/b", false)).0, Outcome::Done);
+
+    // A client does not get a lasting session by replacing one that ends with its connection.
+    let mut identified = |id, reconnect_timeout_ms| {
+        let properties = [(CLIENT_ID.to_owned(), "pump".to_owned())].into();
+        let seen = fixture.machine.applied();
+        let open = OpenSession { reconnect_timeout_ms, properties, seen, ..opening(SessionId(id)) };
+        fixture.cluster(Command::OpenSession(open)).0
+    };
+    assert_eq!(identified(2_000, 0), Outcome::Session { epoch: 1 });
+    assert_eq!(identified(2_001, 60_000), FULL);
+    assert_eq!(identified(2_002, 0), Outcome::Session { epoch: 1 });
 }
 
 #[test]
