@@ -52,7 +52,8 @@ fn work(text: &str, expressions: usize) -> usize {
     let of_ages = names().filter(|name| name.contains("age=")).count() * AGE_SET_WORK;
     let of_folds = match ignores_case(text) {
         true => {
-            let wide = wide_folds(text) + names().filter(|name| name.ends_with("any")).count();
+            let wide = wide_folds(&without_narrow_sets(text))
+                + names().filter(|name| name.ends_with("any")).count();
             wide.saturating_mul(WIDE_FOLD_WORK).saturating_add(named * NAMED_FOLD_WORK)
         }
         false => 0,
@@ -110,6 +111,21 @@ fn ignores_case(text: &str) -> bool {
     groups.any(|group| group.trim_start_matches(['s', 'm', '-']).starts_with('i'))
 }
 
+/// The text with a letter in place of each escape that cannot make a set wide: a character such as `\x7e`, or a general
+/// category such as `\p{L}`, unless it is one of `C`, which have the unassigned characters.
+fn without_narrow_sets(text: &str) -> String {
+    let is_narrow = |escape: &str| match escape.as_bytes() {
+        [b'x', high, low, ..] => high.is_ascii_hexdigit() && low.is_ascii_hexdigit(),
+        [b'p', b'{', category, b'}', ..]
+        | [b'p', b'{', category, _, b'}', ..]
+        | [b'p', category, ..] => b"LMNPSZ".contains(category),
+        _ => false,
+    };
+    let mut pieces = text.split('\\');
+    let first = pieces.next().unwrap_or("").to_owned();
+    pieces.fold(first, |text, escape| text + if is_narrow(escape) { "a" } else { "\\" } + escape)
+}
+
 /// How often a set in brackets that may have nearly all characters is folded: at each closing bracket, and on both sides
 /// of `&&`. A set is negated after it has been folded, so `[^/]` is cheap, but `[[^/]x]` and `[\W_]` are not.
 fn wide_folds(text: &str) -> usize {
@@ -153,6 +169,16 @@ mod tests {
             assert_eq!(selector_work(text), 0, "{text}");
         }
         assert_eq!(conditions_work("Team in ['(?i)[\\W_]', 'b+']"), 0);
+    }
+
+    #[test]
+    fn letters_and_ascii_ranges_are_cheap_to_fold() {
+        for set in [r"[\x20-\x7e]", r"[\p{L}_]", r"[\p{Lu}\pN]"] {
+            assert!(selector_work(&format!("?(?i)a/{set}+/{set}+")) < WIDE_FOLD_WORK, "{set}");
+        }
+        for set in [r"[\x20-\x{10ffff}]", r"[\p{L}\P{L}]", r"[\p{Cn}\p{L}]"] {
+            assert!(selector_work(&format!("?(?i)a/{set}+")) > WIDE_FOLD_WORK, "{set}");
+        }
     }
 
     #[test]
