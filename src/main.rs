@@ -21,8 +21,12 @@ const RESERVE_VARIABLE: &str = "MIMALLOC_ARENA_RESERVE";
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    reserve_little_under_limits();
-    if env::args_os().nth(1).is_some_and(|subcommand| subcommand == "run") {
+    let subcommand = env::args_os().nth(1).unwrap_or_default();
+    // The program that `quorate locks run` starts would inherit the allocator's variables.
+    if subcommand != "locks" {
+        reserve_little_under_limits();
+    }
+    if subcommand == "run" {
         avoid_huge_pages();
         release_regularly();
     }
