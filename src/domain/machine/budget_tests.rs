@@ -184,8 +184,15 @@ fn a_cluster_that_is_above_a_new_limit_loses_nothing_and_admits_sessions() {
     // A client does not get a lasting session by replacing one that ends with its connection.
     let mut identified = |id, reconnect_timeout_ms| {
         let properties = [(CLIENT_ID.to_owned(), "pump".to_owned())].into();
-        let seen = fixture.machine.applied();
-        let open = OpenSession { reconnect_timeout_ms, properties, seen, ..opening(SessionId(id)) };
+        let (principal, seen) = ("ann".to_owned(), fixture.machine.applied());
+        let open = OpenSession {
+            reconnect_timeout_ms,
+            properties,
+            principal,
+            seen,
+            ..opening(SessionId(id))
+        };
+        fixture.log_time_ms += 1_000;
         fixture.cluster(Command::OpenSession(open)).0
     };
     assert_eq!(identified(2_000, 0), Outcome::Session { epoch: 1 });
