@@ -186,9 +186,9 @@ fn malformed_files_are_refused_by_place() {
         5|Replication.xml:4:3|false|no|true or false
         5|Replication.xml:8:7|flights|?flights//|selector
         5|Replication.xml:8:7|flights|${branch}|variable
-        5|hazelcast.xml:11:9|3-5|5-3|no member
+        5|hazelcast.xml:11:9|3-5|5-3|not a valid member
         5|hazelcast.xml:11:9|3-5|3-200|more than 13
-        5|hazelcast.xml:10:9|.example|.example:70000|no member
+        5|hazelcast.xml:10:9|.example|.example:70000|not a valid member
         5|hazelcast.xml:3:5|15|9000|node_lost_timeout
         6|hazelcast.xml:6:7|true|false|no other discovery
         6|Replication.xml:9:5|</topics>|<includes>a</includes></topics>|one kind
