@@ -25,6 +25,9 @@ use quorate_runtime::clock::Clock;
 /// the cluster keeps their selections and locks until the session ends.
 const CLEANUPS_MAX: usize = 1_024;
 
+/// Limit of remembered nodes that the newest welcome has not named.
+const ABSENT_NODES_MAX: usize = 8;
+
 /// Content of the newest welcome.
 #[derive(Debug, Clone)]
 pub(super) struct Facts {
@@ -33,6 +36,9 @@ pub(super) struct Facts {
     pub(super) lineage: Lineage,
     pub(super) node: Arc<str>,
     pub(super) nodes: Vec<NodeAddress>,
+    /// The nodes that only earlier welcomes have named, the most recent first. A welcome omits members that are down or
+    /// still starting, so after a restart of the cluster it may name a single node.
+    pub(super) absent: Vec<NodeAddress>,
     pub(super) limits: SessionLimits,
     /// The newest secret, and the one before it: a move that was given up may have been carried out
     /// after all; the cluster then accepts only the older one.
@@ -51,6 +57,7 @@ impl Facts {
             lineage: welcome.lineage,
             node: welcome.node.as_str().into(),
             nodes: welcome.nodes.clone(),
+            absent: Vec::new(),
             limits: welcome.limits,
             secrets: [welcome.secret; 2],
             local: welcome.local.as_ref().map(|local| local.lineage),
@@ -59,7 +66,10 @@ impl Facts {
     }
 
     pub(super) fn renew(&mut self, welcome: &Welcome, shown: [u8; SECRET_BYTES]) {
-        *self = Self { secrets: [welcome.secret, shown], ..Self::new(welcome) };
+        let is_absent = |known: &NodeAddress| welcome.nodes.iter().all(|it| it.name != known.name);
+        let known = self.nodes.drain(..).chain(self.absent.drain(..));
+        let absent = known.filter(is_absent).take(ABSENT_NODES_MAX).collect();
+        *self = Self { secrets: [welcome.secret, shown], absent, ..Self::new(welcome) };
     }
 
     /// Switches to the other secret after a node has refused one. Returns `false` if no untried secret

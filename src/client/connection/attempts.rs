@@ -92,10 +92,13 @@ impl Backoff {
 
 /// All known addresses in the order in which to try them; `current` is last, or left out. If the
 /// cluster has listed its nodes, the first address depends on the session's identifier, so that the
-/// sessions of a failed node spread over all others. Otherwise the configured order applies.
+/// sessions of a failed node spread over all others. Otherwise the configured order applies. Nodes that
+/// the newest list omits follow the others, because they may have been removed.
 pub(super) fn addresses(shared: &Shared, current: Option<&str>, with_current: bool) -> Vec<String> {
     let facts = shared.facts();
     let mut known = known_addresses(&shared.config.addresses, &facts.nodes);
+    let mut absent = known_addresses(&shared.config.addresses, &facts.absent);
+    absent.retain(|address| !known.contains(address) && current != Some(address.as_str()));
     let place = known.iter().position(|address| current == Some(address.as_str()));
     match place {
         Some(place) => {
@@ -106,9 +109,9 @@ pub(super) fn addresses(shared: &Shared, current: Option<&str>, with_current: bo
                 let first = facts.session.0.checked_rem(known.len() as u64).unwrap_or(0);
                 known.rotate_left(first as usize);
             }
-            known.into_iter().cloned().chain(with_current.then_some(own)).collect()
+            known.into_iter().chain(absent).cloned().chain(with_current.then_some(own)).collect()
         }
-        None => known.into_iter().cloned().collect(),
+        None => known.into_iter().chain(absent).cloned().collect(),
     }
 }
 

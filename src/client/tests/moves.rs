@@ -1,6 +1,7 @@
 //! A client leaves its node for another one, and continues there or learns that its session has ended.
 
 use super::*;
+use quorate_protocol::handshake::NodeAddress;
 use quorate_transport::CloseCode;
 
 #[tokio::test]
@@ -41,6 +42,31 @@ async fn unanswered_commands_are_sent_again_to_the_next_node_once() {
     }
     assert_eq!(indices, [(3, 0), (3, 1), (5, 0), (6, 0)].map(|(entry, at)| Index::new(entry, at)));
     assert_eq!((&*client.node(), client.statistics().reconnects), ("n2", 1));
+}
+
+#[tokio::test]
+async fn a_node_that_the_newest_welcome_omits_is_still_tried() {
+    let certificates = TestCertificates::new();
+    let [one, two] = ["n1", "n2"].map(|name| certificates.node(name));
+    let config = certificates.config(&[&one]).patience(patient());
+    let (client, served) = tokio::join!(soon(Client::connect(config)), async {
+        let mut served = one.next_client().await;
+        served.nodes.push(NodeAddress { name: "n2".into(), address: two.address() });
+        served.welcome(Verdict::Fresh, 0).await;
+        served
+    });
+    let (client, mut served) = (client.unwrap(), served);
+    // Each of these welcomes names only its own node, as after a restart of the cluster.
+    for (request, node) in (1..).zip([&two, &one, &two]) {
+        served.vanish();
+        served = node.next_client().await;
+        served.welcome(continuous(at(0)), request - 1).await;
+        let pending = update(&client).await;
+        assert_eq!(served.numbers(1).await, [request]);
+        served.done(request, 1).await;
+        soon(pending).await.unwrap();
+    }
+    assert_eq!(&*client.node(), "n2");
 }
 
 #[tokio::test]

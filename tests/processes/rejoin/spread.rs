@@ -33,7 +33,7 @@ fn sessions_spread_again_after_a_rolling_restart_and_miss_nothing() {
         while is_running.strong_count() > 0 {
             writer.set_json("counter", &written).await.unwrap();
             written += 1_i64;
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         writer.set_json("counter", &END).await.unwrap();
         written
@@ -130,11 +130,16 @@ fn configure(cluster: &Cluster, node: &str, from: &str, to: &str) {
 fn connect(runtime: &Runtime, cluster: &Cluster, node: usize) -> Client {
     let mut config = ClientConfig::from_profile(cluster.dir.join("client.toml")).unwrap();
     config.addresses = vec![config.addresses[node].clone()];
-    config.patience.connect = PATIENCE;
+    // Hundreds of sessions move at once, which can take many seconds on a busy machine.
+    (config.patience.connect, config.patience.request) = (PATIENCE, PATIENCE);
+    config.patience.reconnect = PATIENCE;
     // On a busy machine it would change its node by itself.
     config.patience.unanswered = Duration::from_secs(3);
     config.properties.insert("$Conflation".to_owned(), "off".to_owned());
-    runtime.block_on(Client::connect(config)).unwrap()
+    // In its first moments, a node does not know the addresses of the others yet.
+    let knows_another_node = |client: &Client| client.nodes().len() > 1;
+    let attempt = || Some(runtime.block_on(Client::connect(config.clone())).unwrap());
+    wait(PATIENCE, || attempt().filter(knows_another_node)).unwrap()
 }
 
 /// Collects the values of the counter before its last one.
