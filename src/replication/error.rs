@@ -237,6 +237,7 @@ impl StartError {
         match self {
             Self::Disk(fault) | Self::Storage(OpenError::Disk(fault)) => fault.is_full(),
             Self::Snapshots(error) => error.is_full(),
+            Self::State { source, .. } => lacks_space(source),
             _ => false,
         }
     }
@@ -289,6 +290,12 @@ impl StartError {
 fn is_lacking(source: &io::Error) -> bool {
     let catalogue = source.get_ref().and_then(|inner| inner.downcast_ref::<CatalogueError>());
     Lack::of(source).or_else(|| catalogue?.lack()).is_some()
+}
+
+/// Whether the error is a full disk, or wraps one.
+fn lacks_space(source: &io::Error) -> bool {
+    let fault = source.get_ref().and_then(|inner| inner.downcast_ref::<DiskFault>());
+    quorate_storage::disk::is_full(source) || fault.is_some_and(DiskFault::is_full)
 }
 
 /// Prints the first branches and how many more there are.
@@ -352,6 +359,10 @@ mod tests {
             (io::ErrorKind::Other, ExitCode::DAMAGED),
         ] {
             let fault = DiskFault::new(DiskOperation::Write, Path::new("x"), &kind.into());
+            for source in [io::Error::from(kind), io::Error::other(fault.clone())] {
+                let error = StartError::State { dir: "n1".into(), source };
+                assert_eq!(error.is_disk_full(), kind == io::ErrorKind::StorageFull);
+            }
             let error = StartError::from(OpenError::from(fault));
             assert_eq!(error.exit_code(), code);
             assert_eq!(error.is_disk_full(), kind == io::ErrorKind::StorageFull);

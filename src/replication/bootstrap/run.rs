@@ -17,6 +17,7 @@ use crate::consensus::raft_codec::{CodecError, need, take_flag};
 use crate::directory::data_dir::{Directory, random};
 use crate::directory::former_member::FormerMember;
 use crate::error::StartError;
+use crate::log_state::storage::when_there_is_space;
 use crate::members::join::{Applicant, ask_to_join};
 use crate::peer::{Mesh, MeshEvent, Peers, Refusal};
 use crate::settings::{Formation, Switches};
@@ -126,7 +127,7 @@ pub(crate) async fn form_cluster(
         };
         match next {
             Next::Store(phase) => {
-                if enter(directory, mesh, phase, expect.is_none())? {
+                if enter(directory, mesh, phase, expect.is_none(), waiting, clock).await? {
                     return Ok(());
                 }
             }
@@ -136,7 +137,7 @@ pub(crate) async fn form_cluster(
                 match ask_to_join(mesh, member, applicant, clock).await {
                     Ok(roster) => {
                         let phase = BootstrapPhase::Formed { roster, begun: false };
-                        enter(directory, mesh, phase, true)?;
+                        enter(directory, mesh, phase, true, waiting, clock).await?;
                         return Ok(());
                     }
                     Err(reason) => {
@@ -170,15 +171,24 @@ fn member_to_ask(seen: &BTreeMap<NodeName, Seen>, refusals: usize) -> Option<&No
     members.get(refusals % members.len().max(1)).copied()
 }
 
-/// Stores a phase, then publishes it. Returns whether the node belongs to a formed cluster now.
-fn enter(
+/// Stores a phase once the disk has space, then publishes it. Returns whether the node belongs to a formed cluster now.
+async fn enter(
     directory: &mut Directory,
     mesh: &Mesh,
     phase: BootstrapPhase,
     only_joins: bool,
+    waiting: &Waiting,
+    clock: Clock,
 ) -> Result<bool, StartError> {
     tracing::info!(event = event::PLEDGE_GIVEN, phase = phase_name(&phase), "bootstrap");
-    directory.store_phase(phase.clone(), mesh.name())?;
+    let store = || {
+        let stored = directory.store_phase(phase.clone(), mesh.name());
+        if stored.as_ref().is_err_and(StartError::is_disk_full) {
+            waiting.set(clock, Some("space on its disk (Q-104)".to_owned()));
+        }
+        std::future::ready(stored)
+    };
+    when_there_is_space(StartError::is_disk_full, store).await?;
     let joins = only_joins && phase == BootstrapPhase::Empty;
     let extension = HelloExtension { cut: false, joins, phase };
     mesh.change_hello(|hello| extend_hello(hello, &extension));

@@ -25,7 +25,7 @@ use crate::log_state::replay::indexing::{self, IndexSources};
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::snapshot_and_purge_plan::Upkeep;
 use crate::log_state::state::{AppliedState, EntryId};
-use crate::log_state::storage::{ReplicaStorage, continue_from};
+use crate::log_state::storage::{ReplicaStorage, continue_from, when_there_is_space};
 use crate::log_state::{
     AppliedLog, Content, HistoryError, HistoryPage, HistoryRequest, Journal, JournalReader,
     LogHealth, Ordered, ProposeError, Refusal, RequestedSnapshot, Retention, SessionProposer,
@@ -217,7 +217,8 @@ impl LocalLog {
             }
             tokio::time::sleep(FULL_INTERVAL).await;
         }
-        start.note_begun().map_err(io::Error::other)
+        let note = || std::future::ready(start.note_begun());
+        when_there_is_space(LocalLogError::is_disk_full, note).await.map_err(io::Error::other)
     }
 
     /// Records the node and what it can read and hold, as a cluster of one.

@@ -111,8 +111,9 @@ impl LocalStart {
 
     pub(super) fn note_begun(&mut self) -> Result<(), LocalLogError> {
         if !self.has_begun() {
-            self.identity.extra = self.begun();
-            self.file.save(&self.identity)?;
+            let identity = Identity { extra: self.begun(), ..self.identity.clone() };
+            self.file.save(&identity)?;
+            self.identity = identity;
         }
         Ok(())
     }
@@ -123,6 +124,19 @@ mod tests {
     use quorate_storage::disk::SimulatedDisk;
 
     use super::*;
+
+    #[test]
+    fn a_note_that_found_no_space_is_stored_by_the_next_attempt() {
+        let simulated = SimulatedDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(simulated.clone());
+        let count = || LocalStart::count(&disk, Path::new("local"), NodeId(1)).unwrap();
+        let mut start = count();
+        simulated.set_full(true);
+        assert!(start.note_begun().unwrap_err().is_disk_full());
+        simulated.set_full(false);
+        start.note_begun().unwrap();
+        assert!(count().has_begun());
+    }
 
     #[test]
     fn a_node_that_has_joined_anew_gives_no_position_of_the_former_lineage() {

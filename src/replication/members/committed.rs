@@ -34,7 +34,7 @@ use crate::consensus::state_store::Raft;
 use crate::directory::marker::Marker;
 use crate::error::StartError;
 use crate::log_state::state::AppliedState;
-use crate::log_state::storage::restart_after;
+use crate::log_state::storage::{restart_after, when_there_is_space};
 use crate::peer::IncomingStream;
 use crate::repair::log_repair::{ROUND_PAUSE, Repair, refuse};
 use crate::repair::records::{FetchedEntries, LogBounds, ask_for, fetch_log_bounds};
@@ -260,18 +260,12 @@ impl Rejoining {
             leader = self.repair.name_of(leader.0),
             "the cluster has continued without entries that were committed; they are quarantined"
         );
-        let log = self.log.clone();
         // The chain identifies this history among others that had such entries.
         let chain = self.known.chain;
         let copy = self.repair.dir.join(format!("{NAME}.{first}-{last}.{chain:016x}"));
-        let to = copy.clone();
-        let copying = move || log.export_from(first, &to);
-        let copied = self.repair.supervisor.blocking("log copy", copying).await;
-        copied.map_err(|_| StartError::Stopped)??;
-        let noted = self.lineage_over.make().await;
-        noted.map_err(|source| StartError::State { dir: self.repair.dir.clone(), source })?;
+        when_there_is_space(StartError::is_disk_full, || self.quarantine(first, &copy)).await?;
         let entry = loop {
-            match self.take_over().await? {
+            match when_there_is_space(StartError::is_disk_full, || self.take_over()).await? {
                 Some(entry) => break entry,
                 None => tokio::time::sleep(ROUND_PAUSE).await,
             }
@@ -283,6 +277,16 @@ impl Rejoining {
             "the log restarts after a peer's snapshot"
         );
         Ok(())
+    }
+
+    /// Copies the entries from `first` on to the folder `copy`, and records that the lineage is over.
+    async fn quarantine(&self, first: u64, copy: &Path) -> Result<(), StartError> {
+        let (log, to) = (self.log.clone(), copy.to_owned());
+        let copying = move || log.export_from(first, &to);
+        let copied = self.repair.supervisor.blocking("log copy", copying).await;
+        copied.map_err(|_| StartError::Stopped)??;
+        let noted = self.lineage_over.make().await;
+        noted.map_err(|source| StartError::State { dir: self.repair.dir.clone(), source })
     }
 
     /// Returns the leader if it does not have what was committed.

@@ -26,6 +26,7 @@ use crate::consensus::snapshot_transfer::fetch_snapshot;
 use crate::directory::data_dir::Directory;
 use crate::error::StartError;
 use crate::log_state::Retention;
+use crate::log_state::storage::SpaceWait;
 use crate::members::directory_check::Dismissal;
 use crate::peer::IncomingStream;
 use crate::repair::records::{FetchedEntries, answer_from_files, ask_for, fetch_log_bounds};
@@ -118,6 +119,7 @@ impl Repair {
         mut removal: impl FnMut() -> Option<Dismissal>,
     ) -> Result<(), StartError> {
         let mut logged: Option<Hole> = None;
+        let mut space = SpaceWait::default();
         loop {
             // Where damage cannot be filled, a snapshot can still replace the log.
             let (plan, lost) = match self.survey().await? {
@@ -131,7 +133,18 @@ impl Repair {
             if logged.as_ref() != Some(&lost.hole) {
                 log_hole(&lost.hole, plan.as_ref());
             }
-            if self.round(plan.as_ref(), &lost).await? {
+            let round = self.round(plan.as_ref(), &lost).await;
+            let is_repaired = match round {
+                // The attempt may have changed the files, so the next one begins with a new survey.
+                Err(error) if error.is_disk_full() => {
+                    logged = Some(lost.hole);
+                    space.pause(&error).await;
+                    continue;
+                }
+                result => result?,
+            };
+            if is_repaired {
+                space.end();
                 continue;
             }
             if let Some(dismissal) = removal() {

@@ -11,7 +11,7 @@ use openraft::{Config, SnapshotPolicy};
 use quorate_storage::index::{Index, IndexLocation};
 use tokio::sync::{mpsc, watch};
 
-use super::Groups;
+use super::{Groups, write_or_wait};
 use crate::background::cluster_duties::{ClusterDuties, Progress};
 use crate::background::quorum_watch::{LeaderContact, QuorumView};
 use crate::background::remote_links::RemoteLinks;
@@ -183,7 +183,8 @@ impl Assembly {
             }
         }
         self.restore(&log_state, streams).await?;
-        switches::accept(&self.directory, &self.switches, &log_state.state.view())?;
+        let accept = || switches::accept(&self.directory, &self.switches, &log_state.state.view());
+        write_or_wait(accept).await?;
         let (disk, dir) = (&self.directory.disk, &self.directory.dir);
         let opened = log_state.open_outline(disk, dir, self.retention).await;
         opened.map_err(|source| StartError::State { dir: dir.clone(), source })?;

@@ -120,12 +120,13 @@ impl Replication {
         clock: Clock,
     ) -> Result<Self, StartError> {
         let (disk, dir) = (Arc::clone(&settings.disk), settings.dir.clone());
-        set_aside::finish(&disk, &dir)?;
+        write_or_wait(|| set_aside::finish(&disk, &dir)).await?;
         match Self::start_once(settings.clone(), supervisor, clock).await {
             Err(StartError::Dismissed { dismissal, .. })
                 if dismissal.refusal == Refusal::Removed => {}
             Err(StartError::JoinsAnew(error)) => {
-                let Some(former) = FormerMember::store(&disk, &dir, &settings.name)? else {
+                let store = || FormerMember::store(&disk, &dir, &settings.name);
+                let Some(former) = write_or_wait(store).await? else {
                     return Err(*error);
                 };
                 let (node, fix) = (former.node, "check the disk");
@@ -133,7 +134,7 @@ impl Replication {
             }
             started => return started,
         }
-        set_aside::set_aside(&disk, &dir)?;
+        write_or_wait(|| set_aside::set_aside(&disk, &dir)).await?;
         let deadline = clock.now() + PORT_PATIENCE;
         loop {
             match Self::start_once(settings.clone(), supervisor, clock).await {
@@ -157,7 +158,7 @@ impl Replication {
         let (feature_level, switches) = (settings.feature_level, settings.switches);
         let state = watch::Sender::new(NodeState::Starting);
         let mut directory = open_directory(&disk, dir, &retention, &groups.storage).await?;
-        switches::check(&directory, &switches)?;
+        write_or_wait(|| switches::check(&directory, &switches)).await?;
         let known = KnownPeers::open(&disk, &directory.dir);
         // A node that has known a cluster must not create another one.
         let former = FormerMember::read(&disk, &directory.dir);
@@ -238,8 +239,14 @@ async fn open_directory(
         let shortening = threads.blocking("log open", move || storage.make_room());
         shortening.await.map_err(|_| StartError::Stopped)?;
     }
-    let open = || std::future::ready(Directory::open(Arc::clone(disk), dir.clone()));
-    when_there_is_space(StartError::is_disk_full, open).await
+    write_or_wait(|| Directory::open(Arc::clone(disk), dir.clone())).await
+}
+
+/// Carries out a step of the start that writes to the directory, and repeats it while the disk is full.
+async fn write_or_wait<T>(
+    mut step: impl FnMut() -> Result<T, StartError>,
+) -> Result<T, StartError> {
+    when_there_is_space(StartError::is_disk_full, || std::future::ready(step())).await
 }
 
 /// The hello with which this node introduces itself to its peers.

@@ -7,4 +7,4 @@ mod wait_for_space;
 
 pub(crate) use changes::{QUEUE_FULL_PAUSE, continue_from, durably, restart_after};
 pub(crate) use open::{ReplicaStorage, StorageOptions, Vote};
-pub(crate) use wait_for_space::when_there_is_space;
+pub(crate) use wait_for_space::{SpaceWait, when_there_is_space};

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use tokio::time::Sleep;
+
 use quorate_runtime::telemetry::event;
 
 /// Interval between two attempts.
@@ -13,21 +15,37 @@ pub(crate) async fn when_there_is_space<T, E: Display, F: Future<Output = Result
     is_disk_full: impl Fn(&E) -> bool,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, E> {
-    let mut is_missing = false;
+    let mut space = SpaceWait::default();
     loop {
         match attempt().await {
-            Err(error) if is_disk_full(&error) => {
-                if !std::mem::replace(&mut is_missing, true) {
-                    tracing::warn!(event = event::DISK_FULL, %error, "no space to start");
-                }
-                tokio::time::sleep(SPACE_INTERVAL).await;
-            }
+            Err(error) if is_disk_full(&error) => space.pause(&error).await,
             result => {
-                if is_missing {
-                    tracing::info!(event = event::DISK_RECOVERED, "there is space to start");
-                }
+                space.end();
                 return result;
             }
+        }
+    }
+}
+
+/// The pauses between attempts that fail for lack of space. The beginning and the end of the wait are logged once.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceWait {
+    is_waiting: bool,
+}
+
+impl SpaceWait {
+    /// The pause after an attempt that has failed with this error.
+    pub(crate) fn pause<E: Display>(&mut self, error: &E) -> Sleep {
+        if !std::mem::replace(&mut self.is_waiting, true) {
+            tracing::warn!(event = event::DISK_FULL, %error, "no space to start");
+        }
+        tokio::time::sleep(SPACE_INTERVAL)
+    }
+
+    /// Records an attempt that did not lack space.
+    pub(crate) fn end(&mut self) {
+        if std::mem::take(&mut self.is_waiting) {
+            tracing::info!(event = event::DISK_RECOVERED, "there is space to start");
         }
     }
 }
