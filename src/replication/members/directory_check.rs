@@ -33,6 +33,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const GREETING_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Waits until each of the other members has accepted this run, or is absent.
+///
+/// While no member is connected, the wait lasts as long as the search for them. A node that was removed is dialled by
+/// nobody, and can join anew only if it learns of its removal here: later, that ends the run.
 pub(crate) async fn await_admission(
     mesh: &Mesh,
     roster: &Roster,
@@ -47,6 +50,7 @@ pub(crate) async fn await_admission(
     let others = || roster.members.iter().filter(|member| member.name != own.name);
     // The directory may be from the time when this node was the only one.
     let is_alone = others().next().is_none();
+    let needs_others = roster.voters().any(|voter| voter.name != own.name);
     loop {
         let is_admitted = !is_alone && {
             let peers = peers.current();
@@ -57,10 +61,17 @@ pub(crate) async fn await_admission(
             })
         };
         let waited = clock.since(started);
+        let is_searching = needs_others
+            && waited < mesh.search_time()
+            && !others().any(|member| mesh.is_connected(&member.name));
         let is_over =
             waited >= GREETING_PATIENCE || (waited >= REACH_PATIENCE && !mesh.is_dialing());
-        if is_admitted || is_over {
-            return Ok(());
+        if is_admitted || (is_over && !is_searching) {
+            // The refusal of the last attempt may not have been read yet.
+            return match Dismissal::removal_in(&mut events, mesh.name()) {
+                Some(dismissal) => Err(StartError::Dismissed { dir: dir.to_owned(), dismissal }),
+                None => Ok(()),
+            };
         }
         waiting.set(clock, Some("the other members to accept this node's directory".to_owned()));
         tokio::select! {

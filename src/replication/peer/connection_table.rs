@@ -68,7 +68,7 @@ struct ConnectionTable {
     addresses: BTreeSet<NodeAddress>,
     /// The seeds among them, with the socket address that each was last dialled at.
     seeds: BTreeMap<NodeAddress, Option<SocketAddr>>,
-    /// The seeds with a host name whose first attempt has not ended.
+    /// The addresses with a host name whose first attempt has not ended.
     untried_names: BTreeSet<NodeAddress>,
     /// The addresses that did not answer when they were last dialled.
     unanswered: BTreeSet<NodeAddress>,
@@ -167,6 +167,9 @@ impl Shared {
             table.addresses.len() < ADDRESSES_MAX && table.addresses.insert(address.clone())
         };
         if new {
+            if address.socket().is_none() {
+                shared.table().untried_names.insert(address.clone());
+            }
             let task = dialer::run(Arc::clone(shared), address.clone(), hint);
             shared.supervisor.spawn(format!("peer dialler {address}"), task);
         }
@@ -191,9 +194,6 @@ impl Shared {
     /// Starts dialling a seed.
     pub(super) fn dial_seed(shared: &Arc<Self>, address: NodeAddress) {
         shared.table().seeds.insert(address.clone(), None);
-        if address.socket().is_none() {
-            shared.table().untried_names.insert(address.clone());
-        }
         Self::dial(shared, address, None);
     }
 

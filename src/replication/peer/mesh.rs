@@ -235,7 +235,7 @@ impl Mesh {
     }
 
     /// How long the search for other nodes takes at least, from the start; zero if there is nothing to search.
-    /// It is longer until each seed with a host name has been looked up and dialled once.
+    /// It is longer until each address with a host name has been looked up and dialled once.
     #[must_use]
     pub fn search_time(&self) -> Duration {
         let multicast = if self.has_multicast { MULTICAST_TIME } else { Duration::ZERO };

@@ -7,6 +7,7 @@
 //!
 //! The usual oracles judge these runs, and three more: [`memory`], [`readiness`] and [`stops`].
 
+mod joins;
 mod memory;
 mod readiness;
 mod stops;
