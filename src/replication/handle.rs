@@ -223,10 +223,17 @@ impl Replication {
     }
 
     /// Why the other voters are no quorum without this node, if that is so. A voter counts if it can flush its log, has
-    /// caught up, and is connected to the others that count.
+    /// caught up, and is connected to the others that count. This uses their latest answers, so a voter that has just crashed
+    /// still counts; see [`fresh_stop_obstacle`](Self::fresh_stop_obstacle).
     #[must_use]
     pub fn stop_obstacle(&self) -> Option<String> {
         self.core.stop_obstacle()
+    }
+
+    /// As [`stop_obstacle`](Self::stop_obstacle), but `None` only once enough voters have answered a request that was sent
+    /// after this call. Waits for the regular requests, for at most 0.8 s and four round trips.
+    pub async fn fresh_stop_obstacle(&self) -> Option<String> {
+        self.core.fresh_stop_obstacle().await
     }
 
     /// Whether commands can be answered: this node sees a quorum, and is still connected to enough voters.

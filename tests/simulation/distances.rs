@@ -271,3 +271,21 @@ fn a_stop_is_not_safe_while_the_other_voters_cannot_reach_each_other() {
         until(PATIENCE, || leader.is_safe_to_stop()).await.expect("it is safe again");
     });
 }
+
+#[test]
+fn a_stop_is_confirmed_by_a_distant_voter_and_not_by_one_that_has_just_crashed() {
+    run(600, async |mut world: World| {
+        start(&mut world).await;
+        tokio::time::sleep(STEADY).await;
+        let place = world.leader().unwrap();
+        let leader = world.machines[place].running().unwrap().replication;
+        let host = world.machines[place].host().unwrap().clone();
+        // Without n4, a quorum of the others needs the distant voter.
+        world.machines[3].kill();
+        assert_eq!(host.attach(leader.fresh_stop_obstacle()).await, None);
+        world.machines[4].kill();
+        assert!(leader.is_safe_to_stop(), "its last answer is still valid");
+        let obstacle = host.attach(leader.fresh_stop_obstacle()).await;
+        assert!(obstacle.as_ref().is_some_and(|text| text.contains("; n5 ")), "{obstacle:?}");
+    });
+}

@@ -1,12 +1,15 @@
 //! Whether the other voters could acknowledge writes without this node.
 //!
 //! A connection proves nothing about that, so each of them is asked regularly for its state, its disk and its progress.
+//! A voter may have crashed since its last answer, so a stop is confirmed only by answers to later requests.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::background::lag::{CAUGHT_UP, Lag};
@@ -23,16 +26,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ASK_PATIENCE: Duration = Duration::from_secs(1);
 /// An older answer does not count.
 const ANSWER_VALID: Duration = Duration::from_secs(3);
+/// Time limit for new answers, without the way. On a local network, a client that waits for 1 s gets the reason for a no.
+const CONFIRM_PATIENCE: Duration = Duration::from_millis(800);
+/// Round trips that the way may take: the request in progress and the next one, which take two each with an older version.
+const CONFIRM_ROUND_TRIPS: u32 = 4;
 
 /// The newest answers of the other voters.
 #[derive(Debug, Default)]
-pub(crate) struct VoterAnswers(Mutex<BTreeMap<NodeId, Answer>>);
+pub(crate) struct VoterAnswers(watch::Sender<BTreeMap<NodeId, Answer>>);
 
 #[derive(Debug)]
 struct Answer {
     /// The run of the voter that has answered.
     incarnation: u64,
+    /// When the request was sent.
+    asked_at: Instant,
     at: Instant,
+    /// A later request was not answered. The answer is kept only for its lag, which needs earlier observations.
+    is_void: bool,
     fitness: Fitness,
     lag: Lag,
 }
@@ -56,12 +67,6 @@ enum Unfit {
     NotLinked,
 }
 
-impl VoterAnswers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Answer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Answer {
     fn check(&self) -> Result<(), Unfit> {
         let Fitness { state, can_flush, .. } = self.fitness;
@@ -75,38 +80,81 @@ impl Answer {
     }
 }
 
-/// Keeps the answers up to date; never returns.
+/// Keeps the answers up to date; never returns. Each voter has one request at a time, and a silent one delays no other.
 pub(crate) async fn run(core: Arc<Core>) {
+    let (mut requests, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
         let voters = core.peers.connected_voters();
-        core.voter_answers.lock().retain(|id, _| voters.contains(id));
-        join_all(voters.iter().map(|id| ask(&core, *id))).await;
-        tokio::time::sleep(POLL_INTERVAL).await;
+        core.voter_answers.0.send_modify(|answers| answers.retain(|id, _| voters.contains(id)));
+        for id in voters {
+            if asked.insert(id) {
+                requests.push(ask(&core, id).map(move |()| id));
+            }
+        }
+        let mut pause = std::pin::pin!(tokio::time::sleep(POLL_INTERVAL));
+        loop {
+            tokio::select! {
+                biased;
+                Some(id) = requests.next() => {
+                    asked.remove(&id);
+                }
+                () = &mut pause => break,
+            }
+        }
     }
 }
 
-async fn ask(core: &Core, id: NodeId) -> Option<()> {
-    let incarnation = core.peers.hello(id)?.incarnation;
-    let committed = core.rpc_server.committed();
-    let fitness = peer_rpc::fitness(&core.peers, id.0, ASK_PATIENCE).await.ok()?;
-    let (mut answers, at) = (core.voter_answers.lock(), core.clock.now());
-    let before = answers.remove(&id).filter(|before| before.incarnation == incarnation);
-    let (interval, mut lag) =
-        before.map(|before| (at.duration_since(before.at), before.lag)).unwrap_or_default();
-    // This node may be the one that knows less.
-    lag.observe(interval, Some(committed.max(fitness.committed)), fitness.applied);
-    answers.insert(id, Answer { incarnation, at, fitness, lag });
-    Some(())
+async fn ask(core: &Core, id: NodeId) {
+    let Some(incarnation) = core.peers.hello(id).map(|hello| hello.incarnation) else { return };
+    let (committed, asked_at) = (core.rpc_server.committed(), core.clock.now());
+    let answered = peer_rpc::fitness(&core.peers, id.0, ASK_PATIENCE).await;
+    let at = core.clock.now();
+    core.voter_answers.0.send_modify(|answers| {
+        let Ok(fitness) = answered else {
+            answers.entry(id).and_modify(|before| before.is_void = true);
+            return;
+        };
+        let before = answers.remove(&id).filter(|before| before.incarnation == incarnation);
+        let (interval, mut lag) =
+            before.map(|before| (at.duration_since(before.at), before.lag)).unwrap_or_default();
+        // This node may be the one that knows less.
+        lag.observe(interval, Some(committed.max(fitness.committed)), fitness.applied);
+        answers.insert(id, Answer { incarnation, asked_at, at, is_void: false, fitness, lag });
+    });
 }
 
 impl Core {
     /// See [`Replication::stop_obstacle`](crate::Replication::stop_obstacle).
     pub(crate) fn stop_obstacle(&self) -> Option<String> {
+        self.obstacle_by(None)
+    }
+
+    /// See [`Replication::fresh_stop_obstacle`](crate::Replication::fresh_stop_obstacle).
+    pub(crate) async fn fresh_stop_obstacle(&self) -> Option<String> {
+        let began = self.clock.now();
+        let way = self.peers.longest_round_trip() * CONFIRM_ROUND_TRIPS;
+        let deadline = began + CONFIRM_PATIENCE + way;
+        let mut answers = self.voter_answers.0.subscribe();
+        loop {
+            if let Some(obstacle) = self.stop_obstacle() {
+                return Some(obstacle);
+            }
+            let unconfirmed = self.obstacle_by(Some(began))?;
+            if self.clock.now() >= deadline {
+                return Some(unconfirmed);
+            }
+            // The answers are checked once more at the deadline.
+            let _late = tokio::time::timeout_at(deadline, answers.changed()).await;
+        }
+    }
+
+    /// The obstacle by the valid answers; with `after`, only by the answers to later requests.
+    fn obstacle_by(&self, after: Option<Instant>) -> Option<String> {
         let roster = self.peers.roster();
         let needed = self.quorum_of(roster.voters().count());
         let (mut fit, mut unfit) = (Vec::new(), Vec::new());
         for RosterEntry { id, name, .. } in roster.voters().filter(|it| it.id != self.member.id) {
-            match self.check_voter(*id) {
+            match self.check_voter(*id, after) {
                 Ok(hello) => fit.push(hello),
                 Err(reason) => unfit.push((name.clone(), reason)),
             }
@@ -123,16 +171,19 @@ impl Core {
     }
 
     /// The hello of a voter that can acknowledge writes.
-    fn check_voter(&self, id: NodeId) -> Result<Hello, Unfit> {
+    fn check_voter(&self, id: NodeId, after: Option<Instant>) -> Result<Hello, Unfit> {
         let hello = self.peers.hello(id).filter(|_| self.peers.connected().contains(&id));
         let hello = hello.ok_or(Unfit::NotConnected)?;
         // A member publishes its address for clients when it has caught up after its start.
         if hello.client_address.is_none() {
             return Err(Unfit::Starting);
         }
-        let answers = self.voter_answers.lock();
+        let answers = self.voter_answers.0.borrow();
         let answer = answers.get(&id).filter(|answer| {
-            answer.incarnation == hello.incarnation && self.clock.since(answer.at) <= ANSWER_VALID
+            answer.incarnation == hello.incarnation
+                && !answer.is_void
+                && self.clock.since(answer.at) <= ANSWER_VALID
+                && after.is_none_or(|after| answer.asked_at > after)
         });
         answer.ok_or(Unfit::Silent)?.check()?;
         Ok(hello)
@@ -191,7 +242,8 @@ mod tests {
             let fitness = Fitness { state, can_flush, committed: 9, applied };
             let mut lag = Lag::default();
             lag.observe(Duration::ZERO, Some(9), applied);
-            Answer { incarnation: 1, at: Clock::system().now(), fitness, lag }.check()
+            let at = Clock::system().now();
+            Answer { incarnation: 1, asked_at: at, at, is_void: false, fitness, lag }.check()
         };
         assert_eq!(check(NodeState::Ready, true, 9), Ok(()));
         assert_eq!(check(NodeState::Drained, true, 9), Ok(()));

@@ -9,10 +9,10 @@
 //! | `/metrics` | Prometheus text |
 //! | `/status` | JSON: the cluster as this node sees it |
 //!
-//! Depends on neither the gateway nor the cluster: the node passes the function that produces
-//! `/status`.
+//! Depends on neither the gateway nor the cluster: the node passes the functions that produce
+//! `/status` and confirm `/safe-to-stop`.
 
 mod bounded;
 mod server;
 
-pub use server::{ProbesError, Sources, StatusFuture, start};
+pub use server::{ObstacleFuture, ProbesError, Sources, StatusFuture, start};

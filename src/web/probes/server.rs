@@ -35,11 +35,16 @@ const TIDY_INTERVAL: Duration = Duration::from_secs(5);
 /// The text of a page, or a part of it, still being gathered.
 pub type StatusFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
+/// Why the node must not be stopped, if that is so, still being checked.
+pub type ObstacleFuture = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
+
 /// The sources of the pages.
 #[derive(Clone)]
 pub struct Sources {
     /// For `/live`, `/ready` and `/safe-to-stop`.
     pub health: Health,
+    /// For `/safe-to-stop`: checks a yes of `health` against new answers of the other voters, in a limited time.
+    pub stop_obstacle: Arc<dyn Fn() -> ObstacleFuture + Send + Sync>,
     /// For `/metrics`; without it the page is 404.
     pub recorder: Option<Recorder>,
     /// For `/metrics`: gives the figures of collectors in the text format of Prometheus, in a few seconds at most.
@@ -156,7 +161,11 @@ async fn ready(State(from): State<Sources>) -> Response {
 }
 
 async fn safe_to_stop(State(from): State<Sources>) -> Response {
-    page(&from.health.facts().safe_to_stop)
+    let known = from.health.facts().safe_to_stop;
+    if !known.is_yes() {
+        return page(&known);
+    }
+    page(&(from.stop_obstacle)().await.map_or(Verdict::Yes, Verdict::no))
 }
 
 async fn metrics(State(from): State<Sources>) -> Response {
@@ -209,7 +218,15 @@ mod tests {
         let health = Health::starting(Clock::system().now());
         let collectors = Arc::new(|| -> StatusFuture { Box::pin(async { String::new() }) });
         let names = ["n1.example".to_owned()].into();
-        Sources { health, recorder: None, collectors, status: Arc::new(status), names }
+        let stop_obstacle = Arc::new(|| -> ObstacleFuture { Box::pin(async { None }) });
+        Sources {
+            health,
+            stop_obstacle,
+            recorder: None,
+            collectors,
+            status: Arc::new(status),
+            names,
+        }
     }
 
     #[tokio::test]

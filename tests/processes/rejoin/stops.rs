@@ -104,6 +104,20 @@ fn a_drained_node_serves_no_clients_and_still_votes() {
     assert!(text.contains("is not the directory of a running node"), "{text}");
 }
 
+#[test]
+fn the_first_request_after_the_crash_of_a_voter_says_that_a_stop_is_not_safe() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &["--no-restart"]);
+    let ports = std::fs::read(cluster.dir.join("n1/ports.json")).unwrap();
+    let ports: serde_json::Value = serde_json::from_slice(&ports).unwrap();
+    let http = ports["http"].as_str().unwrap();
+    let is_safe = || page_at(http, "/safe-to-stop").starts_with("HTTP/1.1 200").then_some(());
+    assert!(wait(Duration::from_secs(60), is_safe).is_some(), "{}", cluster.logs());
+    cluster.kill("n2");
+    let page = page_at(http, "/safe-to-stop");
+    assert!(page.starts_with("HTTP/1.1 503"), "{page}\n{}", cluster.logs());
+}
+
 /// As the stop hook of the last pod of a cluster does.
 #[test]
 fn a_node_without_a_quorum_is_drained_without_waiting_for_one() {

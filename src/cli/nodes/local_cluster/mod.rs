@@ -346,6 +346,11 @@ async fn answers_ready(address: SocketAddr) -> bool {
 
 /// A page of a node's console, with its head.
 pub async fn page_of(address: SocketAddr, path: &str) -> Option<String> {
+    page_within(address, path, PAGE_TIMEOUT).await
+}
+
+/// As [`page_of`], with another time limit.
+pub async fn page_within(address: SocketAddr, path: &str, limit: Duration) -> Option<String> {
     let ask = async {
         let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
         let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
@@ -354,7 +359,7 @@ pub async fn page_of(address: SocketAddr, path: &str) -> Option<String> {
         stream.take(PAGE_BYTES_MAX).read_to_string(&mut answer).await.ok()?;
         Some(answer)
     };
-    tokio::time::timeout(PAGE_TIMEOUT, ask).await.ok().flatten()
+    tokio::time::timeout(limit, ask).await.ok().flatten()
 }
 
 #[cfg(test)]
