@@ -22,6 +22,7 @@ use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
+use super::backlog::{Backlog, Gap, Ordinal};
 use super::pace::Pace;
 use super::tally::Tally;
 use super::updates::InputError;
@@ -54,7 +55,10 @@ pub(crate) struct Feeder {
     /// Every topic so far: by path until its identifier is known, then by that.
     targets: BTreeMap<TopicPath, Target>,
     /// Additions that have not been answered.
-    additions: VecDeque<(TopicPath, Pending)>,
+    additions: VecDeque<(Addition, Pending)>,
+    /// Topics that were added, or that existed already.
+    topics: usize,
+    backlog: Backlog,
     /// The updates that have not been answered. The front one has tag `first_tag`.
     unanswered: VecDeque<Option<Sent>>,
     first_tag: u64,
@@ -68,8 +72,17 @@ pub(crate) struct Feeder {
 /// An update that has been sent.
 struct Sent {
     at: Instant,
+    ordinal: Ordinal,
     line: u64,
     topic: TopicPath,
+}
+
+/// A topic that is being added.
+struct Addition {
+    line: u64,
+    topic: TopicPath,
+    /// The update that this addition completes, because it has no value.
+    completes: Option<Ordinal>,
 }
 
 impl Feeder {
@@ -86,6 +99,8 @@ impl Feeder {
             progress,
             targets: BTreeMap::new(),
             additions: VecDeque::new(),
+            topics: 0,
+            backlog: Backlog::default(),
             unanswered: VecDeque::new(),
             first_tag: 0,
             sent: 0,
@@ -119,9 +134,9 @@ impl Feeder {
         while self.answers.outstanding() > 0 {
             self.wait_for_answers().await?;
         }
-        while let Some((path, pending)) = self.additions.pop_front() {
+        while let Some((addition, pending)) = self.additions.pop_front() {
             let answer = attended(&self.client, self.options.patience, pending).await?;
-            self.learn(path, answer);
+            self.learn(addition, answer);
         }
         self.refused.take().map_or(Ok(()), Err)
     }
@@ -134,11 +149,12 @@ impl Feeder {
         while let Some(update) = self.next_of(&mut updates).await {
             let update =
                 update.map_err(|error| Failure::with(ExitCode::FAILED, error.to_string()))?;
+            let ordinal = self.backlog.push(update.line);
             if let Some(pace) = &mut pace {
                 self.wait_until(pace.take(self.clock.now())).await;
             }
             if self.refused.is_none() {
-                self.send(update).await?;
+                self.send(update, ordinal).await?;
             }
             self.answers.take_into(&mut self.taken);
             self.count_answers();
@@ -173,9 +189,14 @@ impl Feeder {
         self.sent
     }
 
-    /// Topics of the updates so far.
+    /// Topics of the updates so far, without the topics that could not be added.
     pub(crate) fn topics(&self) -> usize {
-        self.targets.len()
+        self.topics
+    }
+
+    /// The first update that was read and not acknowledged, if there is one.
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        self.backlog.gap()
     }
 
     /// The statistics of their answers.
@@ -200,16 +221,20 @@ impl Feeder {
         Ok(())
     }
 
-    async fn send(&mut self, update: Update) -> anyhow::Result<()> {
+    async fn send(&mut self, update: Update, ordinal: Ordinal) -> anyhow::Result<()> {
         let patience = self.options.patience;
+        let completes = (update.change == Change::Add).then_some(ordinal);
         if !self.targets.contains_key(&update.topic) {
             let topic = &update.topic;
             let specification = self.specification_of(&update)?;
             let adding = self.client.begin_add_topic(topic, &specification);
             let pending = attended(&self.client, patience, adding).await??;
-            self.additions.push_back((topic.clone(), pending));
+            let addition = Addition { line: update.line, topic: topic.clone(), completes };
+            self.additions.push_back((addition, pending));
             // In one session the addition is applied before the update that follows it.
             self.targets.insert(topic.clone(), Target::Path(topic.clone()));
+        } else if let Some(ordinal) = completes {
+            self.backlog.acknowledge(ordinal);
         }
         let Update { topic, topic_type, change, headers, line, .. } = update;
         let Change::Set(value) = change else { return Ok(()) };
@@ -228,7 +253,7 @@ impl Feeder {
         let sending = self.publisher.send_with(target, value, &options, self.sent);
         let sent = attended(&self.client, patience, sending).await?;
         sent.with_context(|| format!("line {line}: cannot send to {topic}"))?;
-        self.unanswered.push_back(Some(Sent { at: self.clock.now(), line, topic }));
+        self.unanswered.push_back(Some(Sent { at: self.clock.now(), ordinal, line, topic }));
         self.sent += 1;
         Ok(())
     }
@@ -252,10 +277,11 @@ impl Feeder {
         for answer in self.taken.drain(..) {
             let place = usize::try_from(answer.tag - self.first_tag).unwrap_or(usize::MAX);
             let sent = self.unanswered.get_mut(place).and_then(Option::take);
-            let Some(Sent { at, line, topic }) = sent else { continue };
+            let Some(Sent { at, ordinal, line, topic }) = sent else { continue };
             match answer.outcome {
                 Ok(answered) => {
                     self.tally.record(answered.index, at, now);
+                    self.backlog.acknowledge(ordinal);
                     self.progress.inc(1);
                 }
                 Err(error) => {
@@ -275,20 +301,21 @@ impl Feeder {
             self.unanswered.pop_front();
             self.first_tag += 1;
         }
-        while let Some((path, mut pending)) = self.additions.pop_front() {
+        while let Some((addition, mut pending)) = self.additions.pop_front() {
             match (&mut pending).now_or_never() {
                 None => {
-                    self.additions.push_front((path, pending));
+                    self.additions.push_front((addition, pending));
                     break;
                 }
-                Some(answer) => self.learn(path, answer),
+                Some(answer) => self.learn(addition, answer),
             }
         }
     }
 
     /// Handles the answer to an addition. A topic that exists with another specification is no
     /// error: it is updated by path, and its updates are refused if they do not fit its type.
-    fn learn(&mut self, path: TopicPath, answer: Result<Answered, RequestError>) {
+    fn learn(&mut self, addition: Addition, answer: Result<Answered, RequestError>) {
+        let Addition { line, topic: path, completes } = addition;
         match answer {
             Err(error) if error.code() == Some(ErrorCode::ExistsMismatch) => {}
             Err(error) => {
@@ -297,14 +324,19 @@ impl Feeder {
                     let code = refused.downcast_ref().and_then(RequestError::code);
                     code == Some(ErrorCode::NoSuchTopic)
                 });
-                let refused = || anyhow::Error::from(error).context(format!("cannot add {path}"));
-                self.refused.get_or_insert_with(refused);
+                let text = format!("line {line}: cannot add {path}");
+                self.refused.get_or_insert_with(|| anyhow::Error::from(error).context(text));
+                return;
             }
             Ok(answered) => {
                 if let Detail::Topic { topic, .. } = answered.detail {
                     self.targets.insert(path, Target::Topic(topic));
                 }
             }
+        }
+        self.topics += 1;
+        if let Some(ordinal) = completes {
+            self.backlog.acknowledge(ordinal);
         }
     }
 }

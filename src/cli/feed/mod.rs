@@ -1,5 +1,6 @@
 //! A stream of updates into a cluster: read from a file, sent at a pace, their answers counted.
 
+pub(super) mod backlog;
 mod cell;
 mod csv;
 mod documents;

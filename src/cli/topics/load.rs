@@ -88,11 +88,16 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     };
     progress.finish_and_clear();
     let now = Clock::system().now();
+    let gap = feeder.gap().filter(|_| outcome.is_err());
     let mut report = feeder.tally().report(now);
     if let Some(fields) = report.as_object_mut() {
         fields.insert("sent".into(), feeder.sent().into());
         fields.insert("topics".into(), feeder.topics().into());
         fields.insert("reconnects".into(), client.statistics().reconnects.into());
+        if let Some(gap) = gap {
+            fields.insert("incomplete_from_line".into(), gap.line.into());
+            fields.insert("loaded_after".into(), gap.loaded_after.into());
+        }
     }
     client.close().await;
     if load.json {
@@ -108,6 +113,9 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
             tally.latency_ms(0.5),
             tally.latency_ms(0.99),
         ));
+    }
+    if let Some(gap) = gap {
+        output::note(gap.to_string());
     }
     if matches!(outcome, Ok(INTERRUPTED)) {
         output::note("interrupted; to load the rest, run the same command again");

@@ -143,8 +143,22 @@ fn a_load_into_a_full_node_names_the_limit_and_not_the_missing_topic() {
     fs::write(&profile, format!("addresses = [\"{}\"]\n{login}", running.door("client"))).unwrap();
     let line = |number| format!("{{\"topic\":\"{number:0900}\",\"value\":1}}\n");
     fs::write(&updates, (0..1_000).map(line).collect::<String>()).unwrap();
-    let mut load = std::process::Command::new(crate::harness::BINARY);
-    let output = load.args(["topics", "load"]).arg(updates).env("QUORATE_PROFILE", profile);
-    let errors = String::from_utf8(output.output().unwrap().stderr).unwrap();
+    let topics = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(crate::harness::BINARY);
+        command.arg("topics").args(arguments).env("QUORATE_PROFILE", &profile).output().unwrap()
+    };
+    let load = topics(&["load", "--json", updates.to_str().unwrap()]);
+    let errors = String::from_utf8(load.stderr).unwrap();
     assert!(errors.contains("(515)"), "{errors}");
+
+    // The summary agrees with what the node has. Line 1 is the topic with the number 0.
+    let report: serde_json::Value = serde_json::from_slice(&load.stdout).unwrap();
+    let listed = String::from_utf8(topics(&["list", "?[0-9]+", "--values"]).stdout).unwrap();
+    assert_eq!(report["topics"], listed.lines().count(), "{report}");
+    let loaded = listed.lines().filter_map(|row| row.strip_suffix("\t1"));
+    let loaded: Vec<u64> = loaded.map(|path| path.parse::<u64>().unwrap() + 1).collect();
+    let missing = (1..=1_000).find(|line| !loaded.contains(line)).unwrap();
+    assert_eq!(report["incomplete_from_line"], missing, "{report}");
+    assert_eq!(report["loaded_after"], loaded.iter().filter(|line| **line > missing).count());
+    assert!(errors.contains(&format!("continue at line {missing}\n")), "{errors}");
 }
