@@ -27,14 +27,14 @@ pub struct ProfileArguments {
     profile: PathBuf,
     /// How many seconds to wait if the whole cluster is unavailable. If this command is killed, the cluster keeps its
     /// session and its locks for this long.
-    #[arg(long, global = true, default_value_t = 60, value_name = "SECONDS")]
-    reconnect_timeout: u64,
+    #[arg(long, global = true, default_value = "60", value_name = "SECONDS", value_parser = crate::runtime::seconds)]
+    reconnect_timeout: Duration,
 }
 
 impl ProfileArguments {
     /// The profile of a cluster that this program started.
     pub(super) fn of(profile: PathBuf) -> Self {
-        Self { profile, reconnect_timeout: 60 }
+        Self { profile, reconnect_timeout: Duration::from_secs(60) }
     }
 
     /// The profile's file.
@@ -68,7 +68,7 @@ impl ProfileArguments {
 
     /// How long to wait during an outage of the whole cluster.
     pub(super) fn patience(&self) -> Duration {
-        Duration::from_secs(self.reconnect_timeout.max(1))
+        self.reconnect_timeout.max(Duration::from_secs(1))
     }
 
     fn read(&self) -> anyhow::Result<ClientConfig> {

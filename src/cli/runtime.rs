@@ -73,6 +73,23 @@ pub(super) async fn with_waiting_notes<F: Future>(
     }
 }
 
+/// Parses a flag that is a number of seconds, such as `10` or `2.5`.
+pub(super) fn seconds(text: &str) -> Result<Duration, String> {
+    let fractional = || Duration::try_from_secs_f64(text.parse().ok()?).ok();
+    let seconds = text.parse().ok().map(Duration::from_secs).or_else(fractional);
+    seconds
+        .ok_or_else(|| "specify a number of seconds without a unit, such as 10 or 2.5".to_owned())
+}
+
+/// As [`seconds`], for a timeout that cannot be zero.
+pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+    let timeout = seconds(text)?;
+    if timeout < Duration::from_millis(1) {
+        return Err("specify at least 0.001 seconds".to_owned());
+    }
+    Ok(timeout)
+}
+
 /// Raises the limit of open files and sockets to the maximum that the system allows: the initial
 /// limit is often 1,024.
 pub fn raise_descriptors() {
@@ -101,6 +118,17 @@ pub async fn end_of_stdin() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seconds_may_have_a_decimal_fraction() {
+        for (text, ms) in [("10", 10_000), ("2.5", 2_500), ("0.001", 1)] {
+            assert_eq!(timeout(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        assert_eq!(seconds("0"), Ok(Duration::ZERO));
+        for bad in ["", "0", "0.0001", "-1", "2,5", "2s", "inf", "NaN"] {
+            assert!(timeout(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn descriptors_are_raised_to_what_is_allowed() {

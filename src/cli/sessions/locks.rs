@@ -75,9 +75,8 @@ PATH and below.
         #[arg(long)]
         no_wait: bool,
         /// Exit with code 4 if the lock is not acquired within this many seconds.
-        #[arg(long, value_name = "SECONDS", conflicts_with = "no_wait",
-            value_parser = clap::value_parser!(u64).range(1..))]
-        timeout: Option<u64>,
+        #[arg(long, value_name = "SECONDS", conflicts_with = "no_wait", value_parser = runtime::timeout)]
+        timeout: Option<Duration>,
         /// The program and its arguments.
         #[arg(last = true, required = true)]
         program: Vec<String>,
@@ -168,7 +167,7 @@ async fn acquire(
     client: &Client,
     name: &str,
     no_wait: bool,
-    timeout: Option<u64>,
+    timeout: Option<Duration>,
 ) -> anyhow::Result<SessionLock> {
     let scope = LockScope::Session;
     if no_wait {
@@ -178,9 +177,10 @@ async fn acquire(
     }
     let waits_for = || format!("the lock {name}");
     let waiting = runtime::with_waiting_notes(waits_for, client.lock(name, scope));
-    let Some(seconds) = timeout else { return Ok(waiting.await?) };
-    let waited = tokio::time::timeout(Duration::from_secs(seconds), waiting).await;
+    let Some(timeout) = timeout else { return Ok(waiting.await?) };
+    let waited = tokio::time::timeout(timeout, waiting).await;
     Ok(waited.map_err(|_| {
+        let seconds = timeout.as_secs_f64();
         let text = format!("another session has held the lock {name} for {seconds} s");
         Failure::with(ExitCode::TIMED_OUT, text)
     })??)

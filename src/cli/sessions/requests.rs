@@ -26,6 +26,8 @@ use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
 /// Programs that answer requests at the same time; further requests wait.
 const PROGRAMS_MAX: u32 = 16;
+/// No sender waits longer for a reply.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 const LISTING: Listing<ListedHandler> = Listing {
     heads: &["path", "handles", "session", "principal", "node", "state"],
@@ -83,9 +85,8 @@ struct Send {
     #[arg(long, value_parser = filter)]
     filter: Option<String>,
     /// Give up after this many seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10,
-        value_parser = clap::value_parser!(u64).range(1..=300))]
-    timeout: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = request_timeout)]
+    timeout: Duration,
     /// Print one JSON object per reply.
     #[arg(long)]
     json: bool,
@@ -102,9 +103,8 @@ struct Serve {
     #[arg(long)]
     count: Option<u64>,
     /// Kill the program if it has not replied after this many seconds. Senders wait at most 300 seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300,
-        value_parser = clap::value_parser!(u64).range(1..=300))]
-    timeout: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = request_timeout)]
+    timeout: Duration,
     /// The program and its arguments.
     #[arg(last = true, required = true)]
     program: Vec<String>,
@@ -125,13 +125,20 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     })?
 }
 
+fn request_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = runtime::timeout(text)?;
+    if timeout > TIMEOUT_MAX {
+        return Err(format!("specify at most {} seconds", TIMEOUT_MAX.as_secs()));
+    }
+    Ok(timeout)
+}
+
 async fn send(client: &Client, arguments: Send) -> anyhow::Result<ExitCode> {
     let Send { path, value: text, value_type, session, filter, timeout, json } = arguments;
     let bytes = value::from_text(value_type, &text);
     let bytes = bytes.map_err(|error| Failure::usage(error.to_string()))?;
     let value = Value::of_type(value_type, Some(&bytes)).context("the value has its type")?;
-    let timeout = Some(Duration::from_secs(timeout));
-    let options = RequestOptions { timeout, ..RequestOptions::default() };
+    let options = RequestOptions { timeout: Some(timeout), ..RequestOptions::default() };
     let what = || format!("no answer from {path}");
     if let Some(filter) = filter {
         let sending = client.request_sessions(&filter, &*path, value, options);
@@ -208,7 +215,6 @@ fn bytes_of(value: &Value<'_>) -> Option<Vec<u8>> {
 
 async fn serve(client: &Client, arguments: Serve) -> anyhow::Result<ExitCode> {
     let Serve { path, answer_type, count, timeout, program } = arguments;
-    let timeout = Duration::from_secs(timeout);
     let what = || format!("cannot serve {path}");
     // Those that are sent to this very session, or by a filter.
     let mut own_requests = client.session_requests(&*path, None).with_context(what)?;
@@ -305,7 +311,7 @@ async fn execute(
     let Ok((_written, output)) = tokio::time::timeout(timeout, running).await else {
         // Others need its place. It may have ended by itself just now.
         let _ = process.map(|process| kill_process(process, Signal::KILL));
-        anyhow::bail!("no answer in {} s", timeout.as_secs());
+        anyhow::bail!("no answer in {} s", timeout.as_secs_f64());
     };
     Ok(output??)
 }

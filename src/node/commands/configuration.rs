@@ -1,10 +1,10 @@
 //! `quorate config`: prints every setting of a node, checks a file, and shows and changes the configuration that the
 //! cluster replicates.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use quorate_runtime::config::{ConfigError, NodeSettings, RunFlags};
 use quorate_runtime::supervisor::ExitCode;
@@ -25,7 +25,9 @@ enum Subcommands {
     /// Print every setting with its description and default, in the format of node.toml.
     Print {
         /// Print the settings from this file instead of the defaults.
-        #[arg(long)]
+        file: Option<PathBuf>,
+        /// Another way to specify the file, as for `quorate run`.
+        #[arg(long, conflicts_with = "file")]
         config: Option<PathBuf>,
         /// Print one JSON object.
         #[arg(long)]
@@ -34,7 +36,11 @@ enum Subcommands {
     /// Check a node.toml and the files that it refers to. The exit code is 2 if there is an error.
     Check {
         /// The configuration file.
-        file: PathBuf,
+        #[arg(required_unless_present = "config")]
+        file: Option<PathBuf>,
+        /// Another way to specify the file, as for `quorate run`.
+        #[arg(long, conflicts_with = "file")]
+        config: Option<PathBuf>,
         /// Print one JSON object with `good`, the `warnings`, and the `error` if there is one.
         #[arg(long)]
         json: bool,
@@ -47,18 +53,18 @@ enum Subcommands {
 
 pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     match arguments.command {
-        Subcommands::Print { config, json } => {
-            let settings =
-                NodeSettings::load(config.as_deref(), &RunFlags::default()).map_err(refused)?;
+        Subcommands::Print { file, config, json } => {
+            let settings = load(file.or(config).as_deref())?;
             if json {
-                output::json(&toml::from_str(&settings.to_toml())?);
+                let mut all: Map<String, Value> = toml::from_str(&settings.to_toml())?;
+                all.insert("derived".to_owned(), json!(settings.derived_limits()));
+                output::json(&Value::Object(all));
             } else {
                 output::lines(&settings.to_toml());
             }
         }
-        Subcommands::Check { file, json } => {
-            let loaded = NodeSettings::load(Some(&file), &RunFlags::default()).map_err(refused);
-            let checked = loaded.and_then(check);
+        Subcommands::Check { file, config, json } => {
+            let checked = load(file.or(config).as_deref()).and_then(check);
             if json {
                 let error = checked.as_ref().err().map(|error| format!("{error:#}"));
                 let warnings = checked.as_deref().unwrap_or_default();
@@ -75,6 +81,10 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Subcommands::Replicated(command) => return runtime::block_on(revisions::run(command))?,
     }
     Ok(ExitCode::DONE)
+}
+
+fn load(file: Option<&Path>) -> anyhow::Result<NodeSettings> {
+    NodeSettings::load(file, &RunFlags::default()).map_err(refused)
 }
 
 /// Checks everything that a start checks besides the settings themselves; returns the warnings.
@@ -99,7 +109,7 @@ mod tests {
     #[test]
     fn settings_are_one_json_object_too() {
         let settings = NodeSettings::load(None, &RunFlags::default()).unwrap();
-        let json: serde_json::Value = toml::from_str(&settings.to_toml()).unwrap();
+        let json: Value = toml::from_str(&settings.to_toml()).unwrap();
         assert_eq!(json["client"]["listen"], "127.0.0.1:7400");
     }
 

@@ -7,12 +7,12 @@ const SIZES: [(&str, u64); 5] =
 const DURATIONS_MS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// The bytes in `512KiB`, `64MiB`, `2GiB`, `1TiB` or `100B`.
+/// The bytes in `512KiB`, `64MiB`, `1.5GiB`, `1TiB` or `100B`.
 pub(super) fn parse_bytes(text: &str) -> Option<u64> {
     parse(text, &SIZES)
 }
 
-/// The duration in `50ms`, `2s`, `5m`, `24h` or `7d`.
+/// The duration in `50ms`, `2.5s`, `5m`, `24h` or `7d`.
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     parse(text, &DURATIONS_MS).map(Duration::from_millis)
@@ -28,11 +28,19 @@ pub(super) fn duration_text(duration: Duration) -> String {
     text(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX), &DURATIONS_MS)
 }
 
+/// A fraction is rounded down to the smallest unit. One that would be lost entirely, as in `0.5ms`, is refused.
 fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at_checked(digits)?;
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
-    number.parse::<u64>().ok()?.checked_mul(*factor)
+    let length = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
+    let (number, unit) = text.split_at_checked(length)?;
+    let &(_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
+    let (whole, decimals) = number.split_once('.').unwrap_or((number, "0"));
+    let numerator = decimals.parse::<u128>().ok()?;
+    let denominator = 10_u128.checked_pow(u32::try_from(decimals.len()).ok()?)?;
+    let fraction = u64::try_from(numerator.checked_mul(factor.into())? / denominator).ok()?;
+    if fraction == 0 && numerator != 0 {
+        return None;
+    }
+    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction)
 }
 
 fn text(amount: u64, units: &[(&str, u64)]) -> String {
@@ -67,7 +75,19 @@ mod tests {
             assert_eq!(parse_duration(text), Some(Duration::from_millis(ms)));
             assert_eq!(duration_text(Duration::from_millis(ms)), text);
         }
-        for bad in ["", "5", "GiB", "1.5GiB", "-1s", "2gb", "2 fortnights", "99999999999TiB"] {
+        for bad in ["", "5", "GiB", "-1s", "2gb", "2 fortnights", "99999999999TiB"] {
+            assert_eq!((parse_bytes(bad), parse_duration(bad)), (None, None), "{bad}");
+        }
+    }
+
+    #[test]
+    fn decimal_fractions_are_exact() {
+        assert_eq!(parse_bytes("1.5GiB"), Some(1_536 << 20));
+        assert_eq!(parse_bytes("0.1 KiB"), Some(102));
+        for (text, ms) in [("1.5h", 5_400_000), ("0.05s", 50), ("1.001s", 1_001), ("2.0ms", 2)] {
+            assert_eq!(parse_duration(text), Some(Duration::from_millis(ms)), "{text}");
+        }
+        for bad in ["1,5GiB", "1.GiB", ".5s", "1.2.3s", "1.5", "1.5B", "0.5ms", "0.0001s"] {
             assert_eq!((parse_bytes(bad), parse_duration(bad)), (None, None), "{bad}");
         }
     }

@@ -11,11 +11,13 @@ use ipnet::IpNet;
 use super::check::{check, tls_files};
 use super::error::ConfigError;
 use super::keys::refuse_unknown;
+use super::quantity::bytes_text;
 use super::seed_ranges;
 use super::table::{Row, Written, default_text, directory_of, settings, within};
 use super::text_file::read_text;
 use super::value::SettingValue;
 use super::variables::Variables;
+use crate::memory::MemoryPlan;
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::feature_level::FeatureLevel;
 use quorate_model::node::name::NodeName;
@@ -519,6 +521,7 @@ impl NodeSettings {
     pub fn to_toml(&self) -> String {
         let mut out = String::new();
         let mut section = "";
+        let derived = self.derived_limits();
         for row in self.rows() {
             let (of, name) = row.key.split_once('.').unwrap_or(("", row.key));
             if of != section {
@@ -527,12 +530,29 @@ impl NodeSettings {
                 let _ = writeln!(out, "\n[{section}]");
             }
             let _ = writeln!(out, "#{} Default: {}", row.meaning, row.default);
-            let _ = match row.value {
-                Some(value) => writeln!(out, "{name} = {value}"),
-                None => writeln!(out, "# {name} is not set"),
+            let _ = match (row.value, derived.get(row.key)) {
+                (Some(value), _) => writeln!(out, "{name} = {value}"),
+                // A comment, so that a saved file still adapts to the memory of its machine.
+                (None, Some(size)) => writeln!(out, "# {name} is not set; here it is {size}"),
+                (None, None) => writeln!(out, "# {name} is not set"),
             };
         }
         out
+    }
+
+    /// The limits that are not set and follow from the memory of this process, by key, in whole mebibytes.
+    #[must_use]
+    pub fn derived_limits(&self) -> BTreeMap<&'static str, String> {
+        let (limits, plan) = (&self.limits, MemoryPlan::of(&self.limits));
+        [
+            ("limits.memory_bytes", limits.memory_bytes, plan.total_bytes),
+            ("limits.state_bytes", limits.state_bytes, plan.state_bytes),
+            ("limits.reader_bytes", limits.reader_bytes, plan.reader_bytes),
+        ]
+        .into_iter()
+        .filter(|(_, set, _)| set.is_none())
+        .map(|(key, _, bytes)| (key, bytes_text(bytes >> 20 << 20)))
+        .collect()
     }
 
     /// A JSON object with the values by key, as in `client.listen`. It lacks what is not set.

@@ -343,7 +343,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\non_quorum_loss = 'panic'", "suspend or shutdown"),
         // Timing.
         ("[cluster]\nheartbeat = '10ms'", "cluster.heartbeat = 10ms: from 25ms to 5s"),
-        ("[cluster]\nheartbeat = '50'", "cluster.heartbeat = 50: a duration"),
+        ("[cluster]\nheartbeat = '50'", "cluster.heartbeat = 50: not a valid duration"),
         ("[cluster]\nheartbeat = '100ms'", "cluster.election_min = 150ms: from 300ms"),
         ("[cluster]\nelection_max = '200ms'", "cluster.election_max = 200ms: from 225ms"),
         ("[cluster]\nquorum_timeout = '500ms'", "cluster.quorum_timeout = 500ms: from 600ms"),
@@ -357,7 +357,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[tls]\nca = 'a'", "tls.certificate is missing"),
         ("[tls]\ncertificate = 'a'", "tls.ca is missing"),
         ("[tls]\nca = 'a'\ncertificate = 'b'", "tls.key is missing"),
-        ("[log]\nretain_bytes = '2GB'", "log.retain_bytes = 2GB: a size"),
+        ("[log]\nretain_bytes = '2GB'", "log.retain_bytes = 2GB: not a valid size"),
         ("[log]\nretain_bytes = '1MiB'", "log.retain_bytes = 1MiB: from 64MiB"),
         ("[log]\nsegment_bytes = '1KiB'", "log.segment_bytes = 1KiB: from 4MiB to 1GiB"),
         ("[log]\nsnapshot_bytes = '5MiB'", "log.snapshot_bytes = 5MiB: from 64MiB"),

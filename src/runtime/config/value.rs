@@ -106,9 +106,11 @@ texts! {
         Self::to_string,
         "an IP address or network", "write it as in 10.0.3.7 or 10.1.0.0/16";
     Duration: parse_duration, |duration| duration_text(*duration),
-        "a duration", "write it as in \"50ms\", \"2s\" or \"24h\"";
+        "not a valid duration",
+        "write a number and one of the units ms, s, m, h or d, as in \"50ms\" or \"1.5h\", with no fraction of a millisecond";
     u64: parse_bytes, |bytes| bytes_text(*bytes),
-        "a size", "write it as in \"64MiB\" or \"2GiB\"";
+        "not a valid size",
+        "write a number and one of the units B, KiB, MiB, GiB or TiB, as in \"64MiB\" or \"1.5GiB\"";
     NodeRole: |text| match text {
         "voter" => Some(Self::Voter),
         "replica" => Some(Self::Replica),

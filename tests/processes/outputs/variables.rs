@@ -79,3 +79,25 @@ fn a_variable_does_not_lead_away_from_existing_data() {
         assert_eq!(command.output().unwrap().status.code(), Some(code), "{text}");
     }
 }
+
+#[test]
+fn print_and_check_take_their_file_in_both_forms() {
+    for file in [&["etc/node.toml"][..], &["--config", "etc/node.toml"][..]] {
+        let (code, printed) = config(&[&["print"][..], file].concat(), &[]);
+        assert!(code == 0 && printed.contains("\npermits = 3000\n"), "{printed}");
+        assert_eq!(config(&[&["check"][..], file].concat(), &[]), (0, "good\n".to_owned()));
+    }
+    assert_eq!(config(&["check"], &[]).0, 2);
+    assert_eq!(config(&["print", "etc/node.toml", "--config", "etc/node.toml"], &[]).0, 2);
+}
+
+#[test]
+fn limits_that_follow_from_the_memory_are_printed() {
+    let memory = [("QUORATE_LIMITS_MEMORY_BYTES", "1.5GiB")];
+    let (_, printed) = config(&["print"], &memory);
+    assert!(printed.contains("\nmemory_bytes = \"1536MiB\"\n"), "{printed}");
+    assert!(printed.contains("\n# state_bytes is not set; here it is 853MiB\n"), "{printed}");
+    let all: Value = serde_json::from_str(&config(&["print", "--json"], &memory).1).unwrap();
+    let derived = json!({"limits.state_bytes": "853MiB", "limits.reader_bytes": "320MiB"});
+    assert_eq!(all["derived"], derived);
+}
