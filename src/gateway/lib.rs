@@ -70,7 +70,7 @@ pub use metrics::NodeFigures;
 pub use native::encode::NATIVE;
 pub use session::credentials::NoEntropy;
 pub use session::local_log::session_rights;
-pub use session::request::{status_json, waiting_json};
+pub use session::request::{node_status_json, status_json, waiting_json};
 pub use tcp::ListenError;
 
 /// What another node needs to take over a session, and at most for all of them.

@@ -368,7 +368,8 @@ fn sources(
         Box::pin(async move {
             match replication {
                 Some(replication) => {
-                    gateway::status_json(&replication.status(STATUS_PATIENCE).await)
+                    let status = replication.status(STATUS_PATIENCE).await;
+                    gateway::node_status_json(&status, replication.reported_state())
                 }
                 None => gateway::waiting_json(waiting),
             }

@@ -15,7 +15,7 @@ mod sessions;
 pub(crate) mod translate;
 mod views;
 
-pub use cluster::{status_json, waiting_json};
+pub use cluster::{node_status_json, status_json, waiting_json};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use translate::fuzz_command;

@@ -157,7 +157,7 @@ async fn drained(http: SocketAddr) -> anyhow::Result<()> {
     loop {
         let ready = page_of(http, "/ready").await.unwrap_or_default();
         // Without a quorum it reports only that. It closes its connections all the same, and stays drained afterwards.
-        if ready.contains("no: drained") || is_inquorate(&ready) {
+        if ready.contains("no: drained") || is_inquorate(http).await {
             return Ok(());
         }
         if clock.now() >= give_up {

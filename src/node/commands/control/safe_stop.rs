@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use quorate_cli::nodes::local_cluster::page_of;
 use quorate_cli::output;
+use quorate_replication::NodeState;
 use quorate_runtime::clock::Clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,7 +50,7 @@ pub(super) async fn wait(
             output::note("warning: the quorum needs every voter, so waiting cannot help");
             return Waited::NeverSafe;
         }
-        if !is_inquorate(&page_of(http, "/ready").await.unwrap_or_default()) {
+        if !is_inquorate(http).await {
             quorate_at = clock.now();
         } else if clock.since(quorate_at) >= INQUORATE_PATIENCE {
             output::note("warning: the node has no quorum, so its stop interrupts no writes");
@@ -71,9 +72,17 @@ pub(super) async fn wait(
     Waited::Stopped
 }
 
-/// Whether a node with this answer to `/ready` has lost its quorum.
-pub(super) fn is_inquorate(ready: &str) -> bool {
-    ready.contains("no: inquorate")
+/// Whether the node has lost its quorum; false if it does not answer.
+pub(super) async fn is_inquorate(http: SocketAddr) -> bool {
+    let inquorate = NodeState::Inquorate.as_str();
+    match status_of(http).await.get("state") {
+        Some(state) => state.as_str() == Some(inquorate),
+        // Earlier releases lack the field, and `/status` is late while it waits for a peer that does not answer.
+        None => {
+            let ready = page_of(http, "/ready").await.unwrap_or_default();
+            ready.contains(&format!("no: {inquorate}"))
+        }
+    }
 }
 
 /// Whether the cluster has one or two voters, or a `cluster.quorum` of all; false if the node does not answer.
@@ -127,6 +136,33 @@ mod tests {
             waited = wait(http, patience, is_running) => waited,
             never = node => never,
         }
+    }
+
+    async fn is_inquorate_with(status: &str, ready: &str) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let http = listener.local_addr().unwrap();
+        let node = async {
+            loop {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut request = String::new();
+                while stream.read_line(&mut request).await.unwrap_or(0) > 2 {}
+                let body = if request.starts_with("GET /status") { status } else { ready };
+                let answer = format!("HTTP/1.0 200 OK\r\n\r\n{body}");
+                let _gone = stream.write_all(answer.as_bytes()).await;
+            }
+        };
+        tokio::select! {
+            found = is_inquorate(http) => found,
+            never = node => never,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lost_quorum_is_read_from_the_status_if_that_has_the_state() {
+        assert!(is_inquorate_with(r#"{"state":"inquorate"}"#, "no: in other words").await);
+        assert!(!is_inquorate_with(r#"{"state":"ready"}"#, "yes").await);
+        assert!(is_inquorate_with("{}", "no: inquorate").await);
+        assert!(!is_inquorate_with("{}", "yes").await);
     }
 
     #[tokio::test]

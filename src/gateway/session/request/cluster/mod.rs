@@ -4,4 +4,4 @@ pub(super) mod membership;
 pub(crate) mod snapshots;
 mod status_json;
 
-pub use status_json::{status_json, waiting_json};
+pub use status_json::{node_status_json, status_json, waiting_json};

@@ -2,18 +2,32 @@
 
 use serde_json::{Value, json};
 
-use quorate_replication::{ClusterStatus, NodeStatus};
+use quorate_replication::{ClusterStatus, NodeState, NodeStatus};
 
 /// One object on one line; fields and their order are relied upon by other tools.
 #[must_use]
 pub fn status_json(status: &ClusterStatus) -> String {
+    status_value(status).to_string()
+}
+
+/// The page `/status`: the cluster's status, with the state of the node that answers.
+#[must_use]
+pub fn node_status_json(status: &ClusterStatus, state: NodeState) -> String {
+    let mut value = status_value(status);
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("state".to_owned(), state.as_str().into());
+    }
+    value.to_string()
+}
+
+fn status_value(status: &ClusterStatus) -> Value {
     let nodes: Vec<Value> = status.nodes.iter().map(node_json).collect();
     let missing_links: Vec<[String; 2]> = status
         .missing_links
         .iter()
         .map(|(one, other)| [one.to_string(), other.to_string()])
         .collect();
-    let value = json!({
+    json!({
         "cluster_id": status.cluster_id.to_string(),
         "lineage": status.lineage.to_string(),
         "leader": status.leader.as_ref().map(ToString::to_string),
@@ -30,8 +44,7 @@ pub fn status_json(status: &ClusterStatus) -> String {
         "missing_links": missing_links,
         "waiting_for": status.waiting_for,
         "nodes": nodes,
-    });
-    value.to_string()
+    })
 }
 
 /// The status of a node that starts: what it waits for, and for how long.
@@ -77,7 +90,7 @@ mod tests {
     use quorate_domain::node::feature_level::FeatureLevel;
     use quorate_domain::node::members::MemberRole;
     use quorate_domain::node::name::NodeName;
-    use quorate_replication::{NodeReport, NodeState, Role, Transfer};
+    use quorate_replication::{NodeReport, Role, Transfer};
 
     #[test]
     fn fields_are_those_that_tools_rely_on() {
@@ -123,6 +136,8 @@ mod tests {
                 NodeStatus { state_hash: None, ..node("n2", None) },
             ],
         };
+        let page = node_status_json(&status, NodeState::Inquorate);
+        assert_eq!(serde_json::from_str::<Value>(&page).unwrap()["state"], "inquorate");
         let value: Value = serde_json::from_str(&status_json(&status)).unwrap();
         assert_eq!(value["cluster_id"], "0000000000000001");
         assert_eq!(value["quorum"]["needed"], 2);
