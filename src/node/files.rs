@@ -117,7 +117,7 @@ mod tests {
         std::fs::write(at("node.key"), key).unwrap();
         assert!(refusal().contains("node.key is not the key of"), "{}", refusal());
         std::fs::write(at("node.pem"), "nonsense").unwrap();
-        assert!(refusal().contains("node.pem holds no usable certificate"), "{}", refusal());
+        assert!(refusal().contains("node.pem contains no usable certificate"), "{}", refusal());
         std::fs::remove_file(at("ca.pem")).unwrap();
         assert!(refusal().contains("ca.pem: No such file"), "{}", refusal());
     }

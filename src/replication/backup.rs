@@ -67,20 +67,20 @@ pub enum BackupError {
     #[error(transparent)]
     Directory(#[from] OfflineError),
     /// Files were replaced during each attempt.
-    #[error("the files in {} change too fast; repeat, or stop the node first", dir.display())]
+    #[error("the files in {} change too fast; try again, or stop the node first", dir.display())]
     Changing {
         /// The node's directory.
         dir: PathBuf,
     },
     /// The node has found its state to be wrong.
-    #[error("the state in {} differs from that of the other nodes; use another node's", dir.display())]
+    #[error("the state in {} differs from the state of the other nodes; use another node's data directory", dir.display())]
     Quarantined {
         /// The node's directory.
         dir: PathBuf,
     },
     /// Nothing is known to be committed.
     #[error(
-        "{} holds nothing that is known to be committed; a running node stores that every 5 s",
+        "{} has no entries that are known to be committed; a running node records its commit index every 5 s",
         dir.display()
     )]
     NothingCommitted {
@@ -91,7 +91,7 @@ pub enum BackupError {
     #[error(transparent)]
     File(#[from] SnapshotError),
     /// The file has a valid format and another state than it was made from.
-    #[error("{} is no backup that can be restored", file.display())]
+    #[error("{} is not a backup that can be restored", file.display())]
     State {
         /// The file.
         file: PathBuf,

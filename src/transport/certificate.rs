@@ -338,14 +338,14 @@ fn signed(
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
     let ca_key = KeyPair::from_pem(&ca.key).map_err(|_| TlsError::Make {
-        reason: "ca.key is no unencrypted key in the format PKCS #8; `openssl pkcs8 -topk8 -nocrypt -in ca.key` converts it"
+        reason: "ca.key is not an unencrypted PKCS #8 key; `openssl pkcs8 -topk8 -nocrypt -in ca.key` converts it"
             .to_owned(),
     })?;
     // While an authority is being replaced, its file has two.
     let mut authorities = CertificateDer::pem_slice_iter(ca.certificate.as_bytes()).flatten();
     let own = authorities.find(|one| has_key(one, ca_key.public_key_raw()));
     let own = own.ok_or_else(|| TlsError::Make {
-        reason: "the key does not belong to the certificate of the authority".to_owned(),
+        reason: "the key does not match the CA certificate".to_owned(),
     })?;
     let issuer = Issuer::from_ca_cert_der(&own, ca_key).map_err(make)?;
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(make)?;

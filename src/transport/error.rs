@@ -23,7 +23,7 @@ pub enum Closed {
         reason: String,
     },
     /// Nothing was received for longer than the idle timeout.
-    #[error("nothing was received for the idle timeout")]
+    #[error("nothing was received within the idle timeout")]
     TimedOut,
     /// The other side does not know the connection: it has restarted.
     #[error("the other side restarted")]
@@ -220,7 +220,7 @@ pub enum SendError {
     #[error("the stream was finished by this side")]
     Finished,
     /// The connection is over.
-    #[error("the connection is over")]
+    #[error("the connection is closed")]
     Closed(#[from] Closed),
 }
 
@@ -228,7 +228,7 @@ pub enum SendError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiveError {
     /// A frame of length zero or over the stream's limit, or one cut off by the end of the stream.
-    #[error("the stream breaks the framing")]
+    #[error("the stream contains an invalid frame")]
     Frame(#[from] FrameError),
     /// The other side reset the stream.
     #[error("the other side reset the stream with code {}", code.0)]
@@ -240,7 +240,7 @@ pub enum ReceiveError {
     #[error("the stream was stopped by this side")]
     Stopped,
     /// The connection is over.
-    #[error("the connection is over")]
+    #[error("the connection is closed")]
     Closed(#[from] Closed),
 }
 
@@ -264,7 +264,7 @@ pub enum TlsError {
         source: io::Error,
     },
     /// A file without a valid PEM block of the expected kind.
-    #[error("{} holds no usable {wanted} in PEM form", path.display())]
+    #[error("{} contains no usable {wanted} in PEM format", path.display())]
     Pem {
         /// The file.
         path: PathBuf,
@@ -302,7 +302,7 @@ pub enum TlsError {
         found: Vec<String>,
     },
     /// The authority did not sign the certificate, or not for both ends of a connection.
-    #[error("the certificate authority does not vouch for the certificate")]
+    #[error("the certificate is not valid for the configured CA")]
     Untrusted {
         /// The library's error.
         source: rustls::Error,
@@ -314,7 +314,7 @@ pub enum TlsError {
         reason: String,
     },
     /// A certificate could not be created.
-    #[error("the certificate could not be made: {reason}")]
+    #[error("the certificate could not be created: {reason}")]
     Make {
         /// The library's message.
         reason: String,

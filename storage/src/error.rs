@@ -37,7 +37,7 @@ pub enum LogError {
         found: u64,
     },
     /// An entry's term is lower than its predecessor's.
-    #[error("entry {index} has term {found}, its predecessor {last}")]
+    #[error("entry {index} has term {found}, but the previous entry has term {last}")]
     TermWentBack {
         /// The entry.
         index: u64,
@@ -47,7 +47,7 @@ pub enum LogError {
         found: u64,
     },
     /// Only entries can be appended; marks have separate calls.
-    #[error("a record of kind {kind:?} is no entry")]
+    #[error("a record of kind {kind:?} is not an entry")]
     NotAnEntry {
         /// The kind given.
         kind: RecordKind,
@@ -142,7 +142,7 @@ pub enum OpenError {
         found: u64,
     },
     /// A file of a later format.
-    #[error("{} has format version {found}, this build knows up to {known}", path.display())]
+    #[error("{} has format version {found}, but this binary supports only versions up to {known}", path.display())]
     UnknownFormat {
         /// The file.
         path: PathBuf,

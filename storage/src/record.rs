@@ -130,7 +130,7 @@ pub enum Damage {
     #[error("the file ends inside of the record")]
     Short,
     /// An impossible length.
-    #[error("no record is {len} bytes long")]
+    #[error("the record length of {len} bytes is not valid")]
     Length {
         /// The length found.
         len: u32,

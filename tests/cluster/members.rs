@@ -332,7 +332,7 @@ async fn every_node_knows_that_the_leader_wants_more_voters() {
         assert!(!running.node.is_safe_to_stop());
         until("it says what is missing", || {
             let waits_for = running.waiting.now(cluster.clock).map(|(reason, _)| reason);
-            waits_for.is_some_and(|reason| reason.ends_with("3 are a quorum"))
+            waits_for.is_some_and(|reason| reason.ends_with("a quorum needs 3"))
         })
         .await;
     }

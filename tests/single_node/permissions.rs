@@ -259,7 +259,7 @@ async fn scripts_are_bounded() {
     let comment = format!("#{}", "x".repeat(512 * 1024));
     for (script, code, part) in [
         (passwords, ErrorCode::InvalidScript, "line 65, column 15"),
-        (comment, ErrorCode::TooMany, "a script has at most 524288 bytes"),
+        (comment, ErrorCode::TooMany, "a script can have at most 524288 bytes"),
     ] {
         let check = ScriptOptions { check: true, ..ScriptOptions::default() };
         let refused = admin.change_security(&script, check).await.unwrap_err();

@@ -30,7 +30,7 @@ async def connect(
 ) -> AsyncIterator["Client"]:
     """Opens a session on one of the nodes. `tls` is the cluster's `ca.pem`, or a context. Times are in seconds."""
     if not addresses or not all(isinstance(address, str) for address in addresses):
-        raise TypeError("give each address as an argument: connect(first, second) or connect(*addresses)")
+        raise TypeError("pass each address as a separate argument: connect(first, second) or connect(*addresses)")
     urls = [url_of(address) for address in addresses]
     if tls and (plain := [url for url in urls if url.startswith("ws:")]):
         raise ValueError(f"tls is given, but {plain[0]} is not encrypted: begin the address with https://")
@@ -134,7 +134,7 @@ class Client:
         """The requests to this path and those below it."""
         session, path = self._session, path.strip("/")
         if path in session.handlers:
-            raise QuorateError(f"this client has a handler at {path} already: use that one (601)", 601)
+            raise QuorateError(f"this client already has a handler at {path}; use that handler (601)", 601)
         requests = session.handlers[path] = Inbox()
         try:
             await session.command({"register_handler": {"purpose": "requests", "path": path, "properties": []}})

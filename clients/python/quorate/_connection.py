@@ -27,7 +27,7 @@ ENDED = {201, 206, 222}
 def url_of(address: str) -> str:
     parts = urlsplit(address)
     if parts.username is not None:
-        raise ValueError(f"the address of {parts.hostname} contains credentials: give them as principal and password")
+        raise ValueError(f"the address of {parts.hostname} contains credentials; pass them as principal and password")
     if parts.scheme not in ("http", "https", "ws", "wss") or not parts.hostname or parts.port == 0:
         raise ValueError(f"{address!r} is no address of a node: write it like 'https://n1.example:7403'")
     return f"{parts.scheme.replace('http', 'ws')}://{parts.netloc}{parts.path.rstrip('/')}/v1/ws"
@@ -128,7 +128,7 @@ class Search:
         except (OSError, EOFError, ValueError, WebSocketException) as error:
             self.failures[url] = error
             if not self.welcome and all(isinstance(self.failures.get(u), SSLCertVerificationError) for u in self.urls):
-                raise QuorateError(f"{url}: {error}: check the host, and give the cluster's ca.pem as tls") from error
+                raise QuorateError(f"{url}: {error}: check the host, and pass the cluster's ca.pem as tls") from error
         finally:
             if link:
                 link.abort()

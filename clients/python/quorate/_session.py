@@ -47,7 +47,7 @@ class Session:
             await asyncio.wait_for(self._is_connected.wait(), timeout)
         except TimeoutError:
             reasons = "; ".join(f"{url}: {self.search.failures.get(url, 'no answer')}" for url in self.search.urls)
-            raise QuorateError(f"no session within {timeout} s: {reasons}") from None
+            raise QuorateError(f"could not open a session within {timeout} s: {reasons}") from None
         if selector is not None:
             await self.command({"select": {"scope": "", "selector": selector, "select": True}})
             await self._has_initial.wait()
@@ -185,7 +185,8 @@ class Session:
         if self._buffer_bytes is None:
             return
         if self.events.size + size > self._buffer_bytes:
-            raise QuorateError(f"over {self._buffer_bytes} bytes of events wait: select less, or raise buffer_bytes")
+            text = f"over {self._buffer_bytes} bytes of events are unread; select less, or raise buffer_bytes"
+            raise QuorateError(text)
         self.events.put(event, size, self._deliveries.newest)
         if event.kind == "initial":
             self._has_initial.set()

@@ -88,7 +88,7 @@ def encode(value: Any, type: TopicType | None) -> Json:
         return {type: float(value) if math.isfinite(value) else json.dumps(float(value))}
     if type == "int64" and -(2**63) <= operator.index(value) < 2**63:
         return {type: int(value)}
-    raise ValueError(f"{value!r:.40} is no value of the type {type!r}: use json, string, binary, int64 or double")
+    raise ValueError(f"{value!r:.40} is not a value of the type {type!r}: use json, string, binary, int64 or double")
 
 
 def decode(type: str, value: Any) -> Any:

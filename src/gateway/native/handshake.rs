@@ -58,7 +58,7 @@ pub(crate) async fn open(
     let mut stop = context.supervisor.stop_signal();
     let (mut stream, first) = tokio::select! {
         first = tokio::time::timeout_at(deadline, first_message(connection)) => {
-            first.unwrap_or_else(|_| Err(late("no hello came in time")))?
+            first.unwrap_or_else(|_| Err(late("timed out waiting for the client's hello")))?
         }
         () = stop.stopped() => {
             // There is no stream yet on which a refusal could be sent.
@@ -103,7 +103,7 @@ pub(crate) async fn open(
                 },
                 // A client that reads its answer slowly holds a permit that others want.
                 () = tokio::time::sleep_until(deadline) => {
-                    return Err(late("the answer was not taken in time"));
+                    return Err(late("the client did not read the answer in time"));
                 }
                 () = stop.stopped() => stopping(),
             }
@@ -150,9 +150,10 @@ async fn first_message(
         }
         Ok(ClientMessage::Hello(hello)) => other_version(hello.version),
         Ok(ClientMessage::SessionlessRead(read)) => other_version(read.version),
-        Ok(_) => {
-            Err(OpenRefused::new(ErrorCode::UnexpectedMessage, "a connection begins with a hello"))
-        }
+        Ok(_) => Err(OpenRefused::new(
+            ErrorCode::UnexpectedMessage,
+            "the first message of a connection must be a hello",
+        )),
         Err(error) => Err(OpenRefused::new(error.code(), error)),
     };
     Ok((stream, first))

@@ -43,7 +43,7 @@ pub(super) async fn start_in_the_past(
     let found = match from.lineage {
         Some(other) if other != lineage => Err(ResetReason::OtherLineage),
         _ if from.position.index.entry() > end => {
-            let text = format!("{} is beyond entry {end}, the newest", from.position);
+            let text = format!("{} is beyond the newest entry, {end}", from.position);
             return Err(OpenRefused::new(ErrorCode::BeyondEnd, text));
         }
         _ => find(context, from.position, deadline).await?,

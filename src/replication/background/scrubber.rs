@@ -68,7 +68,13 @@ impl Scrubber {
         }
         metrics::scrubbed(self.clock.wall_ms());
         let seconds = self.clock.since(started).as_secs();
-        tracing::info!(event = event::SCRUBBED, bytes, damaged, seconds, "the disk was searched");
+        tracing::info!(
+            event = event::SCRUBBED,
+            bytes,
+            damaged,
+            seconds,
+            "the disk was checked for damage"
+        );
     }
 }
 

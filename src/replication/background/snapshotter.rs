@@ -265,7 +265,11 @@ impl Snapshotter {
         metrics::quarantine_bytes(bytes);
         if bytes >= *reported_at {
             *reported_at = bytes.saturating_mul(2);
-            tracing::warn!(event = event::QUARANTINE_LARGE, bytes, "the quarantine is large");
+            tracing::warn!(
+                event = event::QUARANTINE_LARGE,
+                bytes,
+                "the quarantine directory is large"
+            );
         }
     }
 }

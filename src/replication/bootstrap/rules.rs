@@ -73,7 +73,7 @@ pub(crate) enum Next {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapFault {
     /// There is a cluster already, and this node is not one of its founders.
-    #[error("{peer} belongs to cluster {cluster}, which this node was not founded with")]
+    #[error("{peer} belongs to cluster {cluster}, which this node did not bootstrap")]
     OtherCluster {
         /// Who.
         peer: NodeName,

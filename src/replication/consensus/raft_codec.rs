@@ -32,7 +32,7 @@ pub(crate) enum CodecError {
         what: &'static str,
     },
     /// A value outside its range.
-    #[error("{value} is no legal {what}")]
+    #[error("{value} is not a valid {what}")]
     Illegal {
         /// What was being read.
         what: &'static str,

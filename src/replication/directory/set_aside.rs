@@ -50,7 +50,7 @@ pub(crate) fn finish(disk: &Arc<dyn Disk>, dir: &Path) -> Result<(), StartError>
     tracing::warn!(
         event = event::MEMBER_SET_ASIDE,
         to = %to.display(),
-        "the log of a former membership is set aside, and the node joins anew"
+        "the log of the node's previous membership is set aside, and the node joins as a new member"
     );
     Ok(())
 }

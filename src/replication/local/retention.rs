@@ -90,7 +90,7 @@ impl Keeper {
 
     fn log_error(&self, error: &io::Error, logged: &mut Repeated) {
         if logged.is_new(error) {
-            tracing::warn!(event = event::SNAPSHOTS_NOT_PRUNED, %error, "the local log keeps its old part");
+            tracing::warn!(event = event::SNAPSHOTS_NOT_PRUNED, %error, "cannot purge the old entries of the local log");
         }
     }
 }

@@ -28,7 +28,7 @@ pub enum Refusal {
     #[error("the node's state is wrong and is being replaced")]
     Quarantined,
     /// The node stops, or the session has been detached from it.
-    #[error("the node no longer takes commands of this session")]
+    #[error("the node no longer accepts commands from this session")]
     Stopped,
 }
 
@@ -53,7 +53,7 @@ pub(crate) enum StorageError {
     #[error(transparent)]
     Snapshots(#[from] CatalogueError),
     /// The log was begun and is empty now: it may have held entries that no other node has.
-    #[error("the log in {} is empty, though this node had begun one", dir.display())]
+    #[error("the log in {} is empty, although this node has written a log before", dir.display())]
     LogMissing { dir: PathBuf },
     /// The newest vote cannot be proven: this node might vote twice in a term.
     #[error("the newest vote in {} cannot be proven", dir.display())]

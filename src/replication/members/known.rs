@@ -55,7 +55,7 @@ impl KnownPeers {
     /// node starts.
     pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Self {
         let forgotten = |reason: &dyn std::fmt::Display| {
-            tracing::warn!(event = event::PEERS_FORGOTTEN, %reason, "what was known of the peers cannot be read");
+            tracing::warn!(event = event::PEERS_FORGOTTEN, %reason, "cannot read the stored list of peers");
         };
         let open = || MirroredFile::open_in(Folder::existing(Arc::clone(disk), dir), NAME);
         match open() {
@@ -137,7 +137,7 @@ impl KnownPeers {
                     Err(fault) => {
                         pause = Some(STORE_AGAIN);
                         if !std::mem::replace(&mut is_logged, true) {
-                            tracing::warn!(event = event::PEERS_FORGOTTEN, %fault, "what is known of the peers cannot be stored");
+                            tracing::warn!(event = event::PEERS_FORGOTTEN, %fault, "cannot store the list of peers");
                         }
                     }
                 }

@@ -135,10 +135,12 @@ impl Core {
         let taken = tokio::time::timeout(STEP_PATIENCE, self.take(step)).await;
         match taken {
             Ok(Ok(())) => {
-                tracing::info!(event = event::MEMBERS_CHANGED, ?step, "the members change");
+                tracing::info!(event = event::MEMBERS_CHANGED, ?step, "the membership is changing");
             }
-            Ok(Err(reason)) => tracing::debug!(?step, reason, "the members do not change yet"),
-            Err(_) => tracing::debug!(?step, "the members do not change in time"),
+            Ok(Err(reason)) => {
+                tracing::debug!(?step, reason, "the membership change is not possible yet")
+            }
+            Err(_) => tracing::debug!(?step, "the membership change timed out"),
         }
     }
 

@@ -53,7 +53,7 @@ enum DialFailure {
     Unresolved,
     #[error("{error}{}", cause(.error))]
     Connect { error: ConnectError },
-    #[error("its certificate is for no node or for several")]
+    #[error("its certificate does not name exactly one node")]
     NoName,
     #[error("{0}")]
     Closed(Closed),

@@ -87,16 +87,16 @@ refusals! {
     /// The peer's id or directory is not the recorded one; raised by `replication`.
     WrongIdentity = 12, "wrong_identity", "the node's id or directory is not the one on record";
     /// The node runs from a copy of another live node's directory.
-    Copied = 13, "copied", "the directory is a copy of one that another live node runs from";
+    Copied = 13, "copied", "the data directory is a copy of a directory that another running node uses";
     /// The node's directory has not seen its newest run, or has lost entries that it acknowledged.
     Outdated = 14, "outdated", "the directory is a copy or an older state of one that has run since";
     /// As `Outdated`, from a node that has not been part of a quorum itself and so may be the wrong
     /// one.
-    Unconfirmed = 15, "unconfirmed", "the directory is not the newest that was known of it, which a quorum has yet to confirm";
+    Unconfirmed = 15, "unconfirmed", "the data directory seems to be outdated, but a quorum has not confirmed that yet";
     /// The node was removed from the cluster; raised by `replication`.
     Removed = 16, "removed", "the node was removed from the cluster";
     /// The two do not replicate the same.
-    OtherSwitches = 17, "other_switches", "the two nodes do not replicate the same";
+    OtherSwitches = 17, "other_switches", "the two nodes have different [replication] settings";
 }
 
 /// Why a mesh could not start.
@@ -124,7 +124,7 @@ pub enum OpenError {
     #[error("not connected to {peer}")]
     NotConnected { peer: NodeName },
     /// The connection ended meanwhile.
-    #[error("the connection is over")]
+    #[error("the connection is closed")]
     Closed(#[from] Closed),
 }
 
@@ -139,7 +139,7 @@ pub enum CallError {
     #[error("no answer in time")]
     TimedOut,
     /// The connection ended.
-    #[error("the connection is over")]
+    #[error("the connection is closed")]
     Closed(#[from] Closed),
     /// The request could not be sent.
     #[error("the request could not be sent")]

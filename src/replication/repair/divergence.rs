@@ -99,14 +99,14 @@ impl Comparison {
                     event = event::STATE_DIVERGED,
                     entry,
                     hash = format_args!("{own:016x}"),
-                    "state hashes differ and no majority holds one"
+                    "the state hashes differ, and no majority of the nodes agrees on one"
                 ),
                 Verdict::Wrong => {
                     tracing::error!(
                         event = event::STATE_DIVERGED,
                         entry,
                         hash = format_args!("{own:016x}"),
-                        "a majority holds another state than this node"
+                        "this node's state differs from the state of the majority"
                     );
                     self.diverged.send_replace(true);
                     self.quarantined().await;

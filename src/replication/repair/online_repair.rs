@@ -83,7 +83,7 @@ impl LogRepairer {
                 let damage = hole.damage;
                 let found = ReadError::Damaged { segment, offset: hole.offset, damage };
                 if !self.repaired(&found).await {
-                    let fix = "it is tried again at the next search, and at the next start";
+                    let fix = "the repair is retried at the next disk check and at the next start";
                     tracing::warn!(event = event::REPAIR_WAITS, segment, fix, "damage remains");
                 }
                 true

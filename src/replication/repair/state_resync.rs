@@ -57,7 +57,7 @@ enum Obstacle {
     Behind,
     #[error("the state cannot be rebuilt: {0}")]
     Replayer(#[from] ReplayError),
-    #[error("the rebuilt state differs from that of a majority, too")]
+    #[error("the rebuilt state also differs from the state of the majority")]
     StillWrong,
 }
 
@@ -91,7 +91,7 @@ impl StateResync {
                         event = event::STATE_RESYNCED,
                         entry = at,
                         snapshot = snapshot.index,
-                        "the state is that of a majority again"
+                        "the state matches the majority again"
                     );
                     break;
                 }
@@ -127,7 +127,7 @@ impl StateResync {
             tracing::error!(
                 event = event::STATE_DIVERGED,
                 %error,
-                "the quarantine is not stored yet: a restart would not know of it"
+                "cannot store the quarantine marker yet, so a restart would end the quarantine"
             );
         }
         made.is_ok()

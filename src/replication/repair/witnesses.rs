@@ -36,7 +36,7 @@ pub(crate) enum NoMajority {
         members: String,
     },
     /// All others have answered.
-    #[error("no majority of the members holds one state")]
+    #[error("no majority of the members agrees on the state")]
     Undecided,
 }
 

@@ -121,7 +121,7 @@ pub struct Totals {
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     /// The folder has neither an identity nor a log nor a snapshot.
-    #[error("{} is not a node's folder", dir.display())]
+    #[error("{} is not a node's data directory", dir.display())]
     NotANode {
         /// The folder.
         dir: PathBuf,

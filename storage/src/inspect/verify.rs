@@ -131,7 +131,7 @@ impl Findings {
             Some(Err(error)) => self.of_error(error),
             Some(Ok(log)) => {
                 if let Tail::Cut(Cut { from_index, segment, offset }) = log.report.tail {
-                    let what = "an unproven end of the log is damaged; a start cuts it there";
+                    let what = "the end of the log, which is not known to be durable, is damaged; the next start truncates it";
                     let finding = self.add(Severity::Doubt, &log_dir, what);
                     finding.segment = Some(segment);
                     finding.offset = Some(offset);

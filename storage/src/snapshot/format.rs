@@ -116,7 +116,7 @@ pub enum FormatError {
     #[error("not a snapshot file")]
     NotASnapshot,
     /// A later version wrote it.
-    #[error("snapshot format version {found} is not known here")]
+    #[error("snapshot format version {found} is not supported by this binary")]
     UnknownVersion {
         /// The version in the header.
         found: u16,
@@ -140,7 +140,7 @@ pub enum FormatError {
         part: &'static str,
     },
     /// Pages out of order, or another number of pages or records than the footer says.
-    #[error("the pages or records are not those that the footer counts")]
+    #[error("the number of pages or records does not match the footer")]
     Count,
     /// A part that the version reserves is not zero.
     #[error("reserved bits are set")]

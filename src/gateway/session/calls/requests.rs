@@ -52,7 +52,7 @@ pub(super) fn check(
     check_form(asked)?;
     if view.configuration().feature_level() < FeatureLevel::VIEWS {
         // The session may be connected to a node that cannot pass it on.
-        let text = "every node of the cluster has to be upgraded before";
+        let text = "upgrade every node of the cluster to use this feature";
         return Err(refused(ErrorCode::FeatureLevel, text, None));
     }
     Ok(())
@@ -91,7 +91,7 @@ pub(super) async fn send(
     let bytes = asked.value.bytes.as_ref().map_or(0, bytes::Bytes::len);
     let permit = (bytes > SMALL_VALUE_BYTES).then(|| context.permits.large_requests.take(network));
     if matches!(permit, Some(None)) {
-        let text = "too many large requests wait, of this address or of all clients";
+        let text = "too many large requests are pending, from this address or from all clients; try again later";
         return Err(refused(ErrorCode::TooManyRequests, text, Some(RETRY_MS)));
     }
     let answer = match asked.session {
@@ -204,7 +204,7 @@ pub(crate) fn checked(answer: CallAnswer) -> CallAnswer {
     match translate::typed_value(value.clone()) {
         Ok(_) => CallAnswer::Value(value),
         Err(invalid) => {
-            CallAnswer::Rejected(format!("the answer of the client is not legal: {}", invalid.text))
+            CallAnswer::Rejected(format!("the client's answer is not valid: {}", invalid.text))
         }
     }
 }

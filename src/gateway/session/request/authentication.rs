@@ -79,7 +79,7 @@ pub(super) async fn reauthenticate(
     let command = Reauthenticate { session, epoch, principal, roles, properties, seen };
     let command = Command::Reauthenticate(command);
     if command.feature_level() > cluster {
-        let text = "every node of the cluster has to be upgraded before";
+        let text = "upgrade every node of the cluster to use this feature";
         return Err(refused(ErrorCode::FeatureLevel, text, None));
     }
     let (outcome, _) =

@@ -23,7 +23,7 @@ pub(crate) fn constraint(nodes: &[ConstraintNode]) -> Result<Constraint, Invalid
     let mut rest = nodes.iter();
     let constraint = take(&mut rest, 0)?;
     if rest.next().is_some() {
-        return Err(invalid("nodes follow the constraint"));
+        return Err(invalid("there are extra nodes after the end of the constraint"));
     }
     Ok(constraint)
 }
@@ -69,9 +69,9 @@ fn value_constraint(operator: Operator, value: &WireValue) -> Result<Constraint,
         (Operator::Is, Some(bytes)) => {
             Constraint::value_is(value_type, bytes.clone()).map_err(invalid)
         }
-        (Operator::Is, None) => {
-            Err(invalid("null is compared with equal or not equal; for no value there is noValue"))
-        }
+        (Operator::Is, None) => Err(invalid(
+            "null can only be compared with equal or not equal; use noValue to test for a missing value",
+        )),
         (operator, bytes) => {
             let scalar = scalar(value_type, bytes.as_deref())?;
             Constraint::value_compares(operator, scalar).map_err(invalid)
@@ -82,13 +82,13 @@ fn value_constraint(operator: Operator, value: &WireValue) -> Result<Constraint,
 /// The scalar of a value that has been checked.
 fn scalar(value_type: TopicType, bytes: Option<&[u8]>) -> Result<Scalar, InvalidRequest> {
     let Some(bytes) = bytes else { return Ok(Scalar::Null) };
-    let eight = || <[u8; 8]>::try_from(bytes).map_err(|_| invalid("a number has 8 bytes"));
+    let eight = || <[u8; 8]>::try_from(bytes).map_err(|_| invalid("a number must have 8 bytes"));
     match value_type {
         TopicType::String => text_of(bytes).map(|text| Scalar::Text(text.to_owned())),
         TopicType::Int64 => Ok(Scalar::Integer(i64::from_le_bytes(eight()?))),
         TopicType::Double => Ok(Scalar::Double(f64::from_le_bytes(eight()?))),
         TopicType::Json => json_scalar(text_of(bytes)?),
-        TopicType::Binary => Err(invalid("a binary value is compared by `is` only")),
+        TopicType::Binary => Err(invalid("a binary value can only be compared with `is`")),
     }
 }
 
@@ -116,7 +116,7 @@ fn json_scalar(text: &str) -> Result<Scalar, InvalidRequest> {
             (None, None) => Err(invalid("a number that cannot be represented")),
         },
         serde_json::Value::Array(_) | serde_json::Value::Object(_) => {
-            Err(invalid("arrays and objects are compared by `is` only"))
+            Err(invalid("arrays and objects can only be compared with `is`"))
         }
     }
 }

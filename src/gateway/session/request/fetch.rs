@@ -141,7 +141,7 @@ pub(super) async fn turn<'a>(
         permit = permits.acquire() => permit.ok(),
         () = held.released() => None,
     };
-    let text = "too many large reads wait";
+    let text = "too many large reads are pending; try again later";
     permit.ok_or_else(|| InvalidRequest { code: ErrorCode::Overloaded, text: text.to_owned() })
 }
 

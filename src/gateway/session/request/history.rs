@@ -55,7 +55,9 @@ pub(super) async fn page(
         refused(ErrorCode::NoSuchTopic, &format!("there is no topic at {}", history.path), None)
     })?;
     let limit = match history.limit {
-        Some(0) => return Err(refused(ErrorCode::InvalidFetch, "a limit of no values", None)),
+        Some(0) => {
+            return Err(refused(ErrorCode::InvalidFetch, "the limit must be at least 1", None));
+        }
         Some(limit) => usize::try_from(limit).unwrap_or(usize::MAX).min(HISTORY_VALUES_MAX),
         None => HISTORY_VALUES_MAX,
     };

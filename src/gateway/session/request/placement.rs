@@ -39,12 +39,11 @@ pub(crate) fn check(
             return refused(ErrorCode::NotTimeSeries, NO_TIME_SERIES);
         }
         _ if log == Log::Node => {
-            let text =
-                "only topics are in the local log; send this with a number of the cluster's log";
+            let text = "the local log only accepts topic commands; send this command with a request number of the cluster's log";
             return refused(ErrorCode::OtherLog, text);
         }
         Target::Path(path, Access::LeaveWill) if !replicated.contains(path) => {
-            return refused(ErrorCode::OtherLog, "a will is for a topic that is replicated");
+            return refused(ErrorCode::OtherLog, "a will requires a replicated topic");
         }
         Target::Path(
             _,
@@ -102,7 +101,7 @@ fn check_branches(command: &Command, replicated: &ReplicatedTopics) -> Result<()
         Command::AcquireLock(AcquireLock { name, .. })
             if writer_of(name).is_some_and(|branch| !replicated.contains(&branch)) =>
         {
-            "an exclusive writer is for topics that are replicated"
+            "an exclusive writer requires replicated topics"
         }
         Command::PutView(PutView { specification, .. }) => {
             return check_view(specification, replicated);
@@ -112,7 +111,7 @@ fn check_branches(command: &Command, replicated: &ReplicatedTopics) -> Result<()
             if parts.iter().all(|part| part.is_replicated) {
                 return Ok(());
             }
-            "the branch of a remote server is for topics that are replicated"
+            "the branch of a remote server must be replicated"
         }
         _ => return Ok(()),
     };

@@ -107,14 +107,15 @@ pub(super) async fn change(
             }
         }
     }
-    let text = "others change the configuration all the time";
+    let text = "the configuration keeps being changed by other clients; try again";
     Err(refused(ErrorCode::Overloaded, text, Some(refusal::RETRY_MS)))
 }
 
 fn parse(script: &str) -> Result<Script, Answer> {
     if script.len() > limits::SCRIPT_BYTES_MAX {
         let limit = limits::SCRIPT_BYTES_MAX;
-        let text = format!("a script has at most {limit} bytes, and this has {}", script.len());
+        let text =
+            format!("a script can have at most {limit} bytes, but this one has {}", script.len());
         return Err(refused(ErrorCode::TooMany, &text, None));
     }
     Script::parse(script).map_err(|error| invalid(&error))

@@ -359,7 +359,8 @@ fn remote_definition(wire: WireRemote) -> Result<RemoteDefinition, InvalidReques
 
 fn check_view(name: &str, specification: &str) -> Result<(), InvalidRequest> {
     if name.is_empty() || name.len() > limits::VIEW_NAME_BYTES_MAX {
-        let text = format!("the name of a view has 1 to {} bytes", limits::VIEW_NAME_BYTES_MAX);
+        let text =
+            format!("the name of a view must have 1 to {} bytes", limits::VIEW_NAME_BYTES_MAX);
         return Err(InvalidRequest::new(ErrorCode::InvalidView, text));
     }
     check_work(specification_work(specification))?;
@@ -369,8 +370,10 @@ fn check_view(name: &str, specification: &str) -> Result<(), InvalidRequest> {
 
 fn check_scope(scope: &str) -> Result<(), InvalidRequest> {
     if scope.len() > limits::SCOPE_BYTES_MAX || scope.starts_with('$') {
-        let text =
-            format!("a scope may have {} bytes and not begin with $", limits::SCOPE_BYTES_MAX);
+        let text = format!(
+            "a scope can have at most {} bytes and must not begin with $",
+            limits::SCOPE_BYTES_MAX
+        );
         return Err(InvalidRequest::new(ErrorCode::InvalidScope, text));
     }
     Ok(())
@@ -387,7 +390,7 @@ fn control_of(control: WireControl) -> Result<SessionControl, InvalidRequest> {
     let SessionChange { set, remove, add_roles, remove_roles } = match control {
         WireControl::Close => return Ok(SessionControl::Close),
         WireControl::Select { scope: None, select: true, .. } => {
-            let text = "topics are selected in one scope; name it";
+            let text = "specify the scope in which to select the topics";
             return Err(InvalidRequest::new(ErrorCode::InvalidScope, text));
         }
         WireControl::Select { scope, selector, select } => {

@@ -72,11 +72,13 @@ impl Session {
             Admission::Take => {}
             Admission::Skip => return Ok(()),
             Admission::IgnoredShed => {
-                let text = format!("request {request} came long after those before it were shed");
+                let text = format!(
+                    "request {request} arrived long after earlier requests were refused because of overload"
+                );
                 return Err(End::Violation(ErrorCode::TooManyRequests, text));
             }
             Admission::Gap { expected } => {
-                let text = format!("request {request} came where {expected} was due");
+                let text = format!("expected request {expected}, but received request {request}");
                 return Err(End::Violation(ErrorCode::Gap, text));
             }
         }

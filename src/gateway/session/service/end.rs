@@ -55,7 +55,7 @@ impl Session {
                     %session,
                     %code,
                     text = before_quotation(&text),
-                    "a client broke the protocol"
+                    "a client violated the protocol"
                 );
                 detach::close(context, session, CloseReason::ProtocolError);
                 Closing { code, retry_ms: 0, text }

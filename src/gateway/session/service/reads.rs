@@ -81,7 +81,7 @@ impl Session {
 
     /// Refuses a read or a request for which the session has no permit.
     pub(super) fn refuse_over_limit(&self, correlation: u64, out: &mut Vec<Response>) {
-        let text = format!("{READS_MAX} reads wait already");
+        let text = format!("{READS_MAX} reads are already pending");
         self.refuse(correlation, ErrorCode::TooManyRequests, &text, Some(RETRY_MS), out);
     }
 

@@ -136,7 +136,7 @@ impl ClusterDuties {
             tracing::warn!(
                 event = event::LINEAGE_BEGUN,
                 %error,
-                "the note of the loss could not be removed: the next start begins another lineage"
+                "cannot remove the marker of lost entries, so the next start will begin another lineage"
             );
         }
     }

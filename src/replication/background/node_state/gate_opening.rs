@@ -33,7 +33,7 @@ impl NodeStateWatch {
             if cuts_outvote(self.voters(), self.cut_tails()) {
                 tracing::warn!(
                     event = event::LOG_TAIL_CUT,
-                    "too few intact log tails are left for a quorum: cut tails count as torn writes"
+                    "too few nodes have an intact end of the log to form a quorum, so truncated ends are treated as incomplete writes"
                 );
                 self.gate.open();
             }
@@ -136,7 +136,7 @@ async fn clear_doubts(log: &Log, supervisor: &Supervisor) -> bool {
             Ok(Err(error)) if !std::mem::replace(&mut logged, true) => tracing::error!(
                 event = event::DOUBTS_NOT_SETTLED,
                 %error,
-                "the log's doubts could not be cleared yet"
+                "cannot record yet that the log is complete again; check the disk"
             ),
             Ok(Err(_)) => {}
         }

@@ -159,7 +159,7 @@ impl NodeStateWatch {
                     if waited && self.is_in_wrong_cluster(rejected_by_peer) {
                         self.supervisor.request_exit(Exit {
                             code: ExitCode::WRONG_CLUSTER,
-                            reason: "this node belongs to another cluster than its peers".to_owned(),
+                            reason: "this node and its peers belong to different clusters".to_owned(),
                         });
                         rejected_by_peer = None;
                     }
@@ -313,9 +313,12 @@ impl NodeStateWatch {
             || state.removed_unasked.contains(&id);
         drop(state);
         let (code, reason) = if was_away && self.removes_silent_members {
-            (ExitCode::REMOVED, "this node was removed from the cluster while it was silent")
+            (ExitCode::REMOVED, "this node was removed from the cluster while it was unreachable")
         } else {
-            (ExitCode::DONE, "this node was removed from the cluster; started again, it joins anew")
+            (
+                ExitCode::DONE,
+                "this node was removed from the cluster; if you start it again, it joins as a new member",
+            )
         };
         self.supervisor.request_exit(Exit { code, reason: reason.to_owned() });
     }

@@ -173,7 +173,7 @@ impl Driver {
             }
             IndexStep::Refused { call, error } => {
                 if self.refused.is_new(format_args!("{call} {error}")) {
-                    tracing::warn!(event = event::INDEX_TROUBLE, call, %error, "the index's disk fails");
+                    tracing::warn!(event = event::INDEX_TROUBLE, call, %error, "a disk operation of the index failed");
                 }
                 // However much is waiting to be indexed.
                 return Next::Pause(IDLE_PAUSE);

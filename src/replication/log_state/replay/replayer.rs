@@ -23,7 +23,7 @@ pub(crate) enum ReplayError {
         entry: u64,
     },
     /// The state is larger than the memory that readers have.
-    #[error("the readers' budget has no room for a state of {bytes} bytes")]
+    #[error("limits.reader_bytes has no room for a state of {bytes} bytes")]
     NoRoom {
         /// Its estimated size.
         bytes: u64,
@@ -226,7 +226,7 @@ pub(crate) fn restore(reader: &SnapshotReader) -> io::Result<Machine> {
     let head = reader.head();
     if !machine.is_of(head.state_hash) || machine.applied() != head.index {
         return Err(io::Error::other(format!(
-            "the snapshot at entry {} restores another state than it was made from",
+            "the snapshot at entry {} does not restore the state that it was made from",
             head.index
         )));
     }

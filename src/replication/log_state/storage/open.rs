@@ -70,7 +70,7 @@ impl StorageOptions {
             tracing::info!(
                 event = event::LOG_PURGED,
                 upto,
-                "the log is purged to have space to start"
+                "the log was purged to free enough disk space to start"
             );
         }
     }
@@ -190,7 +190,7 @@ fn log_report(report: &OpenReport, dir: &Path) {
             from_index = cut.from_index,
             segment = cut.segment,
             offset = cut.offset,
-            "the end of the log was damaged above its last durable mark and is cut"
+            "the end of the log was damaged after the last entry known to be durable, and was truncated"
         );
     }
 }

@@ -26,7 +26,7 @@ const SLOW_PAUSE: Duration = Duration::from_secs(30);
 /// Why a replica is not fed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum Unfed {
-    #[error("this node is no replica")]
+    #[error("this node is not a replica")]
     NoReplica,
     #[error("the upstreams form a cycle")]
     Cycle,

@@ -61,7 +61,7 @@ pub(crate) async fn configure(
     check_again(context, reader, permission)?;
     let cluster = context.replication.view().configuration().feature_level();
     if command.feature_level() > cluster {
-        let text = "every node of the cluster has to be upgraded before";
+        let text = "upgrade every node of the cluster to use this feature";
         return Err(refused(ErrorCode::FeatureLevel, text, None));
     }
     context.replication.propose(command, patience).await.map_err(not_proposed)

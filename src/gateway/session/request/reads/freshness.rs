@@ -45,7 +45,7 @@ impl Freshness {
         let replication = &context.replication;
         let quorate = replication.quorum().borrow().is_quorate();
         if !quorate && level != Level::Stale {
-            let text = "the node does not see a quorum; a stale read is answered";
+            let text = "the node does not see a quorum; it answers only stale reads";
             return Err(refused(ErrorCode::Inquorate, text, Some(refusal::SUSPENDED_RETRY_MS)));
         }
         if level == Level::Linearizable {

@@ -92,7 +92,7 @@ pub async fn answer(context: &Arc<GatewayContext>, reader: &Reader, read: &Read)
     let left = deadline.saturating_duration_since(context.clock.now());
     let evaluated = evaluate(context, reader, &read.query, view, left);
     let answer = if rules.is_cancelled_at_deadline {
-        let late = |_| Err(refused(ErrorCode::Deadline, "not read in time", None));
+        let late = |_| Err(refused(ErrorCode::Deadline, "the read timed out", None));
         tokio::time::timeout_at(deadline, evaluated).await.unwrap_or_else(late)
     } else {
         evaluated.await

@@ -81,7 +81,8 @@ pub(crate) fn hold_if_large(
     }
     let permit = context.permits.unsent_rows.take(network);
     if permit.is_none() {
-        let text = "too many fetched rows wait to be read, of this address or of all clients";
+        let text =
+            "too many fetched rows are waiting to be read, by this address or by all clients";
         *answer = refused(ErrorCode::TooManyRequests, text, retry_ms);
     }
     permit

@@ -161,7 +161,7 @@ impl Files {
         let file = self.disk.open(&self.path(chunk.entries.start), OpenMode::Read)?;
         let header = Header::read(&*file, chunk.entries.start)?;
         if header.end != chunk.entries.end {
-            return Err(invalid("it has other entries than before"));
+            return Err(invalid("its entries have changed"));
         }
         self.check_chain(&header)?;
         header.section(&*file, section)
@@ -222,7 +222,7 @@ impl Header {
         }
         match file.size()? == header.file_bytes() {
             true => Ok(header),
-            false => Err(invalid("it has another length than its header says")),
+            false => Err(invalid("its length does not match its header")),
         }
     }
 
