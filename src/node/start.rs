@@ -352,7 +352,7 @@ fn warn_of_anonymous(written: Option<bool>, replication: &Replication) {
     }
 }
 
-/// The data sources of the probes: `/status` asks replication once it has started.
+/// The data sources of the probes: `/status` and `/safe-to-stop` ask replication once it has started.
 fn sources(
     health: &Health,
     recorder: Option<Recorder>,
@@ -361,7 +361,17 @@ fn sources(
     waiting: &Waiting,
     clock: Clock,
 ) -> Sources {
-    let waiting = waiting.clone();
+    let (waiting, started) = (waiting.clone(), replication.clone());
+    let stop_obstacle = Arc::new(move || -> probes::ObstacleFuture {
+        let replication = started.borrow().clone();
+        Box::pin(async move {
+            match replication {
+                Some(replication) => replication.fresh_stop_obstacle().await,
+                // The node does not vote yet, so its stop takes nothing from the quorum.
+                None => None,
+            }
+        })
+    });
     let status = Arc::new(move || -> probes::StatusFuture {
         let replication = replication.borrow().clone();
         let waiting = waiting.now(clock);
@@ -385,7 +395,14 @@ fn sources(
             }
         })
     });
-    Sources { health: health.clone(), recorder, collectors, status, names: Arc::default() }
+    Sources {
+        health: health.clone(),
+        stop_obstacle,
+        recorder,
+        collectors,
+        status,
+        names: Arc::default(),
+    }
 }
 
 /// Names of the nodes in the settings.

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use quorate_cli::nodes::local_cluster::page_of;
+use quorate_cli::nodes::local_cluster::{page_of, page_within};
 use quorate_cli::output;
 use quorate_replication::NodeState;
 use quorate_runtime::clock::Clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time limit for `/safe-to-stop`, which waits for answers of voters that may be far away.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
 /// Between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a node has no quorum before the wait ends. During an election it may see none for a moment.
@@ -39,7 +41,7 @@ pub(super) async fn wait(
     let (began, mut progress_at) = (clock.now(), Duration::ZERO);
     let mut quorate_at = began;
     while is_running() {
-        let page = page_of(http, "/safe-to-stop").await.unwrap_or_default();
+        let page = page_within(http, "/safe-to-stop", ANSWER_PATIENCE).await.unwrap_or_default();
         if page.split(' ').nth(1) == Some("200") {
             output::note("it is safe to stop the node");
             return Waited::Safe;
