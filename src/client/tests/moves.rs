@@ -60,6 +60,7 @@ async fn a_node_that_the_newest_welcome_omits_is_still_tried() {
     for (request, node) in (1..).zip([&two, &one, &two]) {
         served.vanish();
         served = node.next_client().await;
+        served.nodes[0].address = node.address();
         served.welcome(continuous(at(0)), request - 1).await;
         let pending = update(&client).await;
         assert_eq!(served.numbers(1).await, [request]);
