@@ -53,7 +53,7 @@ pub enum TransferError {
         successor: Option<NodeName>,
     },
     /// Another node does not lead yet.
-    #[error("leadership has not moved in time: is the other member ready?")]
+    #[error("the leadership transfer timed out; check that the other member is ready")]
     Deadline,
 }
 
@@ -94,7 +94,7 @@ pub enum StartError {
     #[error(transparent)]
     Snapshots(#[from] CatalogueError),
     /// The identity is intact, but this version cannot read its content.
-    #[error("the identity in {} is of another version or was never written by this program", dir.display())]
+    #[error("the identity in {} has an unsupported version or was not written by Quorate", dir.display())]
     IdentityUnreadable {
         /// Where.
         dir: PathBuf,
@@ -106,7 +106,7 @@ pub enum StartError {
         dir: PathBuf,
     },
     /// The log of a member is missing: it may have acknowledged entries that no other node has.
-    #[error("the log in {} is empty, though this node had begun one", dir.display())]
+    #[error("the log in {} is empty, although this node has written a log before", dir.display())]
     LogMissing {
         /// Where.
         dir: PathBuf,
@@ -141,7 +141,7 @@ pub enum StartError {
         cluster: ClusterId,
     },
     /// This node is no member of its directory's cluster.
-    #[error("{name} is no member of cluster {cluster}")]
+    #[error("{name} is not a member of cluster {cluster}")]
     NotAMember {
         /// The name in the settings.
         name: NodeName,
@@ -169,7 +169,7 @@ pub enum StartError {
     },
     /// The nodes that this one sees do not replicate the same.
     #[error(
-        "{name} cannot join with other settings in [replication]: it has {switches}; {message}. Use the same section on all nodes: a cluster cannot change its own"
+        "{name} cannot join with other settings in [replication]: it has {switches}; {message}. Use the same section on all nodes, because it cannot be changed for an existing cluster"
     )]
     OtherSwitches {
         /// This node.
@@ -214,7 +214,7 @@ pub enum StartError {
         reason: String,
     },
     /// The node was stopped before it had started.
-    #[error("stopped before it had started")]
+    #[error("the node was stopped during startup")]
     Stopped,
 }
 

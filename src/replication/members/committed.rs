@@ -95,7 +95,7 @@ impl CommittedFile {
                 Self { file: Some(file), stored: content.and_then(Committed::take) }
             }
             Err(error) => {
-                tracing::debug!(%error, "what was known to be committed cannot be read");
+                tracing::debug!(%error, "cannot read the stored commit index");
                 // Both copies are damaged: without them the next content can be stored.
                 let reopens = matches!(error, OpenError::CopiesDamaged { .. })
                     && MirroredFile::quarantine(Arc::clone(disk), dir, NAME).is_ok();
@@ -202,7 +202,7 @@ pub(crate) fn end(supervisor: &Supervisor, first: u64, last: u64) -> String {
         event = event::COMMITTED_LOST,
         first,
         last,
-        "a leader does not have what was committed; nothing was cut, and the node exits"
+        "a leader lacks committed entries; the node exits without truncating its log"
     );
     reason
 }

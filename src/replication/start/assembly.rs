@@ -365,7 +365,7 @@ impl Assembly {
                     tracing::warn!(
                         event = event::LOG_REPLACED,
                         entry = head.index,
-                        "the log restarts after a snapshot that it did not continue from"
+                        "the log does not continue from the snapshot, so a new log begins after the snapshot"
                     );
                 }
                 return Ok(());

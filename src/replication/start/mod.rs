@@ -130,7 +130,7 @@ impl Replication {
                     return Err(*error);
                 };
                 let (node, fix) = (former.node, "check the disk");
-                tracing::error!(event = event::MEMBER_UNPROVEN, %error, %node, fix, "the node joins anew");
+                tracing::error!(event = event::MEMBER_UNPROVEN, %error, %node, fix, "the node joins as a new member");
             }
             started => return started,
         }
