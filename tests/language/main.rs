@@ -1,5 +1,5 @@
 //! The languages that users write: selectors, update constraints, session filters, scripts of permissions, topic views,
-//! and queries of time series.
+//! and queries of time series. `machine` has the tests of the state machine that need only its public API.
 //!
 //! The cases are text files that anyone can extend; the first file of each folder begins with the
 //! meaning of a line. `selectors/properties` checks what must be true of any selector.
@@ -14,9 +14,9 @@
 mod cases;
 mod constraints;
 mod filters;
+mod machine;
 mod security;
 mod selectors;
 mod sender;
 mod series;
-mod session_ends;
 mod views;

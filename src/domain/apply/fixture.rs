@@ -1,24 +1,24 @@
 //! The fixture of the commands' tests: a machine with two sessions, and the invariants that every
-//! entry must keep.
+//! entry must keep. The test program `language` includes this file too, so it uses only the public API.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::command::entry::{Payload, Proposal};
-use crate::command::{
+use super::domain::command::entry::{Payload, Proposal};
+use super::domain::command::{
     AddMember, AddTopic, Command, MoveSession, NodeStarted, OpenSession, SetTopic, Update,
 };
-use crate::constraint::Constraint;
-use crate::effect::{Effect, SessionChange};
-use crate::id::{NodeId, Origin, SessionId, TopicId};
-use crate::machine::{Answered, Machine, invariants};
-use crate::node::feature_level::FeatureLevel;
-use crate::outcome::Outcome;
-use crate::session::interests::Selected;
-use crate::topic::path::TopicPath;
-use crate::topic::specification::{Specification, TopicType};
-use crate::topic::value::TypedValue;
+use super::domain::constraint::Constraint;
+use super::domain::effect::{Effect, SessionChange};
+use super::domain::id::{NodeId, Origin, SessionId, TopicId};
+use super::domain::machine::{Answered, Machine, invariants};
+use super::domain::node::feature_level::FeatureLevel;
+use super::domain::outcome::Outcome;
+use super::domain::session::interests::Selected;
+use super::domain::topic::path::TopicPath;
+use super::domain::topic::specification::{Specification, TopicType};
+use super::domain::topic::value::TypedValue;
 
 pub(crate) const ONE: SessionId = SessionId(1);
 pub(crate) const TWO: SessionId = SessionId(2);

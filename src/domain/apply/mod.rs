@@ -72,6 +72,10 @@ pub(super) mod update;
 pub(super) mod update_with;
 pub(super) mod withdraw;
 
+// The name by which the fixture knows this crate.
+#[cfg(test)]
+use crate as domain;
+
 /// Passes the table of structured commands to a macro. A row is the stored kind, which is never changed or reused, the
 /// command's file and type, and the arguments of its `apply`. The first line names all that a row may ask for.
 macro_rules! table {

@@ -79,33 +79,3 @@ impl NodeLost {
         Ok(Outcome::Sessions { count: page.len() as u32, more })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::apply::fixture::{Fixture, NODE, ONE, TWO, claim, opening, session_changes};
-    use crate::command::{Command, OpenSession};
-    use crate::effect::SessionChange;
-
-    #[test]
-    fn sessions_of_that_run_alone_are_detached() {
-        let mut fixture = Fixture::new();
-        let three = OpenSession { incarnation: 2, ..opening(SessionId(3)) };
-        fixture.cluster(Command::OpenSession(three));
-        let lost = Command::NodeLost(NodeLost { node: NODE, incarnation: 1 });
-        let (outcome, effects) = fixture.cluster(lost.clone());
-        assert_eq!(outcome, Outcome::Sessions { count: 2, more: false });
-        let detached = |session| (session, SessionChange::Detached);
-        assert_eq!(session_changes(&effects), [detached(ONE), detached(TWO)]);
-        let again = fixture.cluster(lost);
-        assert_eq!(again, (Outcome::Sessions { count: 0, more: false }, vec![]));
-    }
-
-    #[test]
-    fn a_node_that_was_only_cut_off_may_claim_again() {
-        let mut fixture = Fixture::new();
-        fixture.cluster(Command::NodeLost(NodeLost { node: NODE, incarnation: 1 }));
-        let (outcome, _) = fixture.cluster(claim(2));
-        assert_eq!(outcome, Outcome::Session { epoch: 2 });
-    }
-}

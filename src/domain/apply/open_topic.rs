@@ -73,21 +73,3 @@ impl OpenTopic {
         Ok(Outcome::Topic { id: topic.info().id, created: false })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::apply::fixture::{Fixture, ONE, path, plain};
-    use crate::command::{Command, OpenTopic};
-    use crate::outcome::{Outcome, Rejection};
-    use crate::topic::specification::TopicType;
-
-    #[test]
-    fn it_answers_with_the_identifier() {
-        let mut fixture = Fixture::new();
-        let id = fixture.add("a", plain(TopicType::Int64));
-        let opened = fixture.send(ONE, Command::OpenTopic(OpenTopic { path: path("a") }));
-        assert_eq!(opened, (Outcome::Topic { id, created: false }, vec![]));
-        let (outcome, _) = fixture.send(ONE, Command::OpenTopic(OpenTopic { path: path("a/b") }));
-        assert_eq!(outcome, Outcome::Rejected(Rejection::NoSuchTopic));
-    }
-}

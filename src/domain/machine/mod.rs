@@ -5,8 +5,6 @@
 //! block apply and apply never waits for a reader.
 
 mod budget;
-#[cfg(test)]
-mod budget_tests;
 pub mod cost;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]

@@ -1,22 +1,24 @@
 //! The limit of the state and the limit of a command's work, as clients meet them.
 
 use proptest::prelude::*;
-
-use super::Machine;
-use crate::apply::fixture::{Fixture, ONE, json, opening, path, plain, set, string, update, with};
-use crate::command::{
+use quorate::domain::command::{
     AddMember, AddTopic, AppendEvent, Command, DeriveTopics, OpenSession, OpenStream, PutView,
     RemoveTopics, Select, SetCapacity, SetMemberRole, SetTopic, Update,
 };
-use crate::constraint::{Constraint, JsonCondition};
-use crate::id::{CLIENT_ID, NodeId, SessionId};
-use crate::limits::COMMAND_WORK_MAX;
-use crate::node::feature_level::FeatureLevel;
-use crate::node::members::MemberRole;
-use crate::outcome::{Outcome, Rejection};
-use crate::selector::Selector;
-use crate::topic::path::TopicPath;
-use crate::topic::specification::TopicType;
+use quorate::domain::constraint::{Constraint, JsonCondition};
+use quorate::domain::id::{CLIENT_ID, NodeId, SessionId};
+use quorate::domain::limits::COMMAND_WORK_MAX;
+use quorate::domain::machine::Machine;
+use quorate::domain::node::feature_level::FeatureLevel;
+use quorate::domain::node::members::MemberRole;
+use quorate::domain::outcome::{Outcome, Rejection};
+use quorate::domain::selector::Selector;
+use quorate::domain::topic::path::TopicPath;
+use quorate::domain::topic::specification::TopicType;
+
+use crate::machine::fixture::{
+    Fixture, ONE, json, opening, path, plain, set, string, update, with,
+};
 
 const ADMIN: SessionId = SessionId(9);
 const FULL: Outcome = Outcome::Rejected(Rejection::StateLimit);
@@ -98,12 +100,15 @@ fn a_full_cluster_refuses_growth_and_accepts_everything_else() {
     fixture.send(ADMIN, update(price, "9.5"));
     fill(&mut fixture);
     assert!(fixture.machine.state_bytes() <= (1 << 20) / 16 * 15);
-    let topics = fixture.machine.topics().hash();
+    let before = fixture.machine.clone();
     let add = AddTopic { path: path("one/more"), specification: plain(TopicType::String) };
     for growing in [Command::AddTopic(add), put("one/more", 1), put("fill/0", 101_000)] {
         assert_eq!(fixture.send(ADMIN, growing).0, FULL);
     }
-    assert_eq!(fixture.machine.topics().hash(), topics, "a refusal leaves no trace");
+    assert!(
+        fixture.machine.topics().iter().eq(before.topics().iter()),
+        "a refusal leaves no trace"
+    );
 
     let same_size = set("fill/0", string(&"y".repeat(100_000)));
     assert!(matches!(fixture.send(ADMIN, same_size).0, Outcome::Topic { .. }));

@@ -1,0 +1,12 @@
+//! What commands do to the state machine, as far as the public API of the domain shows it.
+
+mod budget;
+mod cluster;
+#[path = "../../../src/domain/apply/fixture.rs"]
+mod fixture;
+mod outcome;
+mod session_ends;
+mod sessions;
+mod topics;
+
+use quorate::domain;
