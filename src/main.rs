@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use quorate::supervisor::Supervisor;
+use quorate_runtime::allocator;
 use rustix::process::{Resource, getrlimit};
 
 #[global_allocator]
@@ -64,12 +65,14 @@ fn avoid_huge_pages() {
     let _unsupported = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// mimalloc returns memory only in the course of later allocations, of which an idle node makes few.
+/// mimalloc returns memory only in the course of later allocations, of which an idle node makes few. Each thread has to
+/// give up its empty pages itself. Only this thread forces their return to the operating system, which may take long.
 fn release_regularly() {
     let release = |_| {
         loop {
             std::thread::sleep(RELEASE_INTERVAL);
             mimalloc::collect(true);
+            allocator::begin_round(|| mimalloc::collect(false));
         }
     };
     // A node that cannot start a thread reports that when it starts the next one.

@@ -3,6 +3,7 @@
 //! The crate does not know messages, connections or the state of a cluster. With the feature `simulation`, its clock,
 //! randomness and tasks belong to a simulated host.
 
+pub mod allocator;
 pub mod clock;
 #[cfg(feature = "profile")]
 pub mod config;

@@ -1,5 +1,6 @@
 //! The threads of `quorate run` that record the history of metrics and send traces. They end with the process.
 
+use quorate_runtime::allocator;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::history;
@@ -13,6 +14,7 @@ pub(super) fn keep_history() -> anyhow::Result<()> {
     let record = move |_| {
         loop {
             history::keep(Clock::system().now(), &recorder.render());
+            allocator::release_if_due();
             std::thread::sleep(history::INTERVAL);
         }
     };

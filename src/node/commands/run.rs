@@ -5,6 +5,7 @@ use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use rustix::fs::Mode;
 use tokio::time::Instant;
 
@@ -13,6 +14,7 @@ use crate::commands::configuration::refused;
 use crate::{Environment, Node, NodeError};
 use quorate_cli::failure::{Failure, code_of};
 use quorate_cli::{output, runtime};
+use quorate_runtime::allocator;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::config::settings::LogFormat;
 use quorate_runtime::config::{NodeSettings, RunFlags};
@@ -96,10 +98,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     super::recording::send_traces(&settings)?;
     // Files of the node and its libraries are accessible to its user only.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    // Replication has both threads of this runtime, since clients have the workers. With one, freeing a large state or
-    // reading an old part of the log would delay heartbeats.
-    let ended = runtime::block_on(serve(settings, recorder, arguments.stop_with_stdin));
-    let ended = ended.and_then(|ended| ended);
+    let ended = serve_on_two_threads(settings, recorder, arguments.stop_with_stdin);
     // If the log is not read, waiting for it would only delay the exit.
     let is_read = lines.flush(LOG_PATIENCE);
     match ended {
@@ -112,6 +111,25 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Err(error) if !is_read => Ok(code_of(&error)),
         Err(error) => Err(error),
     }
+}
+
+/// Replication has both threads of this runtime, since clients have the workers. With one, freeing a large state or reading
+/// an old part of the log would delay heartbeats.
+fn serve_on_two_threads(
+    settings: NodeSettings,
+    recorder: Option<Recorder>,
+    stop_with_stdin: bool,
+) -> anyhow::Result<Exit> {
+    let threads = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .on_thread_park(allocator::release_if_due)
+        .enable_all()
+        .build()
+        .context("the async runtime cannot be started")?;
+    threads.block_on(async {
+        Supervisor::new("allocator").spawn("memory release", allocator::release_in_rounds());
+        Box::pin(serve(settings, recorder, stop_with_stdin)).await
+    })
 }
 
 fn log_to_stderr(settings: &NodeSettings) -> anyhow::Result<LogLines> {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::{SpawnError, StopSignal, Supervisor};
+use crate::allocator;
 use crate::simulated_host::Host;
 
 impl Supervisor {
@@ -28,6 +29,7 @@ impl Supervisor {
                         Next::Pause(pause) => std::thread::sleep(pause),
                         Next::Done => return,
                     }
+                    allocator::release_if_due();
                 }
             });
         };

@@ -8,6 +8,7 @@ use std::panic::AssertUnwindSafe;
 use tokio::sync::oneshot;
 
 use super::{Lost, StopSignal, Supervisor};
+use crate::allocator;
 use crate::simulated_host::Host;
 
 /// Added to the `nice` value of a low-priority thread: it gets a tenth of the time of a normal one
@@ -79,6 +80,12 @@ impl Supervisor {
                 Lost { name }
             });
         }
+        // The pool uses its threads in turn, so a little regular work keeps all of them alive, with their heaps.
+        let body = move || {
+            let result = body();
+            allocator::release_if_due();
+            result
+        };
         #[expect(clippy::disallowed_methods, reason = "the supervisor is the one that spawns")]
         let running = tokio::task::spawn_blocking(body);
         match running.await {

@@ -12,6 +12,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use super::{SpawnError, Supervisor, Task};
+use crate::allocator;
 
 /// Connections by which a worker may be ahead of the one that has the fewest: a connection that is served on the thread
 /// which receives its packets, and beside the clients that it talks to, wakes no other thread.
@@ -148,7 +149,13 @@ impl Detached {
     /// Runs its tasks until `end`, then drops them and waits for its blocking work.
     fn run(mut self, end: impl Future) {
         if let Some(runtime) = self.0.take() {
-            runtime.block_on(end);
+            runtime.block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = end => {}
+                    () = allocator::release_in_rounds() => {}
+                }
+            });
         }
     }
 }
