@@ -206,7 +206,7 @@ proptest! {
                 match change {
                     Change::Put(tree, key, value) => {
                         let mut batch = Batch::new(*tree);
-                        let value = vec![*key; usize::from(*value)];
+                        let value = vec![*key; usize::from(*value) % VALUE_BYTES_LIMIT];
                         batch.put(Bytes::from(vec![*key]), Bytes::from(value)).unwrap();
                         store.apply(&batch).unwrap();
                     }

@@ -5,7 +5,7 @@
 //! - its `flush` reaches the page cache only, so each flush here is followed by an `fdatasync` of
 //!   its file, and the directory is made durable once it was created;
 //! - records above a quarter of sled's segment go to files that sled never makes durable, so its
-//!   segments are 16 MiB and our values below 64 KiB;
+//!   segments are 4 MiB and our values below 48 KiB;
 //! - it panics on damaged files, so panics are caught in every call, and a store that panicked once
 //!   is not used again. A panic on one of sled's own threads cannot be caught here: calls fail from
 //!   then on, for the life of the process.
@@ -21,13 +21,17 @@ use bytes::Bytes;
 
 use super::store::{Batch, Page, StoreError, Tree, fill_page};
 
-/// Bytes of sled's segments.
-const SEGMENT_BYTES: usize = 16 << 20;
+/// Bytes of sled's segments. Its write buffer has the same size and becomes resident as the segment fills, so the memory of
+/// a node rises and falls by this much.
+const SEGMENT_BYTES: usize = 4 << 20;
+/// The same in an index that an earlier release has created. sled cannot change the size of an existing store.
+const FORMER_SEGMENT_BYTES: usize = 16 << 20;
 /// Size of sled's cache, bytes; scans take more.
 const CACHE_BYTES: u64 = 16 << 20;
-/// The file with sled's records, in the pinned version. Beside it are `conf`, which has its settings and
-/// is written once, and `blobs/`, which stays empty.
+/// The file with sled's records, in the pinned version. Beside it is `blobs/`, which stays empty.
 const FILE: &str = "db";
+/// The file with sled's settings, which is written once: lines of text, and a checksum.
+const SETTINGS_FILE: &str = "conf";
 
 /// An open sled. Clones share it.
 #[derive(Clone)]
@@ -55,7 +59,7 @@ impl SledStore {
             let db = sled::Config::new()
                 .path(dir)
                 .cache_capacity(CACHE_BYTES)
-                .segment_size(SEGMENT_BYTES)
+                .segment_size(segment_bytes(dir)?)
                 .flush_every_ms(None)
                 .open()?;
             let mut trees = Vec::with_capacity(Tree::ALL.len());
@@ -66,6 +70,7 @@ impl SledStore {
             db.flush()?;
             let file = File::options().read(true).write(true).open(dir.join(FILE))?;
             file.sync_all()?;
+            File::open(dir.join(SETTINGS_FILE))?.sync_all()?;
             File::open(dir)?.sync_all()?;
             if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 File::open(parent)?.sync_all()?;
@@ -145,6 +150,24 @@ impl Drop for Open {
     }
 }
 
+/// The size of the segments of the store in `dir`, or of a new one.
+fn segment_bytes(dir: &Path) -> Result<usize, sled::Error> {
+    let settings = match std::fs::read(dir.join(SETTINGS_FILE)) {
+        Err(error) if is_refusal(error.kind()) => return Err(error.into()),
+        read => read.unwrap_or_default(),
+    };
+    let is_set =
+        |bytes: &usize| settings.starts_with(format!("segment_size: {bytes}\n").as_bytes());
+    match [SEGMENT_BYTES, FORMER_SEGMENT_BYTES].into_iter().find(is_set) {
+        Some(bytes) => Ok(bytes),
+        // With a wrong size, sled would overlook records.
+        None if dir.join(FILE).exists() => {
+            Err(sled::Error::Unsupported("the size of its segments is unknown".to_owned()))
+        }
+        None => Ok(SEGMENT_BYTES),
+    }
+}
+
 fn closed() -> StoreError {
     StoreError::Broken { call: "get", what: "the store is closed".to_owned() }
 }
@@ -203,4 +226,51 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .cloned()
         .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
         .unwrap_or_else(|| "a panic without a text".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// sled releases its lock shortly after the last handle is dropped.
+    fn open_when_unlocked(dir: &Path) -> Result<SledStore, StoreError> {
+        for _ in 0..6_000 {
+            if refuse_if_locked(&dir.join(FILE)).is_ok() {
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        SledStore::open(dir)
+    }
+
+    #[test]
+    fn a_new_store_has_a_write_buffer_of_4_mebibytes() {
+        let scratch = tempfile::tempdir().unwrap();
+        let _store = SledStore::open(scratch.path()).unwrap();
+        assert_eq!(segment_bytes(scratch.path()).unwrap(), 4 << 20);
+    }
+
+    #[test]
+    fn the_store_of_an_earlier_release_keeps_its_content() {
+        let scratch = tempfile::tempdir().unwrap();
+        {
+            let config = sled::Config::new().path(scratch.path()).segment_size(16 << 20);
+            let db = config.flush_every_ms(None).open().unwrap();
+            db.open_tree(Tree::Meta.name()).unwrap().insert("key", "value").unwrap();
+            db.flush().unwrap();
+        }
+        let store = open_when_unlocked(scratch.path()).unwrap();
+        assert_eq!(store.get(Tree::Meta, b"key").unwrap().unwrap(), "value");
+    }
+
+    #[test]
+    fn a_store_without_its_settings_is_broken() {
+        let scratch = tempfile::tempdir().unwrap();
+        drop(SledStore::open(scratch.path()).unwrap());
+        std::fs::remove_file(scratch.path().join(SETTINGS_FILE)).unwrap();
+        let opened = open_when_unlocked(scratch.path());
+        assert!(matches!(opened, Err(StoreError::Broken { call: "open", .. })), "{opened:?}");
+    }
 }

@@ -11,9 +11,9 @@ use super::on_sled::SledStore;
 
 /// Most keys in one batch.
 pub const BATCH_KEYS_MAX: usize = 1_024;
-/// Values are shorter than this. A leaf of sled holds up to 16 of them, and must stay below 4 MiB:
+/// Values are shorter than this. A leaf of sled holds up to 20 of them after a merge, and must stay below 1 MiB:
 /// sled would write a larger one to a separate file that it never flushes.
-pub const VALUE_BYTES_LIMIT: usize = 64 << 10;
+pub const VALUE_BYTES_LIMIT: usize = 48 << 10;
 /// Longest key, bytes.
 pub(super) const KEY_BYTES_MAX: usize = 64;
 
