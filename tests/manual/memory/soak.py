@@ -258,7 +258,9 @@ def main() -> int:
     def trial(nodes: Nodes) -> None:
         # An empty node has no topics, but has checked a password, for which it keeps a buffer.
         for node in NODES:
-            nodes.request(node, WEB, "GET", "/v1/nodes", seconds=PATIENCE_S)
+            status, text = nodes.request(node, WEB, "GET", "/v1/topics/absent", seconds=PATIENCE_S)
+            if status != 404:
+                nodes.fault(f"n{node} answers the read of an absent topic with {status} {text[:200]}")
         time.sleep(10)
         empty = {node: nodes.memory_mib(node) for node in NODES}
         say(f"empty: resident {nodes.memories()}")
