@@ -101,7 +101,7 @@ impl Shrinkage {
 }
 
 /// Empties the journal after a removal that has left it larger than the state. Only newer events displace older ones, so
-/// an idle node would keep the values of removed topics for ever.
+/// an idle node would keep the values of removed topics for ever. The same holds for the entries that the log has in memory.
 #[derive(Debug, Default)]
 pub(crate) struct JournalRelease {
     /// The largest size of the state since the last step of a removal, in bytes.
@@ -118,6 +118,7 @@ impl JournalRelease {
             && journal.bytes() as u64 > state_bytes
         {
             journal.release_upto(entry);
+            log_state.log.release_cache();
         }
     }
 

@@ -312,6 +312,11 @@ impl Log {
         }
     }
 
+    /// Drops the durable entries from memory. Readers find them on disk, and later entries are cached as before.
+    pub fn release_cache(&self) {
+        self.shared.lock().visible.shrink(0);
+    }
+
     /// Bytes queued for the writer.
     pub fn queued_bytes(&self) -> usize {
         self.shared.lock().queue.bytes

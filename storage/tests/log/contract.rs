@@ -43,6 +43,25 @@ fn a_new_log_is_empty_and_sound() {
 }
 
 #[test]
+fn a_released_cache_keeps_only_the_entries_that_are_not_durable() {
+    on_every_disk(|disk, dir| {
+        let mut log = Driven::open(&disk, dir);
+        let appended = entries(0..4, 1);
+        log.append(appended[..3].to_vec());
+        log.log.append(appended[3..].to_vec(), no_matter()).unwrap();
+        let are_in_memory = || -> Vec<bool> {
+            let read = log.contents();
+            assert_eq!(read, appended);
+            let pairs = read.iter().zip(&appended);
+            pairs.map(|(read, own)| read.payload.as_ptr() == own.payload.as_ptr()).collect()
+        };
+        assert_eq!(are_in_memory(), [true; 4]);
+        log.log.release_cache();
+        assert_eq!(are_in_memory(), [false, false, false, true]);
+    });
+}
+
+#[test]
 fn appended_is_readable_and_durable_only_after_the_step() {
     on_every_disk(|disk, dir| {
         let mut log = Driven::open(&disk, dir);
