@@ -15,7 +15,6 @@ use super::domain::id::{NodeId, Origin, SessionId, TopicId};
 use super::domain::machine::{Answered, Machine, invariants};
 use super::domain::node::feature_level::FeatureLevel;
 use super::domain::outcome::Outcome;
-use super::domain::session::interests::Selected;
 use super::domain::topic::path::TopicPath;
 use super::domain::topic::specification::{Specification, TopicType};
 use super::domain::topic::value::TypedValue;
@@ -139,16 +138,6 @@ impl Fixture {
         for answered in applied.outcomes {
             assert!(!matches!(answered.outcome, Outcome::Rejected(_)), "{answered:?}");
         }
-    }
-
-    /// The selections and listeners of a session before these effects, computed as a resume does.
-    pub(crate) fn undone(&self, session: SessionId, effects: &[Effect]) -> Selected {
-        let mut selected = self.machine.session(session).unwrap().selected();
-        for effect in effects.iter().rev() {
-            let Effect::SelectionsChanged { change, .. } = effect else { panic!("{effect:?}") };
-            selected = change.undone(&selected);
-        }
-        selected
     }
 
     /// Adds a topic as session [`ONE`].

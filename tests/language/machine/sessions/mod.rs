@@ -11,3 +11,21 @@ mod register_handler;
 mod release_lock;
 mod select;
 mod unlisten;
+
+use quorate::domain::effect::Effect;
+use quorate::domain::id::SessionId;
+use quorate::domain::session::interests::Selected;
+
+use super::fixture::Fixture;
+
+impl Fixture {
+    /// The selections and listeners of a session before these effects, computed as a resume does.
+    fn undone(&self, session: SessionId, effects: &[Effect]) -> Selected {
+        let mut selected = self.machine.session(session).unwrap().selected();
+        for effect in effects.iter().rev() {
+            let Effect::SelectionsChanged { change, .. } = effect else { panic!("{effect:?}") };
+            selected = change.undone(&selected);
+        }
+        selected
+    }
+}
