@@ -56,7 +56,7 @@ pub const COLLECTOR_LABEL_BYTES_MAX: usize = 256;
 pub const LOCKS_MAX: usize = 64;
 /// The value of a session's will.
 pub const WILL_BYTES_MAX: usize = 64 * 1024;
-/// Shared subscriptions of the cluster. Each value may be compared with all of them when it is applied.
+/// Shared subscriptions of the cluster. All of them may select the same value.
 pub const SHARED_SUBSCRIPTIONS_MAX: usize = 2_048;
 /// Shared subscriptions of one principal.
 pub const PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX: usize = 512;

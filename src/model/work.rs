@@ -27,4 +27,14 @@ impl Work {
         let Some(left) = &mut self.left else { return true };
         left.checked_sub(work()).inspect(|rest| *left = *rest).is_some()
     }
+
+    /// As [`Self::spend`], but a step that is refused ends the work: all later ones are refused without being estimated.
+    #[must_use]
+    pub fn spend_or_end(&mut self, work: impl FnOnce() -> usize) -> bool {
+        let is_granted = self.left != Some(0) && self.spend(work);
+        if !is_granted {
+            self.left = Some(0);
+        }
+        is_granted
+    }
 }

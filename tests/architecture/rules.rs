@@ -19,8 +19,8 @@ pub(crate) const CRATES: &[(&str, &[&str])] = &[
 /// The crates that decide and do nothing else.
 pub(crate) const PURE: &[&str] = &["domain", "model"];
 /// The only libraries of those crates. None reads a clock, draws a random number or does I/O as they use it.
-pub(crate) const PURE_LIBRARIES: &str = "base64 bytes imbl minicbor quorate-model regex regex-syntax rkyv serde \
-    serde_json smol_str thiserror time xxhash-rust";
+pub(crate) const PURE_LIBRARIES: &str = "base64 bytes imbl minicbor quorate-model regex regex-automata regex-syntax \
+    rkyv serde serde_json smol_str thiserror time xxhash-rust";
 /// Libraries on which only one crate depends.
 pub(crate) const KEPT_IN_CRATE: &[(&str, &str)] =
     &[("openraft", "replication"), ("quinn", "transport")];

@@ -1,9 +1,7 @@
 //! The parts of a view's specification.
 
-use regex::Regex;
-
 use super::decimal::{Decimal, Rounding};
-use crate::selector::Selector;
+use crate::selector::{Matcher, Selector};
 use crate::topic::json::{Pointer, Tree};
 use crate::topic::specification::{Specification, TopicType, is_inherited};
 
@@ -118,7 +116,7 @@ pub(super) enum Condition {
     /// Also the number of states of the compiled expression, estimated.
     Matches {
         part: Pointer,
-        expression: Regex,
+        expression: Matcher,
         states: usize,
     },
     Not(Box<Self>),

@@ -2,6 +2,9 @@
 //! select.
 
 #[cfg(feature = "machine")]
+use std::cell::OnceCell;
+
+#[cfg(feature = "machine")]
 use super::pattern::COMPARISON_WORK;
 use super::pattern::Pattern;
 use crate::topic::path::{self, TopicPath};
@@ -41,6 +44,28 @@ pub(super) enum Form {
     Full { pattern: Pattern, reach: Reach },
 }
 
+/// A path whose comparison with the members of a set is estimated. Its slashes are counted once for all of them.
+#[cfg(feature = "machine")]
+pub(super) struct Measured<'a> {
+    text: &'a str,
+    with_ancestors: OnceCell<(usize, usize)>,
+}
+
+#[cfg(feature = "machine")]
+impl<'a> Measured<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        Self { text, with_ancestors: OnceCell::new() }
+    }
+
+    /// The number of paths at and above it, and their bytes.
+    fn with_ancestors(&self) -> (usize, usize) {
+        *self.with_ancestors.get_or_init(|| {
+            let slashes = self.text.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
+            slashes.fold((1, self.text.len()), |(count, bytes), (at, _)| (count + 1, bytes + at))
+        })
+    }
+}
+
 impl Member {
     /// It selects the topic at `path`.
     pub(super) fn matches(&self, path: &str) -> bool {
@@ -63,7 +88,8 @@ impl Member {
 
     /// The most work that [`Self::matches`] takes for `path`.
     #[cfg(feature = "machine")]
-    pub(super) fn work(&self, path: &str) -> usize {
+    pub(super) fn work(&self, measured: &Measured<'_>) -> usize {
+        let path = measured.text;
         let of_patterns = match &self.form {
             Form::Path(_) | Form::Branch { .. } => 0,
             Form::Split { lead, rest, .. } => path.strip_prefix(&**lead).map_or(0, |path| {
@@ -79,8 +105,7 @@ impl Member {
             }
             Form::Full { pattern, .. } => {
                 // The pattern is compared with every path above this one too.
-                let above = path.match_indices('/').map(|(at, _)| at);
-                let (count, bytes) = above.fold((1, path.len()), |sum, at| (sum.0 + 1, sum.1 + at));
+                let (count, bytes) = measured.with_ancestors();
                 match path.starts_with(pattern.beginning()) {
                     true => pattern.work(count, bytes).saturating_add(path.len()),
                     false => 2 * count * COMPARISON_WORK + bytes / 8,

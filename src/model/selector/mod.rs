@@ -27,6 +27,7 @@
 pub mod compiling;
 mod dialect;
 mod error;
+mod matcher;
 mod matching;
 mod parse;
 mod pattern;
@@ -39,6 +40,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 pub use self::error::{SelectorError, SelectorProblem};
+pub use self::matcher::Matcher;
+#[cfg(feature = "machine")]
+use self::matching::Measured;
 use self::matching::{Form, Member};
 use self::parse::SEPARATOR;
 #[cfg(feature = "machine")]
@@ -177,7 +181,8 @@ impl Selector {
     #[cfg(feature = "machine")]
     #[must_use]
     pub fn work(&self, path: &TopicPath) -> usize {
-        let works = self.0.members.iter().map(|member| member.work(path.as_str()));
+        let path = Measured::new(path.as_str());
+        let works = self.0.members.iter().map(|member| member.work(&path));
         works.fold(0, usize::saturating_add)
     }
 
@@ -191,6 +196,23 @@ impl Selector {
     pub fn prefixes(&self) -> impl Iterator<Item = String> {
         let prefixes = self.0.members.iter().map(Member::prefix);
         prefixes.map(|prefix| prefix.map(|path| path.to_string()).unwrap_or_default())
+    }
+
+    /// The first segments of all selected paths, at most `limit`. None is a segment that may have several texts; the last one
+    /// is never none.
+    #[cfg(feature = "machine")]
+    #[must_use]
+    pub fn literal_segments(&self, limit: usize) -> Vec<Option<&str>> {
+        let prefix = self.prefix().into_iter().flat_map(TopicPath::segments).map(Some);
+        let mut segments: Vec<_> = match &*self.0.members {
+            [Member { form: Form::Split { lead, rest, .. }, .. }] => {
+                let lead = lead.split_terminator('/').map(Some);
+                lead.chain(rest.iter().map(pattern::Pattern::literal)).take(limit).collect()
+            }
+            _ => prefix.take(limit).collect(),
+        };
+        segments.truncate(segments.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
+        segments
     }
 
     /// What each segment after the literal prefix ends with in all selected paths, as far as that is
@@ -222,13 +244,15 @@ impl Selector {
 
     /// As [`Self::covers`] within a budget of comparisons, from which it subtracts the number of
     /// members of one times that of the other. If that exceeds the budget, or the
-    /// comparison takes more work than is left, the result is false.
+    /// comparison takes more work than is left, the result is false. In the second case the rest of the work is spent too,
+    /// since it takes time to estimate the work of further comparisons.
     #[cfg(feature = "machine")]
     pub fn covers_within(&self, other: &Self, checks: &mut usize, work: &mut Work) -> bool {
         let needed = self.0.members.len() * other.0.members.len();
         let Some(left) = checks.checked_sub(needed) else { return false };
         *checks = left;
-        work.spend(|| set::covering_work(&self.0.members, &other.0.members)) && self.covers(other)
+        work.spend_or_end(|| set::covering_work(&self.0.members, &other.0.members))
+            && self.covers(other)
     }
 
     /// Estimated memory of its compiled expressions, in bytes; at most

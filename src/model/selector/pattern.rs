@@ -2,18 +2,14 @@
 //! equivalent to one of the simpler forms are converted when they are parsed, so that matching
 //! rarely runs a regular expression.
 
-use regex::{Regex, RegexBuilder};
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use regex_syntax::hir::{Class, Hir, HirKind};
 use regex_syntax::utf8::Utf8Sequences;
 
 use super::dialect::{self, DialectError, Expression};
 use super::error::SelectorProblem;
+use super::matcher::Matcher;
 use crate::limits;
-
-/// Memory limit of the lazily built automaton of one expression, in bytes, without the compiled
-/// form itself.
-const AUTOMATON_BYTES_MAX: usize = 64 * 1024;
 
 /// Bytes of a compiled expression that cost one unit of work for each byte of text. In the worst case the matcher visits every
 /// state at every byte.
@@ -46,7 +42,7 @@ pub(super) enum Pattern {
     /// Everything else. All that it matches begins with `beginning` and ends with `ending`, which may
     /// start within a character.
     Expression {
-        regex: Regex,
+        regex: Matcher,
         beginning: Box<str>,
         ending: Box<[u8]>,
         #[cfg_attr(not(feature = "machine"), expect(dead_code, reason = "only nodes count work"))]
@@ -122,6 +118,12 @@ impl Pattern {
         of_texts.saturating_add(count * COMPARISON_WORK)
     }
 
+    /// The only text that it matches.
+    #[cfg(feature = "machine")]
+    pub(super) fn literal(&self) -> Option<&str> {
+        if let Self::Literal(text) = self { Some(text) } else { None }
+    }
+
     /// The common prefix of everything that it matches.
     pub(super) fn beginning(&self) -> &str {
         match self {
@@ -147,7 +149,7 @@ impl Pattern {
 /// Compiles an expression in the selectors' dialect that has to match the whole of a value, which may be
 /// empty. Also gives its estimated size in bytes.
 #[cfg(feature = "machine")]
-pub fn whole_value(text: &str) -> Result<(Regex, usize), SelectorProblem> {
+pub fn whole_value(text: &str) -> Result<(Matcher, usize), SelectorProblem> {
     whole_text(&dialect::read(text).map_err(|error| error.problem)?)
 }
 
@@ -158,17 +160,12 @@ pub fn expression_work(compiled_bytes: usize, text_bytes: usize) -> usize {
     (1 + compiled_bytes / COMPILED_BYTES_PER_WORK).saturating_mul(text_bytes)
 }
 
-fn whole_text(expression: &Expression) -> Result<(Regex, usize), SelectorProblem> {
+fn whole_text(expression: &Expression) -> Result<(Matcher, usize), SelectorProblem> {
     let bytes = compiled_bytes(&expression.form);
     if bytes > limits::REGEX_BYTES_MAX {
         return Err(SelectorProblem::TooComplex);
     }
-    let compiled = RegexBuilder::new(&format!(r"\A(?:{})\z", expression.text))
-        .dot_matches_new_line(true)
-        .size_limit(limits::REGEX_BYTES_MAX)
-        .dfa_size_limit(AUTOMATON_BYTES_MAX)
-        .build();
-    Ok((compiled.map_err(|_| SelectorProblem::TooComplex)?, bytes))
+    Ok((Matcher::new(&expression.text).ok_or(SelectorProblem::TooComplex)?, bytes))
 }
 
 /// The equivalent pattern without a regular expression, if there is one.

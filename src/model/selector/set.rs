@@ -1,6 +1,8 @@
 //! Properties of several selectors: the prefix and the ranges of a set, and whether one selector
 //! covers another.
 
+#[cfg(feature = "machine")]
+use super::matching::Measured;
 use super::matching::{Form, Member, Reach};
 use super::pattern::Pattern;
 use crate::topic::path::{self, TopicPath};
@@ -34,8 +36,8 @@ pub(super) fn covering_work(members: &[Member], others: &[Member]) -> usize {
     /// Work for each byte of two selectors whose segments are copied.
     const COPY_WORK: usize = 50;
     let of_pair = |member: &Member, other: &Member| match (&member.form, &other.form) {
-        (_, Form::Path(path)) => member.work(path.as_str()),
-        (_, Form::Branch { root, reach: Reach::Itself }) => member.work(root),
+        (_, Form::Path(path)) => member.work(&Measured::new(path.as_str())),
+        (_, Form::Branch { root, reach: Reach::Itself }) => member.work(&Measured::new(root)),
         (Form::Split { rest, .. }, _) => {
             let works = rest.iter().map(|pattern| pattern.work(1, other.text.len()));
             works.fold(COPY_WORK * (member.text.len() + other.text.len()), usize::saturating_add)

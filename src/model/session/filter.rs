@@ -19,11 +19,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use regex::Regex;
-
 use crate::limits;
 use crate::reader::{Reader, one_or};
-use crate::selector::{expression_work, whole_value};
+use crate::selector::{Matcher, expression_work, whole_value};
 
 /// How deeply parentheses may be nested.
 const NESTING_MAX: usize = 32;
@@ -51,7 +49,7 @@ enum Condition {
     HasRoles(Vec<String>),
     In(String, Vec<String>),
     /// With the estimated size of the compiled expression.
-    Matches(String, Regex, usize),
+    Matches(String, Matcher, usize),
     Not(Box<Self>),
     Every(Vec<Self>),
     Any(Vec<Self>),
@@ -448,7 +446,7 @@ impl Parser<'_> {
         Err(self.problem(start, "the value has no closing quote"))
     }
 
-    fn expression(&mut self) -> Result<(Regex, usize), Skipped> {
+    fn expression(&mut self) -> Result<(Matcher, usize), Skipped> {
         self.reader.rest();
         let start = self.reader.at;
         let value = self.value()?;
