@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use super::form::{Form, JsonCondition, Lenient, PlaceTest, Scalar, ValueTest};
 use super::{Operator, TopicView};
 use crate::id::Index;
-use crate::topic::json::{self, Scan, Token};
+use crate::topic::json::{self, Outline, Pointer, Scan, Token};
 use crate::topic::specification::TopicType;
 use crate::topic::value;
 
@@ -21,16 +21,38 @@ pub(super) struct Facts<'a> {
 }
 
 pub(super) fn holds(form: &Form, topic: Option<TopicView<'_>>, facts: &Facts<'_>) -> bool {
+    let outline = (places(form) > 1).then(OnceCell::new);
+    holds_part(form, topic, facts, outline.as_ref())
+}
+
+/// The outline of a JSON value, made when it is first needed. None: only one place is looked for, which needs no memory.
+type LazyOutline<'o, 'a> = Option<&'o OnceCell<Option<Outline<'a>>>>;
+
+/// The number of conditions on places in a JSON value.
+fn places(form: &Form) -> usize {
+    match form {
+        Form::Json(conditions) => conditions.len(),
+        Form::And(parts) | Form::Or(parts) => parts.iter().map(places).sum(),
+        _ => 0,
+    }
+}
+
+fn holds_part<'a>(
+    form: &Form,
+    topic: Option<TopicView<'a>>,
+    facts: &Facts<'_>,
+    outline: LazyOutline<'_, 'a>,
+) -> bool {
     match form {
         Form::Unconstrained => true,
         Form::NoTopic => topic.is_none(),
         Form::NoValue => topic.is_some_and(|topic| topic.value.is_none()),
         Form::Value(test) => topic.is_some_and(|topic| holds_value(test, topic)),
-        Form::Json(conditions) => topic.is_some_and(|topic| holds_json(conditions, topic)),
+        Form::Json(conditions) => topic.is_some_and(|topic| holds_json(conditions, topic, outline)),
         Form::Locked { name, sequence } => (facts.is_held)(name.as_str(), *sequence),
         Form::Version(version) => facts.version == Some(*version),
-        Form::And(parts) => parts.iter().all(|part| holds(part, topic, facts)),
-        Form::Or(parts) => parts.iter().any(|part| holds(part, topic, facts)),
+        Form::And(parts) => parts.iter().all(|part| holds_part(part, topic, facts, outline)),
+        Form::Or(parts) => parts.iter().any(|part| holds_part(part, topic, facts, outline)),
     }
 }
 
@@ -64,17 +86,27 @@ fn holds_value(test: &ValueTest, topic: TopicView<'_>) -> bool {
     }
 }
 
-fn holds_json(conditions: &[JsonCondition], topic: TopicView<'_>) -> bool {
+fn holds_json<'a>(
+    conditions: &[JsonCondition],
+    topic: TopicView<'a>,
+    outline: LazyOutline<'_, 'a>,
+) -> bool {
     let TopicView { topic_type: TopicType::Json, value: Some(bytes) } = topic else {
         return false;
     };
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
+    let find = |pointer: &Pointer| match outline {
+        Some(outline) => outline.get_or_init(|| Outline::of(text)).as_ref()?.find(pointer),
+        None => pointer.find(text),
+    };
     conditions.iter().all(|condition| {
-        let found = condition.pointer.find(text);
+        let found = find(&condition.pointer);
         match (&condition.test, found) {
             (PlaceTest::Absent, found) => found.is_none(),
             (_, None) => false,
-            (PlaceTest::Is(expected), Some(found)) => json::same_tokens(expected, found),
+            (PlaceTest::Is(expected), Some(found)) => {
+                **expected == *found || json::same_tokens(expected, found)
+            }
             (PlaceTest::Lenient(lenient), Some(found)) => {
                 holds_lenient(lenient, &Subject::of_json(found))
             }

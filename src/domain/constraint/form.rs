@@ -150,7 +150,7 @@ impl PlaceTest {
         match (self, other) {
             (Self::Absent, Self::Absent) => false,
             (Self::Absent, _) | (_, Self::Absent) => true,
-            (Self::Is(one), Self::Is(two)) => !json::same_tokens(one, two),
+            (Self::Is(one), Self::Is(two)) => one != two && !json::same_tokens(one, two),
             (Self::Lenient(one), Self::Lenient(two)) => one.excludes(two),
             (Self::Is(_), Self::Lenient(lenient)) => {
                 !subject.is_some_and(|subject| holds_lenient(lenient, subject))

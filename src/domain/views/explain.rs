@@ -8,10 +8,13 @@ use super::derive::read;
 use super::map::{Missing, Work};
 use super::specification::ViewSpecification;
 use super::table::{Progress, View, ViewDefinition, ViewTable};
+use super::timing::Reading;
 use crate::id::Index;
+use crate::limits::VIEW_COMPARISON_WORK_MAX;
 use crate::security::permission::PathPermission;
 use crate::security::rights::Rights;
 use crate::topic::path::TopicPath;
+use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
 use crate::topic::value::to_json;
 
@@ -96,7 +99,7 @@ impl ViewTable {
                 break;
             }
             let work = Work::default();
-            let reading = read(topics, view, path, topic, &work);
+            let reading = reading_of(topics, view, path, topic, &work);
             done += work.done();
             let has = |place: &TopicPath| {
                 let holder = self.holder(place);
@@ -115,6 +118,20 @@ impl ViewTable {
             wanted_by: wanted_by.take(limit).collect(),
             made,
         }
+    }
+}
+
+/// What a view makes of a source, or why it makes nothing: also because apply does not compare it with the selector.
+fn reading_of(
+    topics: &TopicTree,
+    view: &View,
+    source: &TopicPath,
+    topic: Option<&Topic>,
+    work: &Work,
+) -> Result<Reading, Missing> {
+    match view.definition.specification.selector().work(source) <= VIEW_COMPARISON_WORK_MAX {
+        true => read(topics, view, source, topic, work),
+        false => Err(Missing::SlowSelector),
     }
 }
 
@@ -149,7 +166,7 @@ pub fn preview(
         }
         preview.sources += 1;
         let work = Work::default();
-        let reading = read(topics, &view, source, Some(topic), &work);
+        let reading = reading_of(topics, &view, source, Some(topic), &work);
         done += work.done();
         match reading {
             Ok(reading) => {

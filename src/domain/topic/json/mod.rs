@@ -5,6 +5,7 @@
 //! limited to [`limits::JSON_DEPTH_MAX`], and a `\u` escape of half a surrogate pair is refused,
 //! since no UTF-8 text can hold it. Of a name that an object has twice the last one counts.
 
+mod outline;
 mod pointer;
 mod scan;
 pub mod topic_line;
@@ -12,6 +13,7 @@ mod tree;
 
 use std::borrow::Cow;
 
+pub(crate) use self::outline::Outline;
 pub use self::pointer::{Pointer, PointerError};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use self::scan::first_value;

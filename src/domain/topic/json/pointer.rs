@@ -114,7 +114,7 @@ impl Pointer {
 }
 
 /// The index of which `step` is the decimal text, without leading zeros.
-fn index_of(step: &str) -> Option<usize> {
+pub(super) fn index_of(step: &str) -> Option<usize> {
     let plain = step == "0" || !step.starts_with('0');
     step.parse().ok().filter(|_| plain && step.bytes().all(|byte| byte.is_ascii_digit()))
 }

@@ -96,6 +96,9 @@ impl<'a> Scan<'a> {
     }
 
     /// The next token; none at the end of a well-formed text.
+    ///
+    /// It is inlined into the loops that call it: most of them ignore the content of most tokens.
+    #[inline(always)]
     pub(crate) fn next_token(&mut self) -> Result<Option<Token<'a>>, JsonError> {
         self.skip_space();
         if self.expect == Expect::Nothing {
@@ -129,6 +132,7 @@ impl<'a> Scan<'a> {
         self.depth > 0 && self.objects >> (self.depth - 1) & 1 == 1
     }
 
+    #[inline]
     fn close(&mut self) -> Token<'a> {
         let container = if self.in_object() { Container::Object } else { Container::Array };
         self.start = self.at;
@@ -158,6 +162,7 @@ impl<'a> Scan<'a> {
         Ok(Token::Name(name))
     }
 
+    #[inline(always)]
     fn value(&mut self) -> Result<Token<'a>, JsonError> {
         self.start = self.at;
         let token = match self.peek() {
@@ -174,6 +179,7 @@ impl<'a> Scan<'a> {
         Ok(token)
     }
 
+    #[inline]
     fn open(&mut self, container: Container) -> Result<Token<'a>, JsonError> {
         if self.depth == limits::JSON_DEPTH_MAX {
             return Err(self.wrong(JsonProblem::TooDeep));
@@ -204,6 +210,7 @@ impl<'a> Scan<'a> {
         Ok(token)
     }
 
+    #[inline]
     fn digits(&mut self) -> Result<(), JsonError> {
         if !self.peek().is_some_and(|byte| byte.is_ascii_digit()) {
             return Err(self.wrong(JsonProblem::Number));
@@ -214,6 +221,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
+    #[inline(always)]
     fn number(&mut self) -> Result<&'a str, JsonError> {
         let start = self.at;
         if self.peek() == Some(b'-') {

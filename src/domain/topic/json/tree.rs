@@ -155,25 +155,51 @@ impl<'a> Tree<'a> {
     }
 
     /// Bytes of its text, about, and levels of nesting.
+    #[inline]
     pub(crate) fn size(&self) -> (usize, usize) {
-        let of_all = |values: &mut dyn Iterator<Item = &Self>| {
-            values.fold((2, 0), |(bytes, levels): (usize, usize), value| {
-                let (more, deeper) = value.size();
-                (bytes + more + 1, levels.max(deeper))
-            })
-        };
         match self {
             Self::Null | Self::Boolean(_) => (5, 0),
             Self::Number(text) | Self::String(text) => (text.len() + 2, 0),
-            Self::Array(items) => {
-                let (bytes, levels) = of_all(&mut items.iter());
-                (bytes, levels + 1)
-            }
+            Self::Array(items) => Self::size_of_container(items.iter().map(|item| (0, item))),
             Self::Object(members) => {
-                let names: usize = members.iter().map(|(name, _)| name.len() + 3).sum();
-                let (bytes, levels) = of_all(&mut members.iter().map(|(_, value)| value));
-                (bytes + names, levels + 1)
+                Self::size_of_container(members.iter().map(|(name, value)| (name.len() + 3, value)))
             }
+        }
+    }
+
+    /// `children` come with the bytes of their names.
+    fn size_of_container<'t>(children: impl Iterator<Item = (usize, &'t Self)>) -> (usize, usize)
+    where
+        'a: 't,
+    {
+        children.fold((2, 1), |(bytes, levels), (name, child)| {
+            let (more, deeper) = child.size();
+            (bytes + name + more + 1, levels.max(deeper + 1))
+        })
+    }
+
+    /// The members that are searched and the items that are shifted when a value is inserted or removed at a place.
+    pub(crate) fn passed(&self, pointer: &Pointer) -> usize {
+        let (mut passed, mut value) = (0, Some(self));
+        for (step, number) in pointer.steps().iter().zip(1..) {
+            passed += match value {
+                Some(Self::Object(members)) => members.len(),
+                Some(Self::Array(items)) if number == pointer.steps().len() => {
+                    index(step).map_or(0, |at| items.len().saturating_sub(at))
+                }
+                _ => 0,
+            };
+            value = value.and_then(|value| value.child(step));
+        }
+        passed
+    }
+
+    /// The number of values in it, itself included.
+    pub(crate) fn values(&self) -> usize {
+        1 + match self {
+            Self::Array(items) => items.iter().map(Self::values).sum(),
+            Self::Object(members) => members.iter().map(|(_, value)| value.values()).sum(),
+            _ => 0,
         }
     }
 

@@ -266,7 +266,7 @@ impl Derivation<'_, '_> {
             former = self.views.get(number).and_then(|view| view.sources.get(source)).cloned();
         }
         let Some(view) = self.views.get(number) else { return };
-        let work = Work::default();
+        let work = Work::within(self.context.work());
         let topic = known.and_then(|id| self.topics.get(id)).or_else(|| self.topics.at(source));
         let compared = self.comparison_work(specification.selector(), source);
         let reading = match compared {

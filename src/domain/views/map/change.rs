@@ -111,6 +111,16 @@ fn patched<'a>(
     work: &Work,
 ) -> Result<Tree<'a>, Missing> {
     for operation in operations {
+        match operation {
+            PatchOperation::Add(place, _)
+            | PatchOperation::Remove(place)
+            | PatchOperation::Copy { to: place, .. } => work.add_place(&value, place)?,
+            PatchOperation::Move { from, to } => {
+                work.add_place(&value, from)?;
+                work.add_place(&value, to)?;
+            }
+            PatchOperation::Replace(..) | PatchOperation::Test(..) => {}
+        }
         let (is_done, pointer) = match operation {
             PatchOperation::Add(to, constant) => {
                 fits(constant, levels_above(to), work)?;
@@ -128,9 +138,11 @@ fn patched<'a>(
                 (value.insert(to, moved), to)
             }
             PatchOperation::Copy { from, to } => {
-                let copied = value.find(from).cloned();
+                let copied = value.find(from);
                 let copied = copied.ok_or_else(|| failed("there is nothing to copy at", from))?;
-                fits(&copied, levels_above(to), work)?;
+                fits(copied, levels_above(to), work)?;
+                work.add_copy(copied)?;
+                let copied = copied.clone();
                 let is_done = value.insert(to, copied);
                 bounded(&value, work)?;
                 (is_done, to)

@@ -50,22 +50,51 @@ pub(super) struct Mapped {
 
 /// What a view has done for one source: about the bytes that it has read and copied.
 #[derive(Debug, Default)]
-pub(super) struct Work(Cell<usize>);
+pub(super) struct Work {
+    done: Cell<usize>,
+    /// As before feature level 7, the operations of a patch count only with the bytes of their values.
+    counts_only_bytes: bool,
+}
+
+/// Work for each value that a patch copies. A value of three bytes, such as `[],`, needs memory like any other.
+const COPIED_VALUE_WORK: usize = 96;
+/// Work for each place at which a patch inserts or removes a value.
+const PLACE_WORK: usize = 160;
+/// Further work for each member that is searched for that, and for each item that is shifted.
+const PASSED_WORK: usize = 4;
 
 impl Work {
+    /// None yet, counted as a command with this limit counts it.
+    pub(super) fn within(command: crate::work::Work) -> Self {
+        Self { counts_only_bytes: !command.is_limited(), ..Self::default() }
+    }
+
+    /// Adds the work of inserting or removing a value at a place of `value`.
+    fn add_place(&self, value: &json::Tree<'_>, place: &json::Pointer) -> Result<(), Missing> {
+        match self.counts_only_bytes {
+            true => Ok(()),
+            false => self.add(PLACE_WORK + value.passed(place) * PASSED_WORK),
+        }
+    }
+
+    /// Adds the work of copying a value, beyond its bytes.
+    fn add_copy(&self, value: &json::Tree<'_>) -> Result<(), Missing> {
+        if self.counts_only_bytes { Ok(()) } else { self.add(value.values() * COPIED_VALUE_WORK) }
+    }
+
     /// So much.
     pub(super) fn done(&self) -> usize {
-        self.0.get()
+        self.done.get()
     }
 
     /// Adds to it; an error if it is too much now.
     fn add(&self, bytes: usize) -> Result<(), Missing> {
-        self.0.set(self.0.get().saturating_add(bytes));
+        self.done.set(self.done.get().saturating_add(bytes));
         self.check()
     }
 
     fn check(&self) -> Result<(), Missing> {
-        match self.0.get() <= limits::VIEW_SOURCE_WORK_MAX {
+        match self.done.get() <= limits::VIEW_SOURCE_WORK_MAX {
             true => Ok(()),
             false => Err(Missing::TooMuchWork),
         }
@@ -78,6 +107,11 @@ pub enum Missing {
     /// The selector does not match.
     #[error("the view does not select it")]
     NotSelected,
+    /// More than [`limits::VIEW_COMPARISON_WORK_MAX`].
+    #[error(
+        "it takes too much work to compare its path with the view's selector; simplify the selector"
+    )]
+    SlowSelector,
     /// There is no topic.
     #[error("there is no such topic")]
     NoTopic,
@@ -141,6 +175,7 @@ impl Missing {
         !matches!(
             self,
             Self::NotSelected
+                | Self::SlowSelector
                 | Self::NoTopic
                 | Self::Unreadable
                 | Self::Forbidden(_)
