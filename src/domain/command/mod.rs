@@ -50,8 +50,14 @@ mod kind {
     pub(super) const SET_BY_PATH: u8 = 3;
     pub(super) const REFUSED: u8 = 4;
     pub(super) const ARCHIVE: u8 = 128;
+    /// The kind of archive of [`AppendEvent`](super::AppendEvent).
+    pub(super) const EVENT: u16 = 40;
     /// The kind of archive of [`PublishMessage`](super::PublishMessage).
     pub(super) const MESSAGE: u16 = 48;
+    /// The kind of archive of [`ReleaseMessage`](super::ReleaseMessage).
+    pub(super) const RELEASE: u16 = 49;
+    /// The kind of archive of [`RecordReceipts`](super::RecordReceipts).
+    pub(super) const RECEIPTS: u16 = 51;
 }
 
 impl Command {
@@ -169,9 +175,21 @@ impl Command {
     pub fn is_publication(bytes: &[u8]) -> bool {
         match *bytes {
             [kind::UPDATE | kind::STREAM_UPDATE | kind::SET_BY_PATH, ..] => true,
-            [kind::ARCHIVE, _, low, high, ..] => u16::from_le_bytes([low, high]) == kind::MESSAGE,
-            _ => false,
+            _ => Self::archived_kind(bytes) == Some(kind::MESSAGE),
         }
+    }
+
+    /// Whether these bytes are a command whose time is in proportion to its length: an update, or a structured command that
+    /// publishes or acknowledges one message. Only the kind is looked at.
+    pub(crate) fn is_quick(bytes: &[u8]) -> bool {
+        let quick = [kind::EVENT, kind::MESSAGE, kind::RELEASE, kind::RECEIPTS];
+        Self::archived_kind(bytes).is_none_or(|kind| quick.contains(&kind))
+    }
+
+    /// The stored kind of an encoded structured command.
+    fn archived_kind(bytes: &[u8]) -> Option<u16> {
+        let [kind::ARCHIVE, _, low, high, ..] = *bytes else { return None };
+        Some(u16::from_le_bytes([low, high]))
     }
 
     /// The topic that an update record names; none for any other command, and for no command.

@@ -6,6 +6,7 @@
 
 mod budget;
 pub mod cost;
+mod execution;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -16,32 +17,25 @@ mod new_cluster;
 pub mod snapshot;
 pub mod steps;
 
-use crate::apply::deal::deal;
-use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
-use crate::apply::withdraw::withdraw_wills_of_ended;
 use crate::collectors::{CollectorReading, Countable, count_all};
-use crate::command::authorize::authorize;
-use crate::command::disclosure::authorize_indirect;
+use crate::command::Command;
 use crate::command::entry::{Payload, Proposal};
-use crate::command::{Command, DeriveTopics, Sender, SetWill};
 use crate::configuration::Configuration;
-use crate::context::{Context, Effects, work_at};
+use crate::context::work_at;
 use crate::effect::Event;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
 use crate::node::capacity::StateLimit;
 use crate::node::feature_level::FeatureLevel;
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::Outcome;
 use crate::removal::pass::{Facts, Inspected, RemovalPass};
-use crate::security::disclosure::Asker;
 use crate::security::rights::KnownRights;
 use crate::session::record::Session;
 use crate::session::table::SessionTable;
-use crate::session::table::admission::{Admission, admit};
 use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
 use crate::topic::tree::TopicTree;
-use crate::views::{CatchUp, ViewTable, derive};
+use crate::views::ViewTable;
 use crate::work::Work;
 
 /// The replicated state at an exact index.
@@ -323,157 +317,6 @@ impl Machine {
         let facts = Facts { sessions, members: configuration.members(), wall_time_ms };
         Inspected { topics, security: configuration.security(), facts }.pass(after, log_time_ms)
     }
-
-    fn apply_one(
-        &mut self,
-        index: Index,
-        proposal: &Proposal,
-        state_limit: Option<StateLimit>,
-        events: &mut Vec<Event>,
-    ) -> (Index, Outcome) {
-        let origin = proposal.origin;
-        let LogClock { log_time_ms, wall_time_ms, .. } = self.clock;
-        let feature_level = self.configuration.feature_level();
-        let context =
-            Context { index, origin, log_time_ms, wall_time_ms, feature_level, state_limit };
-        if origin.session == SessionId::CLUSTER {
-            return (index, self.execute(&context, proposal, events));
-        }
-        let outcome =
-            match admit(&self.sessions, &origin, self.configuration.security().rights_version()) {
-                Admission::Apply => self.execute(&context, proposal, events),
-                Admission::Spend(Rejection::StaleRoles) if self.still_permits(proposal) => {
-                    self.execute(&context, proposal, events)
-                }
-                Admission::Spend(reason) => Outcome::Rejected(reason),
-                Admission::Repeat(first, outcome) => return (first, outcome),
-                Admission::Void(reason) => return (index, Outcome::Rejected(reason)),
-            };
-        self.sessions.answer(origin.session, index, &outcome, origin.answered_below);
-        (index, outcome)
-    }
-
-    /// The host has checked the command against other roles or permissions than there are now, and it is permitted
-    /// with these too.
-    fn still_permits(&mut self, proposal: &Proposal) -> bool {
-        let Ok(command) = Command::decode(proposal.command.clone()) else { return false };
-        if self.configuration.feature_level() < FeatureLevel::SECURITY {
-            // Giving something up needs no rights.
-            return matches!(
-                command,
-                Command::ReleaseLock(_)
-                    | Command::Unlisten(_)
-                    | Command::SetWill(SetWill { will: None })
-            );
-        }
-        self.check_rights(proposal.origin.session, &command).is_ok()
-    }
-
-    /// Checks whether a session may send a command, or have the cluster send it, with the roles and permissions of now.
-    fn check_rights(&mut self, session: SessionId, command: &Command) -> Result<(), Rejection> {
-        // To authorize a selector compiles it.
-        if self.command_work().is_limited() {
-            cost::check_compiling(cost::compiling_work(command))?;
-        }
-        let session = self.sessions.get(session).ok_or(Rejection::NoSuchSession)?;
-        let rights = self.rights.of(self.configuration.security(), session.roles());
-        let principal = session.principal();
-        let permitted = authorize(command, &rights, principal, &self.topics);
-        let permitted = match self.configuration.feature_level() >= FeatureLevel::CORRECTIONS {
-            true => permitted.and_then(|()| {
-                authorize_indirect(command, Asker { rights: &rights, principal }, &self.sessions)
-            }),
-            false => permitted,
-        };
-        permitted.map_err(|_| Rejection::StaleRoles)
-    }
-
-    /// The command of a proposal, if the cluster can read it and its sender may send it.
-    fn accept(&mut self, proposal: &Proposal) -> Result<Command, Rejection> {
-        let command =
-            Command::decode(proposal.command.clone()).map_err(|error| error.rejection())?;
-        if command.feature_level() > self.configuration.feature_level()
-            && !self.is_capacity_of_local_log(&command)
-        {
-            // As the members decide that cannot read it. Their hosts have refused it before.
-            return Err(Rejection::Undecodable);
-        }
-        let is_cluster = proposal.origin.session == SessionId::CLUSTER;
-        let allowed = match command.sender() {
-            Sender::Session => !is_cluster,
-            Sender::Cluster => is_cluster,
-            Sender::Either => true,
-        };
-        if !allowed {
-            return Err(Rejection::PermissionDenied);
-        }
-        check_branch(&command, &self.topics)?;
-        if let Some(session) = command.asked_by() {
-            self.check_rights(session, &command)?;
-        }
-        Ok(command)
-    }
-
-    /// A node's local log stays at feature level 3, at which it checks no permissions, but its state needs a limit too. No
-    /// other node reads that log, so it may contain this one command of a higher level.
-    fn is_capacity_of_local_log(&self, command: &Command) -> bool {
-        let is_local_log = Index::new(self.clock.applied, 0).0 & LOCAL != 0;
-        is_local_log && matches!(command, Command::SetCapacity(_))
-    }
-
-    fn execute(
-        &mut self,
-        context: &Context,
-        proposal: &Proposal,
-        events: &mut Vec<Event>,
-    ) -> Outcome {
-        let command = match self.accept(proposal) {
-            Ok(command) => command,
-            Err(reason) => return Outcome::Rejected(reason),
-        };
-        let mut effects = Effects::new(events, context);
-        let former_level = self.configuration.feature_level();
-        let note = match former_level >= FeatureLevel::SECURITY {
-            true => command.audit_note(context.origin.session, &self.sessions),
-            false => None,
-        };
-        let catch_up = match &command {
-            Command::PutView(_) | Command::RemoveView(_) => CatchUp::WithinEntry,
-            Command::DeriveTopics(DeriveTopics { work }) => CatchUp::With(*work as usize),
-            _ => CatchUp::Nothing,
-        };
-        let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
-        let decision =
-            self.apply_within_budget(command, proposal.command.len(), context, &mut effects);
-        debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
-        if let Ok(outcome) = &decision
-            && !self.views.is_empty()
-        {
-            // A client may send any number of commands that change no view.
-            let is_idle = catch_up == CatchUp::WithinEntry && *outcome == Outcome::Unchanged;
-            let catch_up = if is_idle { CatchUp::Nothing } else { catch_up };
-            self.note_room_for_views(context.state_limit);
-            let security = self.configuration.security();
-            derive(&mut self.topics, &mut self.views, security, context, &mut effects, catch_up);
-        }
-        let Self { topics, sessions, configuration, rights, .. } = self;
-        configuration.trees().follow(effects.own(), sessions);
-        withdraw_wills_of_ended(effects.own(), topics, sessions, configuration, rights);
-        deal(effects.own_mut(), sessions, configuration, rights, context);
-        effects.finish();
-        if former_level < FeatureLevel::SECURITY
-            && self.configuration.feature_level() >= FeatureLevel::SECURITY
-        {
-            // Once in the life of a cluster.
-            self.sessions.keep_former_rights();
-        }
-        if let (Some(note), Ok(outcome)) = (note, &decision)
-            && *outcome != Outcome::Unchanged
-        {
-            self.configuration.audit_mut().push(context.index, context.wall_time_ms, note);
-        }
-        decision.unwrap_or_else(Outcome::Rejected)
-    }
 }
 
 impl LogClock {
@@ -487,64 +330,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::apply::fixture::{Fixture, ONE, open, opening, path, plain, string};
-    use crate::command::archive::StoredCommand as _;
-    use crate::command::{ChangeSecurity, CloseSession, OpenSession, SetAnonymous, SetMemberRole};
-    use crate::effect::CloseReason;
+    use crate::apply::fixture::{Fixture, ONE, open, path, plain, string};
+    use crate::command::SetAnonymous;
     use crate::machine::fuzzing;
     use crate::topic::specification::TopicType;
-
-    #[test]
-    fn who_may_send_what() {
-        let mut fixture = Fixture::new();
-        let topic = fixture.add("a", plain(TopicType::String));
-        for command in fuzzing::every_command() {
-            if command.feature_level() > FeatureLevel::OLDEST {
-                continue;
-            }
-            let denied = Outcome::Rejected(Rejection::PermissionDenied);
-            let sender = command.sender();
-            let (from_cluster, _) = fixture.clone().cluster(command.clone());
-            assert_eq!(from_cluster == denied, sender == Sender::Session, "{command:?}");
-            if sender == Sender::Cluster {
-                assert_eq!(fixture.clone().send(ONE, command).0, denied);
-            }
-        }
-        assert_eq!(fixture.text(topic), None);
-    }
-
-    #[test]
-    fn what_the_cluster_changes_for_a_session_needs_the_rights_that_it_has_by_then() {
-        let mut fixture = Fixture::newest();
-        let change = |expected, script: &str, asked_by| {
-            let (id, replaces, script) = (0, false, script.to_owned());
-            let sample = ChangeSecurity::sample();
-            let change = ChangeSecurity { id, expected, replaces, script, asked_by, ..sample };
-            Command::ChangeSecurity(change)
-        };
-        let rules = "set \"R\" permissions [CONTROL_SERVER MODIFY_SECURITY]";
-        assert_eq!(fixture.cluster(change(0, rules, None)).0, Outcome::Done);
-        let (session, roles) = (SessionId(3), vec!["R".to_owned()]);
-        fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(session) }));
-        let asked = |fixture: &Fixture| {
-            let version = fixture.machine.configuration().security().version();
-            let asked_by = Some(session);
-            let leave = SetMemberRole { asked_by, ..SetMemberRole::sample() };
-            [change(version, "isolate path \"a\"", asked_by), Command::SetMemberRole(leave)]
-                .map(|command| fixture.clone().cluster(command).0)
-        };
-        let permitted = [Outcome::Done, Outcome::Rejected(Rejection::NoSuchMember)];
-        assert_eq!(asked(&fixture), permitted);
-        let close = CloseSession { session, reason: CloseReason::ByController };
-        for (revoke, reason) in [
-            (change(1, "set \"R\" permissions []", None), Rejection::StaleRoles),
-            (Command::CloseSession(close), Rejection::NoSuchSession),
-        ] {
-            let mut fixture = fixture.clone();
-            assert_eq!(fixture.cluster(revoke).0, Outcome::Done);
-            assert_eq!(asked(&fixture), [reason; 2].map(Outcome::Rejected));
-        }
-    }
 
     #[test]
     fn time_does_not_go_back_and_blank_entries_pass() {

@@ -9,9 +9,6 @@ use crate::command::entry::{Payload, commands_of};
 use crate::id::Index;
 use crate::node::capacity::StateLimit;
 
-/// The stored kinds of the structured commands that publish or acknowledge one message: `AppendEvent`, `PublishMessage`,
-/// `ReleaseMessage` and `RecordReceipts`. Like updates, they take time in proportion to their length.
-const QUICK_KINDS: [u16; 4] = [40, 48, 49, 51];
 /// Shared subscriptions with which each value of an entry can be compared in a short time.
 const FEW_SHARES: usize = 16;
 
@@ -61,20 +58,8 @@ impl Machine {
         let deals_slowly = !shares.is_empty()
             && (!self.configuration.trees().is_empty()
                 || shares.members().nth(FEW_SHARES).is_some());
-        let is_slow = |command| {
-            Command::archived_kind(command).is_some_and(|kind| !QUICK_KINDS.contains(&kind))
-        };
-        commands_of(payload).nth(1).is_some() && (deals_slowly || commands_of(payload).any(is_slow))
-    }
-}
-
-impl Command {
-    /// The stored kind of an encoded structured command.
-    fn archived_kind(bytes: &[u8]) -> Option<u16> {
-        match bytes {
-            [128, 0, low, high, ..] => Some(u16::from_le_bytes([*low, *high])),
-            _ => None,
-        }
+        commands_of(payload).nth(1).is_some()
+            && (deals_slowly || !commands_of(payload).all(Command::is_quick))
     }
 }
 

@@ -126,8 +126,8 @@ impl BranchMapping {
     /// The branch of the topic tree that a session sees there; none: no row is for it.
     #[must_use]
     pub fn target_for(&self, session: &impl Filtered) -> Option<&TopicPath> {
-        let row = self.rows.iter().find(|row| row.filter.matches(session));
-        row.map(MappingRow::target)
+        let mut work = Work::UNLIMITED;
+        self.target_within(session, &mut work).ok()?
     }
 
     /// As [`Self::target_for`], unless that takes more than `work`.
