@@ -4,18 +4,22 @@ use bytes::Bytes;
 
 use super::domain::collectors::{CollectorDefinition, Counted};
 use super::domain::command::{
-    AddTopic, AppendEvent, Command, ControlSessions, EditEvent, Listen, PutBranchMapping,
-    PutCollector, PutView, RemoveTopics, Select, SessionControl, SetTopic,
+    AcquireLock, AddTopic, AppendEvent, Command, ControlSessions, EditEvent, Listen,
+    PublishMessage, PublishWill, PutBranchMapping, PutCollector, PutView, ReleaseLock,
+    RemoveTopics, Select, SessionControl, SetByPath, SetTopic, SetWill, TopicAction,
 };
 use super::domain::constraint::{Constraint, JsonCondition, Operator, Scalar};
 use super::domain::limits;
 use super::domain::machine::cost::check_compiling;
 use super::domain::selector::compiling::specification_work;
+use super::domain::session::locks::LockScope;
 use super::domain::session::profile::ProfileChange;
+use super::domain::session::wills::Will;
 use super::domain::topic::path::TopicPath;
 use super::domain::topic::specification::{Specification, TopicType};
+use super::domain::topic::update_options::UpdateOptions;
 use super::domain::topic::value::TypedValue;
-use super::states::{JSON_ITEMS, State, json_array, random_path};
+use super::states::{JSON_ITEMS, State, WILL_PATH, json_array, random_path};
 use super::{Genes, Random};
 
 /// Makes a command for a state. None: a host would refuse it.
@@ -30,7 +34,7 @@ pub(crate) struct Subject {
     pub(crate) is_bounded: bool,
 }
 
-pub(crate) const SUBJECTS: [Subject; 7] = [
+pub(crate) const SUBJECTS: [Subject; 8] = [
     Subject {
         name: "empty",
         state: State::empty,
@@ -64,13 +68,29 @@ pub(crate) const SUBJECTS: [Subject; 7] = [
         kinds: &[("select", select), ("control", control)],
         is_bounded: true,
     },
-    Subject { name: "shares", state: State::of_shares, kinds: &[("set", set)], is_bounded: true },
-    Subject { name: "views", state: State::of_views, kinds: &[("set", set)], is_bounded: true },
+    Subject {
+        name: "locks and wills",
+        state: State::of_locks_and_wills,
+        kinds: &[("lock", lock), ("will", set_will), ("control", control)],
+        is_bounded: true,
+    },
+    Subject {
+        name: "shares",
+        state: State::of_shares,
+        kinds: &[("set", set), ("message", message)],
+        is_bounded: true,
+    },
+    Subject {
+        name: "views",
+        state: State::of_views,
+        kinds: &[("set", set), ("message", message), ("will", publish_will)],
+        is_bounded: true,
+    },
     Subject {
         name: "shares and views",
         state: State::of_shares_and_views,
-        kinds: &[("set", set)],
-        is_bounded: false,
+        kinds: &[("set", set), ("message", message), ("will", publish_will)],
+        is_bounded: true,
     },
     Subject {
         name: "security",
@@ -282,6 +302,42 @@ fn set(state: &State, [branch, segments, letters, item, bytes, ..]: Genes) -> Op
     Some(setting(&format!("{branch}/{rest}"), json_array(pick(&JSON_ITEMS, item), bytes)))
 }
 
+/// The same as an MQTT message, retained or not.
+fn message(state: &State, genes @ [.., retained, exact, _]: Genes) -> Option<Command> {
+    let Command::SetTopic(SetTopic { path, value, .. }) = set(state, genes)? else { return None };
+    Some(Command::PublishMessage(PublishMessage {
+        update: SetByPath { path, value: TypedValue { value_type: TopicType::Binary, ..value } },
+        options: UpdateOptions { transient: retained % 2 == 0, ..UpdateOptions::default() },
+        number: (exact % 2 == 0).then_some(1),
+        is_will: false,
+        topic: TopicAction::Add { topics_max: u32::MAX },
+    }))
+}
+
+/// Asks for a lock or releases it: one for which many sessions wait, or a new one with a long name.
+fn lock(_: &State, [action, name, segments, ..]: Genes) -> Option<Command> {
+    let name = match name % 2 {
+        0 => path("locks/1"),
+        _ => path(&random_path(&mut Random(4), size(segments, 500), 1)),
+    };
+    Some(match action % 2 {
+        0 => Command::AcquireLock(AcquireLock { name, scope: LockScope::Session, wait: true }),
+        _ => Command::ReleaseLock(ReleaseLock { name, request: None }),
+    })
+}
+
+fn set_will(state: &State, [item, bytes, ..]: Genes) -> Option<Command> {
+    Some(leaving(json_array(
+        pick(&JSON_ITEMS, item),
+        size(bytes, state.scaled(limits::WILL_BYTES_MAX)),
+    )))
+}
+
+fn publish_will(state: &State, _: Genes) -> Option<Command> {
+    let (session, will) = state.machine.sessions().wills().due(u64::MAX).next()?;
+    Some(Command::PublishWill(PublishWill { session, will: Will::clone(will) }))
+}
+
 fn control(state: &State, genes @ [action, count, ..]: Genes) -> Option<Command> {
     let control = match action % 5 {
         0 => SessionControl::Close,
@@ -333,6 +389,13 @@ pub(crate) fn setting(at: &str, value: TypedValue) -> Command {
     let specification = Some(Specification::plain(value.value_type));
     let constraint = Constraint::unconstrained();
     Command::SetTopic(SetTopic { path: path(at), specification, constraint, value })
+}
+
+/// Sets a will for the topic at [`WILL_PATH`].
+pub(crate) fn leaving(value: TypedValue) -> Command {
+    let (path, options) = (path(WILL_PATH), UpdateOptions::default());
+    let will = Will { path, value, delay_ms: 0, options, removes_topic: false };
+    Command::SetWill(SetWill { will: Some(will) })
 }
 
 pub(crate) fn selecting(selector: String) -> Command {

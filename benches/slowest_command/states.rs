@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Random;
-use super::commands::{appending, mapping, path, selecting, setting, text_value};
+use super::commands::{appending, leaving, mapping, path, selecting, setting, text_value};
 use super::domain::command::entry::{Payload, Proposal};
 use super::domain::command::{
-    AddMember, AddTopic, ChangeSecurity, Command, ControlSessions, DeriveTopics, NodeStarted,
-    OpenSession, PutView, SessionControl, SetCapacity, Subscribe,
+    AcquireLock, AddMember, AddTopic, ChangeSecurity, CloseSession, Command, ControlSessions,
+    DeriveTopics, NodeStarted, OpenSession, PutView, SessionControl, SetCapacity, Subscribe,
 };
+use super::domain::effect::CloseReason;
 use super::domain::id::{NodeId, Origin, SessionId};
 use super::domain::limits;
 use super::domain::machine::{Applied, Machine};
 use super::domain::node::feature_level::FeatureLevel;
 use super::domain::outcome::Outcome;
+use super::domain::session::locks::LockScope;
 use super::domain::session::messaging::SubscriptionOptions;
 use super::domain::topic::specification::{Specification, TopicType};
 use super::domain::topic::value::TypedValue;
@@ -26,6 +28,8 @@ pub(crate) const SENDER: SessionId = SessionId(1);
 pub(crate) const SLOW_EXPRESSION: &str = "(?:[ -~]?){400}[A-Z](?:[ -~]?){400}";
 /// Items of the JSON arrays `json/0`, `json/1` and so on.
 pub(crate) const JSON_ITEMS: [&str; 5] = ["0", "[]", r#"{"a":{}}"#, r#""\n\n""#, "1.5e10"];
+/// The topic of all wills.
+pub(crate) const WILL_PATH: &str = "json/will";
 
 /// A state, and the next request number of each session.
 #[derive(Clone)]
@@ -107,6 +111,36 @@ impl State {
         state
     }
 
+    /// A page of sessions with the largest wills. Each waits for nearly as many locks as it may, which the sender holds.
+    pub(crate) fn of_locks_and_wills(divisor: usize) -> Self {
+        let mut state = Self::empty(divisor);
+        state.must(SENDER, setting(WILL_PATH, json_array("0", 0)));
+        let will = leaving(json_array("1.5e10", state.scaled(limits::WILL_BYTES_MAX)));
+        let others = state.others(limits::LOCK_WAITERS_MAX - 1);
+        for session in &others {
+            state.open(*session, "others", String::new());
+        }
+        for session in [SENDER].into_iter().chain(others) {
+            state.must(session, will.clone());
+            for number in 1..limits::LOCKS_MAX {
+                let (name, scope) = (path(&format!("locks/{number}")), LockScope::Session);
+                state.must(session, Command::AcquireLock(AcquireLock { name, scope, wait: true }));
+            }
+        }
+        state
+    }
+
+    /// Adds a view that makes many topics of one, and a large will for such a topic that is due.
+    fn add_expanding_view(&mut self) {
+        let session = SessionId(1_000_000);
+        self.open(session, "lost", String::new());
+        self.must(session, setting(WILL_PATH, json_array("0", 0)));
+        self.must(session, leaving(json_array("1", self.scaled(limits::WILL_BYTES_MAX))));
+        let close = CloseSession { session, reason: CloseReason::Expired };
+        self.must(SessionId::CLUSTER, Command::CloseSession(close));
+        self.put_view("items", "map ?json// to items/<expand()>".to_owned());
+    }
+
     /// As many groups of shared subscriptions as there may be, under branch mappings that have no row for their members.
     pub(crate) fn of_shares(divisor: usize) -> Self {
         let mut state = Self::empty(divisor);
@@ -129,7 +163,7 @@ impl State {
     /// Those shared subscriptions, and a view that makes many topics of one.
     pub(crate) fn of_shares_and_views(divisor: usize) -> Self {
         let mut state = Self::of_shares(divisor);
-        state.put_view("items", "map ?json// to items/<expand()>".to_owned());
+        state.add_expanding_view();
         state
     }
 
@@ -145,7 +179,7 @@ impl State {
             };
             state.put_view(&format!("v{number}"), format!("map \"{selector}\" to v/{number}"));
         }
-        state.put_view("items", "map ?json// to items/<expand()>".to_owned());
+        state.add_expanding_view();
         state
     }
 

@@ -13,9 +13,11 @@ use domain::limits::{COMMAND_WORK_MAX, COMPILING_WORK_MAX, PAGE_ITEMS_MAX, VIEW_
 use domain::machine::Applied;
 use domain::machine::cost::{check_compiling, compiling_work};
 use domain::outcome::{Outcome, Rejection};
+use domain::security::rights::Rights;
 use domain::selector::Selector;
+use domain::views::Missing;
 use search::commands::{SUBJECTS, path, selecting, setting, text_value};
-use search::states::{SENDER, SLOW_EXPRESSION, State, deriving, random_path};
+use search::states::{SENDER, SLOW_EXPRESSION, State, deriving, json_array, random_path};
 use search::{Random, climb};
 
 const TOO_EXPENSIVE: Outcome = Outcome::Rejected(Rejection::TooExpensive);
@@ -104,6 +106,7 @@ fn slow_selectors_of_views_are_compared_in_several_commands() {
     // One comparison with this path is too much for a step, so no view selects it.
     state.must(SENDER, setting(&["a"; 100].join("/"), text_value("1")));
     assert_eq!((references(&state), state.machine.views().has_work()), (0, false));
+    assert_eq!(reason_at(&state, &["a"; 100].join("/")), Some(Missing::SlowSelector));
 
     state.must(SENDER, setting("a", text_value("1")));
     assert_eq!(references(&state), 6);
@@ -128,6 +131,41 @@ fn slow_filters_of_a_branch_mapping_neither_refuse_nor_drop_a_message() {
         of_values.sum::<usize>()
     };
     assert_eq!([dealt("unmapped"), dealt("long/a"), dealt("deep/a")], [11; 3]);
+}
+
+#[test]
+fn each_value_of_an_expanding_view_is_dealt_to_every_group() {
+    let mut state = State::of_shares_and_views(100);
+    let events = state.send(SENDER, &setting("json/will", json_array("2", 22))).events;
+    let dealt = events.iter().filter_map(|event| match &event.effect {
+        Effect::Value { dealt, .. } => Some(dealt.as_ref().map_or(0, |dealt| dealt.len())),
+        _ => None,
+    });
+    assert_eq!(dealt.collect::<Vec<_>>(), [11; 11], "the source and its ten items");
+}
+
+#[test]
+fn a_patch_counts_the_items_that_it_shifts_and_the_values_that_it_copies() {
+    let (shift, copy) =
+        (r#"{"op":"move","from":"/0","path":"/1"}"#, r#"{"op":"copy","from":"","path":"/0"}"#);
+    for (operation, count, expected) in [
+        (shift, 20, None),
+        (shift, 128, Some(Missing::TooMuchWork)),
+        (copy, 1, None),
+        (copy, 4, Some(Missing::TooMuchWork)),
+    ] {
+        let mut state = State::empty(1);
+        state.must(SENDER, setting("a", json_array("0", 40_000)));
+        state.put_view("v", format!("map a to b patch '[{}]'", vec![operation; count].join(",")));
+        assert_eq!(state.machine.views().references(), usize::from(expected.is_none()));
+        assert_eq!(reason_at(&state, "a"), expected, "{count} times {operation}");
+    }
+}
+
+/// Why the first view that selects a topic makes nothing of it.
+fn reason_at(state: &State, at: &str) -> Option<Missing> {
+    let (views, topics) = (state.machine.views(), state.machine.topics());
+    views.explain(topics, &path(at), &Rights::all(), 1).made.remove(0).topics.err()
 }
 
 #[test]
