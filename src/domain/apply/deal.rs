@@ -1,18 +1,22 @@
 //! Deals the values that a command has published to the members of shared subscriptions. The choice is part of the event, so
 //! that every node knows it, also one that reads the log again for a session that has moved.
 
-use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::configuration::Configuration;
 use crate::context::Context;
 use crate::effect::{Effect, Event};
+use crate::id::{Index, Position};
+use crate::limits::COMMAND_WORK_MAX;
 use crate::security::permission::PathPermission;
-use crate::security::rights::KnownRights;
+use crate::security::rights::{KnownRights, Rights};
 use crate::session::filter::FilteredSession;
-use crate::session::messaging::shares::{Member, Readiness};
+use crate::session::messaging::shares::{Group, Member, Readiness, Selecting};
+use crate::session::record::Session;
 use crate::session::table::SessionTable;
 use crate::session::trees::BranchMapping;
+use crate::topic::path::TopicPath;
 use crate::work::Work;
 
 pub(crate) fn deal(
@@ -25,51 +29,153 @@ pub(crate) fn deal(
     if sessions.shares().is_empty() {
         return;
     }
-    let mut work = Some(context.work());
+    // The command has done its own work, and that of views, before.
+    let mut work = context.work();
+    let _granted = work.spend(|| COMMAND_WORK_MAX / 2);
+    let mut audience = Audience::default();
+    let mut judge = Judge {
+        sessions,
+        configuration,
+        known_rights: rights,
+        work: Some(work),
+        by_roles: BTreeMap::new(),
+        readers: Vec::new(),
+    };
     for Event { position, effect, .. } in events {
         let Effect::Value { topic, dealt, .. } = effect else { continue };
-        let above = OnceCell::new();
-        let find_above = || {
-            let mappings = configuration.trees().iter();
-            mappings.filter(|it| topic.path.is_in_branch(it.branch())).collect::<Vec<_>>()
-        };
-        let readiness = |member: &Member| {
-            let Some(session) = sessions.get(member.session) else { return Readiness::Never };
-            let rights = rights.of(configuration.security(), session.roles());
-            let above = above.get_or_init(find_above);
-            let is_hidden = !above.is_empty()
-                && hides(above, &FilteredSession::of(session, configuration.members()), &mut work);
-            match session.detached_at_ms() {
-                _ if is_hidden || !rights.may(PathPermission::ReadTopic, topic.path.as_str()) => {
-                    Readiness::Never
-                }
-                None => Readiness::Now,
-                Some(_) if member.is_queued && session.reconnect_timeout_ms() > 0 => {
-                    Readiness::Later
-                }
-                Some(_) => Readiness::Never,
-            }
-        };
-        let chosen = sessions.shares().deal(&topic.path, *position, readiness);
+        let selecting = sessions.shares().selecting(&topic.path);
+        if selecting.is_empty() {
+            continue;
+        }
+        let mappings = configuration.trees().iter();
+        let above = mappings.filter(|it| topic.path.is_in_branch(it.branch())).collect();
+        audience.turn_to(selecting, above);
+        let chosen = audience.choose(&topic.path, *position, &mut judge);
         *dealt = (!chosen.is_empty()).then(|| Arc::new(chosen));
     }
 }
 
-/// Whether a session sees another topic at a path than the path's own. `above` are the mappings at the path and above it, in
-/// path order.
-///
-/// Once the `work` is spent, it is none and nothing counts as hidden. The publisher is not refused for the filters of others,
-/// and nothing is disclosed: a session is sent only what its tree shows, whatever was dealt to it.
-fn hides(above: &[&BranchMapping], session: &FilteredSession<'_>, work: &mut Option<Work>) -> bool {
-    for mapping in above.iter().rev() {
-        match work.as_mut().map(|work| mapping.target_within(session, work)) {
-            Some(Ok(Some(target))) => return target != mapping.branch(),
-            Some(Ok(None)) => {}
-            Some(Err(_)) | None => {
-                *work = None;
-                break;
-            }
+/// The groups that select a value. A view may make a thousand values of one, and they usually have the same groups.
+#[derive(Default)]
+struct Audience<'a> {
+    selecting: Vec<&'a Selecting>,
+    /// The mappings at the value's path and above it, in path order.
+    above: Vec<&'a BranchMapping>,
+    groups: Vec<&'a Group>,
+    /// What is known of each member of these groups. Empty at the first value: of a large group it needs one member.
+    seats: Vec<Option<Seat>>,
+}
+
+/// What is the same about a member for all values under the same mappings.
+#[derive(Clone, Copy)]
+struct Seat {
+    /// If it may read the value.
+    readiness: Readiness,
+    /// The place of its rights in [`Judge::readers`].
+    reader: usize,
+}
+
+impl<'a> Audience<'a> {
+    fn turn_to(&mut self, selecting: Vec<&'a Selecting>, above: Vec<&'a BranchMapping>) {
+        if !are_same(&selecting, &self.selecting) || !are_same(&above, &self.above) {
+            let groups = Selecting::groups_of(&selecting);
+            *self = Self { selecting, above, groups, seats: Vec::new() };
+        } else if self.seats.is_empty() {
+            self.seats = vec![None; self.groups.iter().map(|group| group.len()).sum()];
         }
     }
-    false
+
+    /// The subscriptions that get the value at this position.
+    fn choose(
+        &mut self,
+        path: &TopicPath,
+        position: Position,
+        judge: &mut Judge<'a>,
+    ) -> Vec<Index> {
+        let (mut chosen, mut first) = (Vec::with_capacity(self.groups.len()), 0);
+        for group in &self.groups {
+            group.choose(position, &mut chosen, |place, member| {
+                let seat = match self.seats.get_mut(first + place) {
+                    Some(Some(seat)) => Some(*seat),
+                    Some(unknown) => {
+                        *unknown = judge.seat(member, &self.above);
+                        *unknown
+                    }
+                    None => judge.seat(member, &self.above),
+                };
+                let seat = seat.filter(|seat| judge.may_read(seat.reader, path, position));
+                seat.map_or(Readiness::Never, |seat| seat.readiness)
+            });
+            first += group.len();
+        }
+        chosen
+    }
+}
+
+fn are_same<T>(left: &[&T], right: &[&T]) -> bool {
+    left.len() == right.len() && left.iter().zip(right).all(|(a, b)| std::ptr::eq(*a, *b))
+}
+
+/// Finds out whether members can take the values of one command.
+struct Judge<'a> {
+    sessions: &'a SessionTable,
+    configuration: &'a Configuration,
+    known_rights: &'a mut KnownRights,
+    /// What the filters of mappings may still take; none once it has not sufficed.
+    work: Option<Work>,
+    /// Places in `readers`.
+    by_roles: BTreeMap<&'a [String], usize>,
+    /// The rights of each set of roles, and whether they permit reading the last value that was asked about.
+    readers: Vec<(Arc<Rights>, Option<(Position, bool)>)>,
+}
+
+impl Judge<'_> {
+    /// None: its session has ended.
+    fn seat(&mut self, member: &Member, above: &[&BranchMapping]) -> Option<Seat> {
+        let session = self.sessions.get(member.session)?;
+        let reader = *self.by_roles.entry(session.roles()).or_insert_with(|| {
+            let rights = self.known_rights.of(self.configuration.security(), session.roles());
+            self.readers.push((rights, None));
+            self.readers.len() - 1
+        });
+        let presence = match session.detached_at_ms() {
+            None => Readiness::Now,
+            Some(_) if member.is_queued && session.reconnect_timeout_ms() > 0 => Readiness::Later,
+            Some(_) => return Some(Seat { readiness: Readiness::Never, reader }),
+        };
+        let readiness = match self.hides(above, session) {
+            Some(false) => presence,
+            Some(true) => Readiness::Never,
+            None => Readiness::Unknown,
+        };
+        Some(Seat { readiness, reader })
+    }
+
+    #[inline]
+    fn may_read(&mut self, reader: usize, path: &TopicPath, position: Position) -> bool {
+        let Some((rights, last)) = self.readers.get_mut(reader) else { return false };
+        match *last {
+            Some((asked, may)) if asked == position => may,
+            _ => last.insert((position, rights.may(PathPermission::ReadTopic, path.as_str()))).1,
+        }
+    }
+
+    /// Whether a session sees another topic at a path than the path's own; none if the work is spent.
+    ///
+    /// The publisher is not refused for the filters of others, and nothing is disclosed: a session is sent only what its tree
+    /// shows, whatever was dealt to it.
+    fn hides(&mut self, above: &[&BranchMapping], session: &Session) -> Option<bool> {
+        for mapping in above.iter().rev() {
+            let session = FilteredSession::of(session, self.configuration.members());
+            match mapping.target_within(&session, self.work.as_mut()?) {
+                Ok(Some(target)) => return Some(target != mapping.branch()),
+                Ok(None) => {}
+                Err(_) => {
+                    self.work = None;
+                    return None;
+                }
+            }
+        }
+        Some(false)
+    }
 }

@@ -6,7 +6,7 @@ mod search;
 
 use quorate::domain;
 
-use domain::command::{Command, ControlSessions, RemoveTopics, Sender, SessionControl};
+use domain::command::{Command, ControlSessions, RemoveTopics, Sender, SessionControl, Subscribe};
 use domain::effect::Effect;
 use domain::id::SessionId;
 use domain::limits::{COMMAND_WORK_MAX, COMPILING_WORK_MAX, PAGE_ITEMS_MAX, VIEW_WORK_MAX};
@@ -15,8 +15,9 @@ use domain::machine::cost::{check_compiling, compiling_work};
 use domain::outcome::{Outcome, Rejection};
 use domain::security::rights::Rights;
 use domain::selector::Selector;
+use domain::session::messaging::SubscriptionOptions;
 use domain::views::Missing;
-use search::commands::{SUBJECTS, path, selecting, setting, text_value};
+use search::commands::{SUBJECTS, mapping, path, selecting, setting, text_value};
 use search::states::{SENDER, SLOW_EXPRESSION, State, deriving, json_array, random_path};
 use search::{Random, climb};
 
@@ -131,6 +132,31 @@ fn slow_filters_of_a_branch_mapping_neither_refuse_nor_drop_a_message() {
         of_values.sum::<usize>()
     };
     assert_eq!([dealt("unmapped"), dealt("long/a"), dealt("deep/a")], [11; 3]);
+}
+
+#[test]
+fn a_group_gets_a_message_also_if_the_filters_of_its_other_members_take_all_the_work() {
+    let mut state = State::empty(1);
+    let slow = (0..4).map(|_| format!("key matches '{SLOW_EXPRESSION}'"));
+    state.must(SENDER, mapping("a", slow.chain(["key matches 'v+'".to_owned()])));
+    let mut join = |session: u64, key: String| {
+        state.open(SessionId(session), "group", key);
+        let options = SubscriptionOptions { is_queued: false, is_shared: true, of_front: 0 };
+        let (name, wanted) = ("g".to_owned(), Some(("?a//".to_owned(), options)));
+        let subscribe = Subscribe { name, wanted, keeps_ended: false, unprefixed_max: None };
+        state.send(SessionId(session), &Command::Subscribe(subscribe)).outcomes[0].index
+    };
+    for session in 3..100 {
+        join(session, "v".repeat(150));
+    }
+    let only_reader = join(2, "w".to_owned());
+    for value in ["1", "2", "3"] {
+        let events = state.send(SENDER, &setting("a/b", text_value(value))).events;
+        let Effect::Value { dealt, .. } = &events.last().unwrap().effect else {
+            panic!("{events:?}")
+        };
+        assert!(dealt.as_ref().unwrap().contains(&only_reader));
+    }
 }
 
 #[test]
