@@ -13,6 +13,7 @@ use crate::id::{Index, Position, SessionId};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::messaging::progress::{Progress, RetainedMessage};
 use crate::session::messaging::receipts::{Exchange, Receipts, Stage};
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
@@ -21,6 +22,7 @@ use crate::topic::tree::TopicTree;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordReceipts(pub Receipts);
 
+/// Version 2 is the same, and its receipts have progress.
 #[derive(Archive, Serialize)]
 struct RecordReceiptsV1 {
     /// As in a snapshot.
@@ -28,14 +30,20 @@ struct RecordReceiptsV1 {
 }
 
 impl StoredCommand for RecordReceipts {
+    const VERSION: u16 = 2;
+
     fn write(&self) -> Packed {
-        pack(1, &RecordReceiptsV1 { receipts: self.0.to_bytes() })
+        pack(
+            1 + u16::from(self.0.progress.is_some()),
+            &RecordReceiptsV1 { receipts: self.0.to_bytes() },
+        )
     }
 
-    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+    fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
         let ArchivedRecordReceiptsV1 { receipts } = access(bytes)?;
         let mut rest = receipts.as_slice();
-        let receipts = Receipts::take(&mut rest).filter(|_| rest.is_empty());
+        let receipts = Receipts::take(&mut rest)
+            .filter(|it| rest.is_empty() && it.progress.is_some() == (version == 2));
         receipts.map(Self).ok_or(CommandError::Malformed)
     }
 
@@ -49,18 +57,29 @@ impl StoredCommand for RecordReceipts {
             last_epoch: 3,
             retained: Index(7),
             exchanges,
+            progress: None,
         })
     }
 
     fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
         let position = Position::end_of_entry(choices.byte().into());
-        Self(Receipts { position, last_epoch: choices.byte().into(), ..Receipts::default() })
+        let last_epoch = choices.byte().into();
+        let progress = choices.one_in(4).then(|| {
+            let message = RetainedMessage { renewed: position.index, path: choices.path() };
+            let (open, open_retained) = (vec![position], vec![message.key()]);
+            Box::new(Progress { finished: position, open, cursor: Some(message), open_retained })
+        });
+        Self(Receipts { position, last_epoch, progress, ..Receipts::default() })
     }
 }
 
 impl CommandRules for RecordReceipts {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
+
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        self.0.progress.as_ref().map(|_| FeatureLevel::BUDGETS)
+    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing

@@ -1,10 +1,14 @@
 //! What a session keeps for a client that acknowledges single messages and knows no positions, as those of MQTT do.
 //!
-//! There is no queue: the messages of a session are the values in the log after the position of its receipts.
+//! The messages of a session are the values in the log after the position of its receipts. The queue has copies of them, for
+//! the time after a purge.
 
+pub mod progress;
+pub mod queue;
 pub mod receipts;
 pub mod remainders;
 pub(crate) mod shares;
+mod waiting;
 
 use std::sync::Arc;
 
@@ -21,6 +25,8 @@ const MESSAGING_BYTES: usize = 2_048;
 const SUBSCRIPTION_BYTES: usize = 128;
 /// Unreleased messages are counted in steps of so many, so that the session's usage seldom changes.
 const UNRELEASED_PER_STEP: usize = 256;
+/// The same for the open messages in the receipts.
+const OPEN_PER_STEP: usize = 64;
 
 /// How a subscription receives its messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,7 +193,9 @@ impl Messaging {
     /// Estimated memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let steps = self.unreleased.len() / UNRELEASED_PER_STEP;
-        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4
+        let open = self.receipts.progress.as_ref().map_or(0, |it| it.open_count());
+        let open_bytes = open / OPEN_PER_STEP * OPEN_PER_STEP * 16;
+        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4 + open_bytes
     }
 
     pub(super) fn item(&self, session: SessionId) -> u64 {

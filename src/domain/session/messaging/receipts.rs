@@ -1,16 +1,21 @@
 //! Which messages a client has acknowledged, as its host has recorded it.
 //!
 //! ```text
-//! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange*
+//! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange* · [progress]
+//!            the count has 32,768 added if progress follows: see `progress.rs`
 //! exchange = position · copy u16 · number u16 · stage u8
 //! position = index u64 · ordinal u32
 //! ```
 
 use bytes::{Buf, BufMut};
 
+use super::progress::Progress;
 use crate::hash::digest;
 use crate::id::{Index, Position};
 use crate::limits::EXCHANGES_MAX;
+
+/// Added to the number of exchanges if progress follows them.
+const WITH_PROGRESS: u16 = 1 << 15;
 
 /// What another host needs to continue the delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,6 +30,8 @@ pub struct Receipts {
     pub retained: Index,
     /// In the order in which they were sent.
     pub exchanges: Vec<Exchange>,
+    /// What is acknowledged beyond `position` and `retained`.
+    pub progress: Option<Box<Progress>>,
 }
 
 /// A message that is delivered exactly once. It is recorded before it is sent, and before it is released.
@@ -51,19 +58,28 @@ pub enum Stage {
 }
 
 impl Receipts {
+    /// Whether the client may still need the messages of an event.
+    #[must_use]
+    pub fn is_open(&self, position: Position) -> bool {
+        position > self.position
+            && self.progress.as_ref().is_none_or(|progress| !progress.has_finished(position))
+    }
+
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_position(&mut bytes, self.position);
         put_position(&mut bytes, self.sent);
         bytes.put_u32_le(self.last_epoch);
         bytes.put_u64_le(self.retained.0);
-        bytes.put_u16_le(self.exchanges.len() as u16);
+        let mark = if self.progress.is_some() { WITH_PROGRESS } else { 0 };
+        bytes.put_u16_le(self.exchanges.len() as u16 | mark);
         for exchange in &self.exchanges {
             put_position(&mut bytes, exchange.position);
             bytes.put_u16_le(exchange.copy);
             bytes.put_u16_le(exchange.number);
             bytes.put_u8(exchange.stage as u8);
         }
+        self.progress.iter().for_each(|progress| progress.put(&mut bytes));
         bytes
     }
 
@@ -72,7 +88,8 @@ impl Receipts {
         let (position, sent) = (take_position(bytes)?, take_position(bytes)?);
         let last_epoch = bytes.try_get_u32_le().ok()?;
         let retained = Index(bytes.try_get_u64_le().ok()?);
-        let count = bytes.try_get_u16_le().ok().filter(|n| usize::from(*n) <= EXCHANGES_MAX)?;
+        let marked = bytes.try_get_u16_le().ok()?;
+        let count = Some(marked & !WITH_PROGRESS).filter(|n| usize::from(*n) <= EXCHANGES_MAX)?;
         let exchange = |_| {
             let position = take_position(bytes)?;
             let (copy, number) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?);
@@ -81,7 +98,11 @@ impl Receipts {
             Some(Exchange { position, copy, number, stage })
         };
         let exchanges = (0..count).map(exchange).collect::<Option<_>>()?;
-        Some(Self { position, sent, last_epoch, retained, exchanges })
+        let progress = match marked & WITH_PROGRESS {
+            0 => None,
+            _ => Some(Box::new(Progress::take(bytes)?)),
+        };
+        Some(Self { position, sent, last_epoch, retained, exchanges, progress })
     }
 
     pub(super) fn digest(&self) -> u64 {
@@ -89,12 +110,12 @@ impl Receipts {
     }
 }
 
-fn put_position(bytes: &mut Vec<u8>, Position { index, ordinal }: Position) {
+pub(crate) fn put_position(bytes: &mut Vec<u8>, Position { index, ordinal }: Position) {
     bytes.put_u64_le(index.0);
     bytes.put_u32_le(ordinal);
 }
 
-fn take_position(bytes: &mut impl Buf) -> Option<Position> {
+pub(crate) fn take_position(bytes: &mut impl Buf) -> Option<Position> {
     let index = Index(bytes.try_get_u64_le().ok()?);
     Some(Position { index, ordinal: bytes.try_get_u32_le().ok()? })
 }
