@@ -26,7 +26,8 @@ use crate::log_state::shrinkage::{JournalRelease, Shrinkage};
 use crate::log_state::snapshot_and_purge_plan::{Plan, PurgeLog, Upkeep};
 use crate::log_state::{AppliedLog, RequestedSnapshot};
 use crate::status::NodeState;
-use quorate_domain::id::NodeId;
+use quorate_domain::id::{NodeId, Position};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_runtime::supervisor::{StopSignal, Supervisor};
 use quorate_runtime::telemetry::repeated::Repeated;
 use quorate_runtime::telemetry::{event, metrics};
@@ -74,6 +75,12 @@ pub(crate) struct Snapshotter {
 }
 
 impl Replication {
+    /// The entry of this node's newest snapshot.
+    #[must_use]
+    pub fn newest_snapshot(&self) -> Option<u64> {
+        self.core.log_state.catalogue.newest().map(|kept| kept.id.index)
+    }
+
     /// Returns once this node has applied `entry` and has a snapshot of it, without a time limit; `None` if it stops before.
     /// Cancel-safe.
     pub async fn request_snapshot(&self, entry: u64) -> Option<RequestedSnapshot> {
@@ -111,7 +118,7 @@ impl Snapshotter {
         let mut reported_at = QUARANTINE_BYTES_REPORTED;
         let (mut logged, mut kept_for) = (Repeated::default(), Repeated::default());
         let mut purged = PurgeLog::new("the log", &self.upkeep.log);
-        let mut pause = Duration::ZERO;
+        let (mut pause, mut queued) = (Duration::ZERO, 0);
         loop {
             tokio::select! {
                 () = stop.stopped() => return,
@@ -124,7 +131,8 @@ impl Snapshotter {
             }
             self.history.free_idle();
             release.poll(&self.log_state, self.upkeep.clock.now());
-            let held = self.kept_for_members(&mut kept_for);
+            let held = [self.kept_for_members(&mut kept_for), self.kept_for_sessions(&mut queued)];
+            let held = held.into_iter().flatten().min();
             let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, held);
             pause = plan.after;
             purged.update(&self.upkeep.log, plan.newest);
@@ -255,6 +263,28 @@ impl Snapshotter {
             kept_after = Some(kept_after.map_or(after, |least: u64| least.min(after)));
         }
         kept_after
+    }
+
+    /// The entry after which the log is kept until the messages that sessions wait for have been copied into the queue. No
+    /// session needs the entries up to `queued`, which is raised here.
+    fn kept_for_sessions(&self, queued: &mut u64) -> Option<u64> {
+        let Upkeep { log, catalogue, .. } = &self.upkeep;
+        let snapshots: Vec<u64> = catalogue.list().iter().map(|kept| kept.id.index).collect();
+        let newest = *snapshots.first()?;
+        if *queued < newest {
+            let view = self.log_state.state.view();
+            let has_queue = view.configuration().feature_level() >= FeatureLevel::BUDGETS;
+            *queued = match has_queue.then(|| view.sessions().unqueued_after()).flatten() {
+                None => newest,
+                Some(after) if after == Position::end_of_entry(after.index.entry()) => {
+                    after.index.entry()
+                }
+                Some(after) => after.index.entry().saturating_sub(1),
+            };
+        }
+        // Events can be read only where the log continues from a snapshot.
+        let base = snapshots.into_iter().find(|entry| *entry <= *queued);
+        Some(base.unwrap_or_else(|| log.first_index().saturating_sub(1)))
     }
 
     /// Reports the size of the quarantine; nothing in it is removed.

@@ -33,6 +33,8 @@ pub enum CallPurpose {
     MqttAddresses = 6,
     /// A client of the other member wants this one to write a snapshot.
     Snapshot = 7,
+    /// A client of the other member is about to take over a session whose connection is here.
+    Receipts = 8,
 }
 
 /// Places for calls, by member, purpose and share.
@@ -44,7 +46,12 @@ impl CallPurpose {
     fn places(self) -> usize {
         match self {
             Self::Authenticate => 8,
-            Self::Metrics | Self::Details | Self::Drain | Self::MqttAddresses | Self::Snapshot => 2,
+            Self::Metrics
+            | Self::Details
+            | Self::Drain
+            | Self::MqttAddresses
+            | Self::Snapshot
+            | Self::Receipts => 2,
             Self::Call => 32,
         }
     }
