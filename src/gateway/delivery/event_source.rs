@@ -19,8 +19,8 @@ use crate::delivery::fanout::session_queue::{Next, ReadOrder};
 use crate::delivery::interest::Interest;
 use crate::delivery::interest_transition::InterestTransition;
 use crate::delivery::item::{Encoding, Item};
-use crate::delivery::journal_cursor::JournalCursor;
 use crate::delivery::journal_cursor::past_edits::PastEdits;
+use crate::delivery::journal_cursor::{JournalCursor, queued};
 use crate::delivery::subscriber::{BulkOrder, Subscriber};
 use crate::delivery::write_buffer::WriteBuffer;
 use crate::log::Log;
@@ -50,6 +50,8 @@ pub struct EventSource {
     journal: JournalReader,
     applied: watch::Receiver<u64>,
     cursor: JournalCursor,
+    /// The newest entry when the events began.
+    began_at: u64,
     /// Events of the journal that were read since the last yield.
     events_in_turn: usize,
     write_buffer: WriteBuffer,
@@ -108,6 +110,7 @@ impl EventSource {
             applied: subscriber.delivery().journal().applied(),
             journal: subscriber.delivery().journal_reader(),
             cursor,
+            began_at: subscriber.delivery().journal().applied_now(),
             events_in_turn: 0,
             write_buffer: WriteBuffer::new(encoding),
             progress: Position::START,
@@ -283,8 +286,29 @@ impl EventSource {
                 }
             }
             Read::CaughtUp => self.caught_up(order, applied).await,
-            Read::Gone { .. } => self.subscriber.start_over(ResetReason::Purged),
+            Read::Gone { oldest } => match self.read_queued(order, oldest).await {
+                Some(to) => {
+                    if !self.outbox.lock().advance(order, to, None) {
+                        drop(self.write_buffer.take());
+                    }
+                    tokio::task::yield_now().await;
+                }
+                None => self.subscriber.start_over(ResetReason::Purged),
+            },
         }
+    }
+
+    /// Reads messages from before this connection from the cluster's queue; gives the position that it has reached. A client
+    /// that falls behind the log while it is connected learns of that instead, since the queue may lack some of its messages.
+    async fn read_queued(&mut self, order: &ReadOrder, oldest: u64) -> Option<Position> {
+        let began = Position::end_of_entry(self.began_at);
+        let is_of_cluster = self.subscriber.delivery().log() == Log::Cluster;
+        if order.after >= began || !is_of_cluster || !self.encoding().is_stateless() {
+            return None;
+        }
+        let until = queued::readable_after(&self.context.replication, order.after, oldest);
+        let session = self.outbox.session();
+        queued::read(&self.context, session, order, until.min(began), &mut self.write_buffer).await
     }
 
     /// Joins the fan-out if no event follows `position`. It cannot wait for the next read: on a busy worker each read finds

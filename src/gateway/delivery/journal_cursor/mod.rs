@@ -4,6 +4,7 @@
 pub(crate) mod branch_index;
 mod conflation;
 pub mod past_edits;
+pub mod queued;
 pub(crate) mod revocation;
 
 use std::collections::BTreeSet;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
 use super::{
@@ -12,6 +13,7 @@ use super::{
 };
 use crate::context::GatewayContext;
 use crate::delivery::journal_cursor::branch_index::BranchIndex;
+use crate::delivery::journal_cursor::queued::is_queued;
 use crate::delivery::subscriber::StartMode;
 use crate::session::credentials::secret::Secret;
 use crate::session::detach;
@@ -26,6 +28,7 @@ use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
 use quorate_domain::session::record::{Host, Session};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::{Hello, Verdict};
+use quorate_replication::CallPurpose;
 
 /// The fixed property that names the protocol of such a client. It resumes no session of another one.
 const PROTOCOL: &str = "$Protocol";
@@ -38,6 +41,8 @@ const ANONYMOUS: &str = "anonymous:";
 /// messages again, and a will would be published after a goodbye. It also slows down two clients with one identifier.
 const HANDOVER: Duration = Duration::from_millis(500);
 const HANDOVER_POLL: Duration = Duration::from_millis(10);
+/// Between two requests for the receipts of a former connection that stays open. It may have acknowledgements left to read.
+const RECEIPTS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What such a client asks for.
 #[derive(Debug, Clone, Copy)]
@@ -105,7 +110,8 @@ pub async fn open(
     }
     admitted.given.insert(PROTOCOL.to_owned(), identity.protocol.to_owned());
     admitted.given.extend(client_id.map(|id| (CLIENT_ID.to_owned(), id)));
-    let claimed = open_new(context, client, hello, admitted, deadline).await?;
+    let timeout_max = context.limits.mqtt.session_expiry_max;
+    let claimed = open_new(context, client, hello, admitted, timeout_max, deadline).await?;
     let opened = attach(context, client, hello, front, None, claimed)?;
     Ok(Identified { opened, resumed_at: None, took_over })
 }
@@ -121,7 +127,8 @@ async fn former_session(
     principal: &str,
     identity: Identity<'_>,
 ) -> Option<Session> {
-    let until = context.clock.now() + HANDOVER;
+    let mut ask_at = context.clock.now();
+    let until = ask_at + HANDOVER;
     loop {
         let former = context.replication.view().sessions().of_client(client_id)?.clone();
         let protocol = former.properties().get(PROTOCOL).map(String::as_str);
@@ -132,11 +139,39 @@ async fn former_session(
         if !has_to_record || former.detached_at_ms().is_some() || context.clock.now() >= until {
             return Some(former);
         }
+        if identity.resumes && context.clock.now() >= ask_at {
+            ask_at += RECEIPTS_INTERVAL;
+            let asking = Box::pin(ask_for_receipts(context, &former));
+            // Without them, acknowledged messages with QoS 1 are sent again.
+            let _is_optional = tokio::time::timeout(RECEIPTS_INTERVAL, asking).await;
+        }
         tokio::time::sleep(HANDOVER_POLL).await;
     }
 }
 
-/// Whether a session outlasts its connection, and this node has all messages that wait for it.
+/// Has the connection of a session record its receipts now, and not after its usual pause.
+async fn ask_for_receipts(context: &GatewayContext, former: &Session) {
+    let (session, host) = (former.id(), former.host());
+    if host == context.replication.member().id {
+        return context.registry.selected(session);
+    }
+    let (calls, purpose) = (context.replication.calls(), CallPurpose::Receipts);
+    let _place = calls.place(host, purpose, session.0).await;
+    let _is_optional = calls.call(host, purpose, &session.0.to_le_bytes(), RECEIPTS_INTERVAL).await;
+}
+
+/// Lets the other members ask for the receipts of a connection here. The request is the identifier of the session.
+pub fn serve_members(context: &Arc<GatewayContext>) {
+    let registry = Arc::downgrade(&context.registry);
+    context.replication.calls().handle(CallPurpose::Receipts, move |mut request: Bytes| {
+        if let Some((registry, session)) = registry.upgrade().zip(request.try_get_u64_le().ok()) {
+            registry.selected(SessionId(session));
+        }
+        std::future::ready(Some(Bytes::new()))
+    });
+}
+
+/// Whether a session outlasts its connection, and this node can get the messages that wait for it.
 async fn is_resumable(
     context: &Arc<GatewayContext>,
     former: &Session,
@@ -148,9 +183,9 @@ async fn is_resumable(
     let has_messages = || {
         let view = context.replication.view();
         match view.sessions().messaging(former.id()) {
-            Some(used) => {
-                used.queued_after().is_none_or(|after| context.replication.remembers(after))
-            }
+            Some(used) => used.queued_after().is_none_or(|after| {
+                is_queued(&view, after) || context.replication.remembers(after)
+            }),
             None => !former.properties().contains_key(MISSED),
         }
     };

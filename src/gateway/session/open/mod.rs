@@ -99,7 +99,8 @@ pub async fn open(
         Some(resume) => take_over(context, resume, deadline).await,
         None => {
             let admitted = admit(context, &client, hello).await?;
-            open_new(context, &client, hello, admitted, deadline).await
+            let timeout_max = context.limits.configured.session_reconnect_timeout_max;
+            open_new(context, &client, hello, admitted, timeout_max, deadline).await
         }
     };
     let claimed = claimed?;
@@ -156,6 +157,7 @@ async fn open_new(
     client: &ClientAddress,
     hello: &Hello,
     Admitted { principal, roles, given, seen }: Admitted,
+    timeout_max: Duration,
     deadline: Instant,
 ) -> Result<Claimed, OpenRefused> {
     let cluster = context.replication.view().configuration().feature_level();
@@ -174,7 +176,7 @@ async fn open_new(
         reconnect_timeout_ms: hello
             .reconnect_timeout_ms
             .unwrap_or_else(|| milliseconds(context.limits.configured.session_reconnect_timeout))
-            .min(milliseconds(context.limits.configured.session_reconnect_timeout_max)),
+            .min(milliseconds(timeout_max)),
         host: member.id,
         incarnation: member.incarnation,
         seen: 0,

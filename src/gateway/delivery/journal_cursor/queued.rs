@@ -1,0 +1,115 @@
+//! Reads the cluster's queue of messages in place of a part of the log that this node does not have.
+
+use std::time::Duration;
+
+use crate::context::GatewayContext;
+use crate::delivery::fanout::session_queue::ReadOrder;
+use crate::delivery::item::Item;
+use crate::delivery::write_buffer::WriteBuffer;
+use quorate_domain::effect::{Effect, Event};
+use quorate_domain::id::{Position, SessionId, TopicId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::session::messaging::queue::QueuedMessage;
+use quorate_replication::Replication;
+
+/// How long a session waits for its messages to reach the queue. Its client is disconnected afterwards, so that it tries another
+/// node.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The message of an event that publishes a value.
+#[must_use]
+pub fn message_of(event: &Event) -> Option<QueuedMessage> {
+    let Effect::Value { topic, value, .. } = &event.effect else { return None };
+    let Item::Value { position, topic_type, headers, transient, dealt, .. } = Item::of(event)?
+    else {
+        return None;
+    };
+    Some(QueuedMessage {
+        position,
+        path: topic.path.clone(),
+        topic_type,
+        value: value.clone(),
+        headers: headers.clone(),
+        transient,
+        dealt: dealt.to_vec(),
+    })
+}
+
+/// The item of a message, for an encoding that names topics by their paths.
+#[must_use]
+pub fn item_of(message: &QueuedMessage) -> Item<'_> {
+    Item::Value {
+        position: message.position,
+        last: false,
+        topic: TopicId::default(),
+        path: message.path.as_str(),
+        topic_type: message.topic_type,
+        value: message.value.as_deref(),
+        headers: &message.headers,
+        transient: message.transient,
+        dealt: &message.dealt,
+        base: None,
+    }
+}
+
+/// Whether the queue has the messages after a position, or will get them.
+#[must_use]
+pub fn is_queued(view: &Machine, after: Position) -> bool {
+    view.configuration().feature_level() >= FeatureLevel::BUDGETS
+        && view.sessions().queue().after() <= after
+}
+
+/// The position from which this node can read the log, if the events after `gone` are gone. Its memory begins after the entry
+/// `oldest`, and its log may begin earlier.
+#[must_use]
+pub fn readable_after(replication: &Replication, gone: Position, oldest: u64) -> Position {
+    let (mut gone, mut kept) = (gone.index.entry(), oldest);
+    while gone + 1 < kept {
+        let middle = gone.midpoint(kept);
+        let is_kept = replication.remembers(Position::end_of_entry(middle));
+        *if is_kept { &mut kept } else { &mut gone } = middle;
+    }
+    Position::end_of_entry(kept)
+}
+
+/// Carries out an order up to `until` at most, until the buffer is full. Gives the position that it has reached; `None` if the
+/// queue does not have the messages of this session.
+pub(crate) async fn read(
+    context: &GatewayContext,
+    session: SessionId,
+    order: &ReadOrder,
+    until: Position,
+    write_buffer: &mut WriteBuffer,
+) -> Option<Position> {
+    // A node that has joined with a snapshot may be some seconds ahead of the queue.
+    let mut applied = context.replication.journal().applied();
+    let deadline = context.clock.now() + QUEUE_TIMEOUT;
+    while !is_reached(&context.replication.view(), session, order.after)? {
+        tokio::time::timeout_at(deadline, applied.changed()).await.ok()?.ok()?;
+    }
+    let view = context.replication.view();
+    // The queue has no events that revoke access, so the present access applies to all of it.
+    let newest = context.interest_of(&view, view.session(session)?);
+    let queue = view.sessions().queue();
+    let until = until.min(order.until).min(queue.until());
+    let (messages, end) = queue.page(&order.interest.ranges(), order.after, until);
+    for message in messages {
+        if order.interest.subscribed_path(&message.path).is_some()
+            && newest.subscribed_path(&message.path).is_some()
+        {
+            write_buffer.put(&item_of(message));
+            if write_buffer.is_full() {
+                return Some(message.position);
+            }
+        }
+    }
+    Some(end)
+}
+
+/// Whether the queue reaches beyond a position; `None` if it never has the messages of this session there.
+fn is_reached(view: &Machine, session: SessionId, after: Position) -> Option<bool> {
+    view.sessions().messaging(session)?.queued_after()?;
+    (view.session(session)?.collects_messages() && is_queued(view, after))
+        .then(|| view.sessions().queue().until() > after)
+}
