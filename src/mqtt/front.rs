@@ -8,10 +8,11 @@ use futures::future::BoxFuture;
 
 use super::connection::flapping::Flapping;
 use super::handshake::PACKET_BYTES_MAX;
-use super::outgoing::RETAINED_PER_TURN;
+use super::outgoing::{RETAINED_PER_TURN, queue};
 use super::server_reference;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::session::open::by_client_id;
 use quorate_gateway::stream_front::{Stream, StreamFront};
 use quorate_runtime::rate_limit::{Quota, RateLimiters};
 use quorate_transport::ConnectionPermit;
@@ -48,6 +49,8 @@ impl MqttFront {
         });
         context.stream_front.set(Arc::<Self>::clone(&front)).expect("a node installs one front");
         server_reference::serve_members(context);
+        by_client_id::serve_members(context);
+        queue::start(context);
         front
     }
 }

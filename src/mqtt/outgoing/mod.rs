@@ -6,10 +6,13 @@
 //! | `remainder.rs` | messages that another member of a group has left unacknowledged | the next search |
 //! | `retained.rs` | the retained messages of a subscription | the end of a pause |
 //! | `events.rs` | the session's events, while no retained messages are due | none |
+//!
+//! `queue/` keeps the messages of all sessions beyond the end of the log.
 
 mod batch;
 mod events;
 mod packets;
+pub(super) mod queue;
 pub(super) mod record;
 mod remainder;
 mod retained;
@@ -42,6 +45,7 @@ use crate::MqttFront;
 use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::session::messaging::receipts::Receipts;
 use quorate_domain::session::messaging::{Messaging, given_name};
 use quorate_gateway::context::GatewayContext;
@@ -83,7 +87,10 @@ impl Outgoing {
         let asked = &accepted.connect.properties;
         let resumed_at = accepted.resumed_at.unwrap_or_default();
         let receive_maximum = asked.number(id::RECEIVE_MAXIMUM);
-        let window = Window::of_connection(receive_maximum, lasting, welcome.epoch, resumed_at);
+        let mut window = Window::of_connection(receive_maximum, lasting, welcome.epoch, resumed_at);
+        if view.configuration().feature_level() >= FeatureLevel::BUDGETS {
+            window.record_progress(lasting.map(Messaging::receipts));
+        }
         let aliases_max = asked.number(id::TOPIC_ALIAS_MAXIMUM).unwrap_or(0);
         let packets =
             Packets::new(accepted.format.version, accepted.format.packet_bytes_max, aliases_max);
@@ -239,6 +246,11 @@ impl Outgoing {
     /// The time from the last record of receipts to the next; `None` if there is nothing to record.
     pub(super) fn record_pause(&self) -> Option<Duration> {
         self.sender.window.record_pause(self.subscriptions.has_queue())
+    }
+
+    /// Has the acknowledgements so far recorded without a pause.
+    pub(super) fn record_soon(&mut self) {
+        self.sender.window.record_soon();
     }
 
     /// The receipts that are recorded now; `None` if the session needs none.

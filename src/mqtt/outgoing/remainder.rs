@@ -1,4 +1,5 @@
-//! The messages with QoS 1 that another member of a group had not acknowledged when its session ended, read from the log.
+//! The messages with QoS 1 that another member of a group had not acknowledged when its session ended, read from the log or
+//! from the queue.
 //! Those with QoS 2 go to no other member \[MQTT-4.8.2-5\].
 
 use std::fmt;
@@ -19,10 +20,13 @@ use crate::names;
 use quorate_domain::command::SettleRemainder;
 use quorate_domain::effect::Effect;
 use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::security::disclosure::may_read_edited;
 use quorate_domain::session::messaging::remainders::Remainder;
+use quorate_domain::topic::path_range::PathRange;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::item::Item;
 use quorate_gateway::delivery::journal_cursor::past_edits::PastEdits;
+use quorate_gateway::delivery::journal_cursor::queued::{is_queued, item_of, readable_after};
 use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 use quorate_replication::log_state::{JournalReader, Read};
 
@@ -30,6 +34,8 @@ use quorate_replication::log_state::{JournalReader, Read};
 const BLOCKS_PER_READ: usize = 64;
 /// The time between two searches of a member of a group for the remainders of others.
 const REMAINDER_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two looks at a queue that has not reached a remainder.
+const QUEUE_POLL: Duration = Duration::from_millis(200);
 
 /// The remainders of the client's groups as a source of messages. They are delivered one at a time.
 #[derive(Debug, Default)]
@@ -227,15 +233,13 @@ impl Search {
             Read::Blocks(blocks) => blocks,
             Read::CaughtUp => return None,
             Read::Gone { oldest } => {
-                // The memory begins there, and the log may begin earlier.
-                let (mut gone, mut kept) = (self.after.index.entry(), oldest);
-                while gone + 1 < kept {
-                    let middle = gone.midpoint(kept);
-                    let is_kept = replication.remembers(Position::end_of_entry(middle));
-                    *if is_kept { &mut kept } else { &mut gone } = middle;
+                let (before, readable) =
+                    (self.after, readable_after(replication, self.after, oldest));
+                let records = self.queued_page(readable)?;
+                if records.is_empty() && self.after == before {
+                    tokio::time::sleep(QUEUE_POLL).await;
                 }
-                self.after = Position::end_of_entry(kept);
-                return Some(Bytes::new());
+                return Some(records);
             }
         };
         let view = replication.view();
@@ -264,6 +268,43 @@ impl Search {
                 break;
             }
         }
+        Some(records.freeze())
+    }
+
+    /// The same from the queue, up to the position after which the log can be read. Nothing changes while the queue is behind.
+    fn queued_page(&mut self, readable: Position) -> Option<Bytes> {
+        let view = self.context.replication.view();
+        let (session, queue) = (view.session(self.session)?, view.sessions().queue());
+        if !is_queued(&view, self.after) {
+            // The queue begins later, or the cluster has none.
+            let begins = Some(queue.after()).filter(|begins| *begins > self.after);
+            self.after = begins.map_or(readable, |begins| begins.min(readable));
+            return Some(Bytes::new());
+        }
+        let interest = self.context.interest_of(&view, session);
+        let rights = self.context.credentials.rights.of(&view, session);
+        let until = readable.min(queue.until()).max(self.after);
+        let (messages, end) = queue.page(&[PathRange::ALL], self.after, until);
+        let (mut records, since) = (BytesMut::new(), self.since);
+        for message in messages.into_iter().filter(|it| it.dealt.contains(&since)) {
+            // The queue does not say which events of a time series were edited before this session was opened.
+            let may_be_edited = message.position.index < session.opened_at()
+                && message.headers.get("$sequence").is_some();
+            let is_last_member = std::mem::take(&mut self.is_last_member);
+            if interest.subscribed_path(&message.path).as_ref() != Some(&message.path)
+                || may_be_edited && may_read_edited(&rights, message.path.as_str()).is_err()
+            {
+                let position = if is_last_member { message.position } else { self.after };
+                RECORDS.put(&mut records, &Item::Progress { position });
+                return Some(records.freeze());
+            }
+            RECORDS.put(&mut records, &item_of(message));
+            self.after = message.position;
+            if records.len() >= BATCH_BYTES_SOFT {
+                return Some(records.freeze());
+            }
+        }
+        self.after = end;
         Some(records.freeze())
     }
 }

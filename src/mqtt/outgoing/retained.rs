@@ -2,7 +2,7 @@
 //!
 //! A subscription waits until the events have reached its request. A walk over the topics sends its retained messages, and
 //! the events pause until the walk has ended. A subscription whose retained messages an earlier connection did not finish
-//! has no request, and is walked before any event.
+//! has no request, and is walked before any event. That walk leaves out the messages that the client has acknowledged.
 //!
 //! A walk leaves newer values to the events, and events with QoS 0 from before a connection are dropped. For an unfinished
 //! subscription such a value is therefore sent as a retained message in place of its event, which keeps it behind older
@@ -12,6 +12,7 @@
 //! still gets each topic's newest value, since a topic that differs between the two has an event.
 
 use std::collections::VecDeque;
+use std::ops::Bound;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -30,7 +31,9 @@ use crate::names;
 use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::{Selections, Selector};
+use quorate_domain::session::messaging::progress::RetainedMessage;
 use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::path_range::PathRange;
 use quorate_domain::topic::record::Topic;
 use quorate_gateway::delivery::held_state::HeldState;
 use quorate_gateway::delivery::held_state::topic_walk::{PAGE_VISITS, TopicWalk};
@@ -132,7 +135,8 @@ impl Retained {
         self.waiting.shrink_to(2 * self.waiting.len());
         let view = batch.recipient.context.hold_while_cheap();
         let until = position.index.max(first.renewed);
-        self.walk = Some(Box::new(Walk::new(first, access, view, until)));
+        let finished = batch.sender.window.finished_path(first.renewed).cloned();
+        self.walk = Some(Box::new(Walk::new(first, access, view, until, finished)));
     }
 
     /// Appends a page of retained messages; `None` if the events come first.
@@ -191,7 +195,7 @@ impl Retained {
         let renewed = wanting.clone().next()?.renewed;
         let subscription_ids = wanting.filter_map(|it| it.options.subscription_id).collect();
         let addressed = Addressed { name, retain: true, subscription_ids, message };
-        Some((addressed, Source::Retained { version, renewed }))
+        Some((addressed, Source::Retained(RetainedMessage { renewed, path }, version)))
     }
 }
 
@@ -212,7 +216,14 @@ struct Walk {
 }
 
 impl Walk {
-    fn new(subscription: Beginning, access: &Interest, view: HeldState, until: Index) -> Self {
+    /// It begins after the path `finished`.
+    fn new(
+        subscription: Beginning,
+        access: &Interest,
+        view: HeldState,
+        until: Index,
+        finished: Option<TopicPath>,
+    ) -> Self {
         let mut selections = Selections::default();
         let selector = names::selector_of(&subscription.filter);
         if let Some(selector) = selector.and_then(|text| Selector::parse(&text).ok()) {
@@ -220,11 +231,14 @@ impl Walk {
         }
         let selections = Arc::new(selections);
         let interest = access.with_selections(Arc::clone(&selections));
+        let rest =
+            PathRange::new(finished.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let ranges = PathRange::in_both(&interest.ranges(), &[rest]);
         Self {
             subscription,
             selections,
             view,
-            topics: TopicWalk::new(interest.ranges()),
+            topics: TopicWalk::new(ranges),
             interest,
             until,
             visits: 0,
@@ -251,6 +265,9 @@ impl Walk {
                 && let Some(path) = interest.path_of(topic.info())
                 && let Some(name) = names::name_of(path.as_str())
                 && names::matches(filter, &name)
+                && let retained =
+                    (RetainedMessage { renewed: *renewed, path: topic.info().path.clone() })
+                && !batch.sender.window.has_finished(&retained)
             {
                 let Envelope { qos, expires_ms, properties, .. } = Envelope::of(topic.headers());
                 let mut encoded = BytesMut::new();
@@ -263,8 +280,7 @@ impl Walk {
                 };
                 let subscription_ids = options.subscription_id.into_iter().collect();
                 let addressed = Addressed { name: &name, retain: true, subscription_ids, message };
-                let source = Source::Retained { version: topic.version(), renewed: *renewed };
-                batch.send(addressed, source);
+                batch.send(addressed, Source::Retained(retained, topic.version()));
                 *visits += VISITS_PER_MESSAGE;
             } else {
                 *visits += 1;

@@ -36,7 +36,7 @@ impl Sender {
         now_ms: u64,
     ) -> bool {
         let Message { qos, expires_ms, .. } = addressed.message;
-        match self.window.ticket(qos, source, expires_ms < now_ms) {
+        match self.window.ticket(qos, &source, expires_ms < now_ms) {
             Ok(ticket) => {
                 if self.put(output, addressed, ticket, now_ms) {
                     self.window.sent(ticket, source);

@@ -14,6 +14,8 @@ pub enum PlantedFault {
     KeepsPublishedWill,
     /// Each member of a group takes each message.
     IgnoresDealing,
+    /// The queue advances without the messages that sessions wait for.
+    QueuesNothing,
 }
 
 #[cfg(feature = "simulation")]

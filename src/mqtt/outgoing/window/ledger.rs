@@ -2,21 +2,25 @@
 //!
 //! | QoS | packet identifier | recorded |
 //! |---|---|---|
-//! | 1 | a function of the message's position, so the same on every node | afterwards: the position up to which all are acknowledged |
+//! | 1 | a function of the message's position, so the same on every node; a counter if that one is in flight | afterwards: the position up to which all are acknowledged, and the progress beyond it |
 //! | 2 | a counter | the identifier, before PUBLISH is sent; PUBREC, before PUBREL is sent |
 
 use std::time::Duration;
 
 use bytes::BytesMut;
 
+use super::Bound;
+use super::progress::Tracker;
 use crate::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
 use quorate_domain::id::{Index, Position};
+use quorate_domain::session::messaging::progress::Progress;
 use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Identifiers up to this one are functions of positions; the others are counted.
 pub(super) const POSITIONAL_IDS: u16 = 60_000;
-/// Messages with QoS 2 that are unfinished, or finished after an unacknowledged message.
+/// Messages with QoS 2 that are unfinished. Below feature level 7, those that are finished after an unacknowledged message
+/// count too.
 const EXCHANGES_OPEN_MAX: usize = 64;
 /// Acknowledgements after which receipts are recorded at once, and the pause between records of fewer. As many messages with
 /// QoS 1 are sent again after the loss of a node.
@@ -46,6 +50,8 @@ pub(super) struct Ledger {
     /// Messages up to here may have been sent on an earlier connection.
     pub(super) repeats_until: Position,
     pub(super) exchanges: Vec<Exchange>,
+    /// `None` in a cluster that cannot record progress.
+    pub(super) tracker: Option<Tracker>,
     /// `handled` at the last record, and the acknowledgements since.
     recorded: (Position, usize),
     held: Held,
@@ -78,6 +84,7 @@ impl Ledger {
             resumed_at,
             repeats_until: if is_last { receipts.sent } else { resumed_at },
             exchanges: receipts.exchanges.clone(),
+            tracker: None,
             recorded: (handled, 0),
             held: Held::default(),
             recording: None,
@@ -101,10 +108,29 @@ impl Ledger {
         self.exchanges.iter_mut().find(|it| it.number == number && it.stage != Stage::Completed)
     }
 
-    /// Forgets the finished exchanges that will not be met again: those of retained messages, and of events up to `position`.
-    pub(super) fn forget_until(&mut self, position: Position) {
-        let is_passed = |it: &Exchange| it.position <= position || it.position.ordinal == u32::MAX;
-        self.exchanges.retain(|it| it.stage != Stage::Completed || !is_passed(it));
+    /// Forgets the finished exchanges that will not be met again: those of retained messages, of events up to `position`, and
+    /// of later events that the progress covers. Gives that progress.
+    pub(super) fn forget_finished(&mut self, position: Position, in_flight: &[&Bound]) -> Progress {
+        let progress = self.tracker.as_ref().map(|it| it.of_events(in_flight, self.handled));
+        let progress = progress.filter(|it| it.finished > position).unwrap_or_default();
+        let is_passed =
+            |at: Position| at <= position || at.ordinal == u32::MAX || progress.has_finished(at);
+        self.exchanges.retain(|it| it.stage != Stage::Completed || !is_passed(it.position));
+        progress
+    }
+
+    /// The client has acknowledged the message that had this bound.
+    pub(super) fn acknowledged(&mut self, bound: Bound) {
+        if let Some(tracker) = &mut self.tracker {
+            tracker.acknowledged(bound);
+        }
+    }
+
+    /// Has the acknowledgements since the last record, if any, recorded at once.
+    pub(super) fn record_soon(&mut self) {
+        if self.recorded.1 > 0 {
+            self.recorded.1 += SETTLED_MAX;
+        }
     }
 
     /// Sends PUBREL once the log has the next record.
@@ -151,17 +177,31 @@ impl Ledger {
         }
     }
 
-    /// The receipts that are recorded now; all messages up to `position` are acknowledged.
-    pub(super) fn take_receipts(&mut self, position: Position, retained: Index) -> Receipts {
+    /// The receipts that are recorded now; all messages up to `position` are acknowledged. Subscriptions up to `walked` have no
+    /// retained messages to send.
+    pub(super) fn take_receipts(
+        &mut self,
+        position: Position,
+        walked: Index,
+        in_flight: &[&Bound],
+    ) -> Receipts {
+        let retained = in_flight.iter().fold(walked, |least, bound| match bound {
+            Bound::Retained(message) => least.min(Index(message.renewed.0.saturating_sub(1))),
+            _ => least,
+        });
         let position =
             if is_planted(PlantedFault::RecordsUnacknowledged) { self.handled } else { position };
-        self.forget_until(position);
+        let mut progress = self.forget_finished(position, in_flight);
+        if let Some(tracker) = &self.tracker {
+            tracker.add_retained(&mut progress, in_flight, retained, walked);
+        }
+        let progress = (progress != Progress::default()).then(|| Box::new(progress));
         self.recorded = (self.handled, 0);
         // Only the last record of a connection follows another one that is on its way.
         let held = std::mem::take(&mut self.held);
         self.recording.get_or_insert(held);
         let (sent, exchanges) = (self.handled.max(self.repeats_until), self.exchanges.clone());
-        Receipts { position, sent, last_epoch: 0, retained, exchanges }
+        Receipts { position, sent, last_epoch: 0, retained, exchanges, progress }
     }
 
     /// The log has them.

@@ -2,6 +2,7 @@
 
 mod in_flight;
 mod ledger;
+mod progress;
 
 use std::time::Duration;
 
@@ -9,33 +10,38 @@ use bytes::BytesMut;
 
 use self::in_flight::InFlight;
 use self::ledger::{Ledger, POSITIONAL_IDS, positional_id};
+use self::progress::Tracker;
 use crate::codec::{Acknowledgement, Qos, Reason, Step};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::limits::EXCHANGES_MAX;
 use quorate_domain::session::messaging::Messaging;
+use quorate_domain::session::messaging::progress::{OPEN_MESSAGES_MAX, RetainedMessage};
 use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
+use quorate_domain::topic::path::TopicPath;
 
 /// Messages with QoS 1 or 2 that a client has not acknowledged, whatever it allows.
 const IN_FLIGHT_MAX: usize = 1_024;
+// The receipts may have to list them all.
+const _: () = assert!(IN_FLIGHT_MAX <= OPEN_MESSAGES_MAX);
 
 /// Where a message comes from.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) enum Source {
     /// An event, and the number of its copy.
     Event(Position, u16),
     /// It was dealt to a session that has ended, and is the first of its remainder after this position. Its QoS is 1.
     Remainder(Position),
-    /// The value that the command `version` has set, for the subscription that `renewed` has asked for.
-    Retained { version: Index, renewed: Index },
+    /// A retained message, and the command that has set its value.
+    Retained(RetainedMessage, Index),
 }
 
 impl Source {
     /// The position and the copy by which another connection recognizes it.
-    fn key(self) -> (Position, u16) {
-        match self {
+    fn key(&self) -> (Position, u16) {
+        match *self {
             Self::Event(position, copy) => (position, copy),
             Self::Remainder(_) => (Position::START, 0),
-            Self::Retained { version, .. } => (Position { index: version, ordinal: u32::MAX }, 0),
+            Self::Retained(_, version) => (Position { index: version, ordinal: u32::MAX }, 0),
         }
     }
 }
@@ -63,13 +69,16 @@ pub(super) enum Withheld {
 }
 
 /// What the receipts may not pass before a message is acknowledged.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum Bound {
     None,
-    /// The position before its event.
-    Position(Position),
+    /// The position `before` its event, which is `at`.
+    Event {
+        before: Position,
+        at: Position,
+    },
     /// The renewal of its subscription.
-    Retained(Index),
+    Retained(RetainedMessage),
     /// Its remainder is not settled beyond this position.
     Remainder(Position),
 }
@@ -80,6 +89,8 @@ pub(super) struct Window {
     /// The step that is expected of the client for each packet identifier.
     in_flight: InFlight<(Step, Bound)>,
     last_id: u16,
+    /// The cluster can record what is acknowledged beyond the position of the receipts.
+    records_progress: bool,
     /// `None` if the session ends with its connection, and shares no subscription.
     ledger: Option<Box<Ledger>>,
     /// Messages with QoS 2 that were sent on an earlier connection, and not on this one so far.
@@ -109,9 +120,32 @@ impl Window {
             in_flight_max: allowed.min(IN_FLIGHT_MAX),
             in_flight: in_flight.collect(),
             last_id: 0,
+            records_progress: false,
             unmet: at(Stage::Sent).count(),
             ledger: ledger.map(Box::new),
         }
+    }
+
+    /// Records progress from now on, and continues from that of the session's receipts.
+    pub(super) fn record_progress(&mut self, receipts: Option<&Receipts>) {
+        self.records_progress = true;
+        if let Some(ledger) = &mut self.ledger {
+            ledger.tracker = Some(Tracker::new(receipts.and_then(|it| it.progress.as_deref())));
+        }
+    }
+
+    fn tracker(&self) -> Option<&Tracker> {
+        self.ledger.as_ref()?.tracker.as_ref()
+    }
+
+    /// The path up to which a subscription has no retained message left.
+    pub(super) fn finished_path(&self, renewed: Index) -> Option<&TopicPath> {
+        self.tracker()?.finished_path(renewed)
+    }
+
+    /// Whether an earlier connection has finished a retained message.
+    pub(super) fn has_finished(&self, message: &RetainedMessage) -> bool {
+        self.tracker().is_some_and(|it| it.earlier().has_finished_retained(message))
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -142,7 +176,8 @@ impl Window {
         let Some(ledger) = self.ledger.as_mut().filter(|ledger| !ledger.has_room()) else {
             return true;
         };
-        ledger.forget_until(acknowledged_until(&self.in_flight, ledger));
+        let position = acknowledged_until(&self.in_flight, ledger);
+        ledger.forget_finished(position, &bounds_of(&self.in_flight));
         ledger.has_room() || self.in_flight.is_empty() && ledger.exchanges.len() < EXCHANGES_MAX
     }
 
@@ -150,7 +185,7 @@ impl Window {
     pub(super) fn ticket(
         &mut self,
         qos: Qos,
-        source: Source,
+        source: &Source,
         has_expired: bool,
     ) -> Result<Ticket, Withheld> {
         let ((position, copy), is_event) = (source.key(), matches!(source, Source::Event(..)));
@@ -167,17 +202,20 @@ impl Window {
                 Ticket { qos: Qos::ExactlyOnce, packet_id: former.number, is_repeated: true };
             return if is_unmet(former) { Ok(again) } else { Err(Withheld::Dropped) };
         }
+        let is_finished =
+            is_event && self.tracker().is_some_and(|it| it.earlier().has_finished(position));
         let (packet_id, is_repeated) = match (qos, ledger) {
-            _ if has_expired => return Err(Withheld::Dropped),
+            _ if has_expired || is_finished => return Err(Withheld::Dropped),
             // It may have been sent before.
             (Qos::AtMostOnce, _) if is_event && earlier.is_some() => return Err(Withheld::Dropped),
             (Qos::AtMostOnce, _) => return Ok(Ticket::AT_MOST_ONCE),
             (Qos::AtLeastOnce, Some(ledger)) if is_event => {
-                let packet_id = positional_id(position, copy);
-                if self.in_flight.contains(packet_id) {
-                    return Err(Withheld::Waits);
+                let is_repeated = position <= ledger.repeats_until;
+                match positional_id(position, copy) {
+                    // The client may never acknowledge that one.
+                    taken if self.in_flight.contains(taken) => (self.free_id(), is_repeated),
+                    packet_id => (packet_id, is_repeated),
                 }
-                (packet_id, position <= ledger.repeats_until)
             }
             _ => {
                 if qos == Qos::ExactlyOnce && !self.has_room_for_exchange() {
@@ -209,17 +247,21 @@ impl Window {
             Qos::AtLeastOnce => Step::Acknowledged,
             Qos::ExactlyOnce => Step::Received,
         };
-        let bound = match (&self.ledger, source) {
+        let (position, copy) = source.key();
+        let bound = match (&mut self.ledger, source) {
             (_, Source::Remainder(before)) => Bound::Remainder(before),
             (None, _) => Bound::None,
-            (Some(ledger), Source::Event(..)) => Bound::Position(ledger.handled),
-            (Some(_), Source::Retained { renewed, .. }) => Bound::Retained(renewed),
+            (Some(ledger), Source::Event(at, _)) => Bound::Event { before: ledger.handled, at },
+            (Some(ledger), Source::Retained(message, _)) => {
+                ledger.tracker.iter_mut().for_each(|tracker| tracker.sent(&message));
+                Bound::Retained(message)
+            }
         };
         self.in_flight.insert(packet_id, (step, bound));
         match &mut self.ledger {
             Some(_) if step == Step::Received && is_repeated => self.unmet -= 1,
             Some(ledger) if step == Step::Received => {
-                let ((position, copy), number) = (source.key(), packet_id);
+                let number = packet_id;
                 ledger.exchanges.push(Exchange { position, copy, number, stage: Stage::Sent });
             }
             _ => {}
@@ -250,7 +292,10 @@ impl Window {
             return;
         };
         exchange.stage = stage;
-        self.unmet -= usize::from(self.in_flight.remove(number).is_none());
+        match self.in_flight.remove(number) {
+            Some((_, bound)) => ledger.acknowledged(bound),
+            None => self.unmet -= 1,
+        }
         ledger.settled();
         if stage == Stage::Received {
             self.in_flight.insert(number, (Step::Completed, Bound::None));
@@ -277,9 +322,12 @@ impl Window {
         }
         let expected = self.in_flight.get(packet_id).map(|(step, _)| *step);
         if !is_receipt {
-            if expected == Some(step) {
-                self.in_flight.remove(packet_id);
-                self.settled();
+            if expected == Some(step)
+                && let Some((_, bound)) = self.in_flight.remove(packet_id)
+                && let Some(ledger) = &mut self.ledger
+            {
+                ledger.acknowledged(bound);
+                ledger.settled();
             }
             return None;
         }
@@ -295,17 +343,22 @@ impl Window {
 
     /// Keeps receipts from now on, even if the session ends with its connection.
     pub(super) fn keep_receipts(&mut self) {
-        let new = || Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
-        self.ledger.get_or_insert_with(|| Box::new(new()));
+        if self.ledger.is_none() {
+            let mut new = Ledger::new(&Receipts::default(), 1, Position::START, Position::START);
+            new.tracker = self.records_progress.then(Tracker::default);
+            self.ledger = Some(Box::new(new));
+        }
     }
 
     pub(super) fn keeps_receipts(&self) -> bool {
         self.ledger.is_some()
     }
 
-    /// The position up to which all events have been sent or dropped; the start of the log without receipts.
+    /// The position up to which all events have been sent or dropped, on this or an earlier connection; the start of the log
+    /// without receipts.
     pub(super) fn handled_until(&self) -> Position {
-        self.ledger.as_ref().map_or(Position::START, |it| it.handled)
+        let earlier = self.tracker().map_or(Position::START, |it| it.earlier().finished);
+        self.ledger.as_ref().map_or(Position::START, |it| it.handled).max(earlier)
     }
 
     /// Whether an earlier connection may have sent the event at this position.
@@ -343,6 +396,11 @@ impl Window {
         self.ledger.as_ref()?.pause(has_queue)
     }
 
+    /// Has the acknowledgements so far recorded without a pause.
+    pub(super) fn record_soon(&mut self) {
+        self.ledger.iter_mut().for_each(|ledger| ledger.record_soon());
+    }
+
     /// The log has the receipts that were taken.
     pub(super) fn recorded(&mut self) {
         self.ledger.iter_mut().for_each(|ledger| ledger.recorded());
@@ -351,18 +409,19 @@ impl Window {
     /// The receipts that are recorded now. `retained`: subscriptions up to here have no retained messages to send.
     pub(super) fn take_receipts(&mut self, retained: Index) -> Option<Receipts> {
         let ledger = self.ledger.as_mut()?;
-        let retained = self.in_flight.values().fold(retained, |least, (_, bound)| match bound {
-            Bound::Retained(renewed) => least.min(Index(renewed.0.saturating_sub(1))),
-            _ => least,
-        });
-        Some(ledger.take_receipts(acknowledged_until(&self.in_flight, ledger), retained))
+        let position = acknowledged_until(&self.in_flight, ledger);
+        Some(ledger.take_receipts(position, retained, &bounds_of(&self.in_flight)))
     }
+}
+
+fn bounds_of(in_flight: &InFlight<(Step, Bound)>) -> Vec<&Bound> {
+    in_flight.values().map(|(_, bound)| bound).collect()
 }
 
 /// The position up to which no event has to be sent again.
 fn acknowledged_until(in_flight: &InFlight<(Step, Bound)>, ledger: &Ledger) -> Position {
     in_flight.values().fold(ledger.handled, |least, (_, bound)| match bound {
-        Bound::Position(before) => least.min(*before),
+        Bound::Event { before, .. } => least.min(*before),
         _ => least,
     })
 }

@@ -6,8 +6,10 @@ fn at(entry: u64) -> Position {
 
 fn send(window: &mut Window, qos: Qos, entry: u64) -> Result<Ticket, Withheld> {
     let source = Source::Event(at(entry), 0);
-    let ticket = window.ticket(qos, source, false);
-    ticket.iter().for_each(|ticket| window.sent(*ticket, source));
+    let ticket = window.ticket(qos, &source, false);
+    if let Ok(ticket) = ticket {
+        window.sent(ticket, source);
+    }
     if ticket != Err(Withheld::Waits) {
         window.handled(at(entry));
     }
@@ -24,15 +26,30 @@ fn resumed(receipts: &Receipts) -> Window {
     Window::new(None, Some(Ledger::new(receipts, 2, receipts.position, at(100))))
 }
 
+/// The same in a cluster that records progress.
+fn tracking(receipts: &Receipts) -> Window {
+    let mut window = resumed(receipts);
+    window.record_progress(Some(receipts));
+    window
+}
+
+fn retained(path: &str) -> RetainedMessage {
+    RetainedMessage { renewed: Index(50), path: TopicPath::parse(path).unwrap() }
+}
+
+fn send_retained(window: &mut Window, path: &str) -> Ticket {
+    let source = Source::Retained(retained(path), Index(1));
+    let ticket = window.ticket(Qos::AtLeastOnce, &source, false).unwrap();
+    window.sent(ticket, source);
+    ticket
+}
+
 #[test]
 fn a_packet_identifier_in_flight_names_one_message() {
     for mut window in [Window::new(None, None), resumed(&Receipts::default())] {
         let first = send(&mut window, Qos::AtLeastOnce, 1).unwrap();
         for entry in 2..70_000 {
-            let Ok(ticket) = send(&mut window, Qos::AtLeastOnce, entry) else {
-                assert_eq!(entry, 1 + u64::from(POSITIONAL_IDS));
-                continue;
-            };
+            let ticket = send(&mut window, Qos::AtLeastOnce, entry).unwrap();
             assert_ne!(ticket.packet_id, first.packet_id);
             answer(&mut window, Step::Acknowledged, ticket);
         }
@@ -108,4 +125,54 @@ fn only_a_window_with_receipts_repeats_messages_and_has_unfinished_ones() {
     send(&mut window, Qos::AtLeastOnce, 101).unwrap();
     window.keep_receipts();
     assert!(window.has_unfinished() && window.handled_until() == at(101));
+}
+
+#[test]
+fn an_open_message_holds_no_later_one_back_and_comes_again_alone() {
+    let mut first = tracking(&Receipts::default());
+    send(&mut first, Qos::AtLeastOnce, 1).unwrap();
+    for entry in 2..100 {
+        let ticket = send(&mut first, Qos::ExactlyOnce, entry).unwrap();
+        answer(&mut first, Step::Received, ticket);
+        answer(&mut first, Step::Completed, ticket);
+    }
+    send(&mut first, Qos::AtLeastOnce, 100).unwrap();
+    let receipts = first.take_receipts(Index(0)).unwrap();
+    assert!(receipts.exchanges.is_empty());
+
+    // A connection that ends before it has sent anything forgets nothing.
+    let receipts = tracking(&receipts).take_receipts(Index(0)).unwrap();
+    let mut third = tracking(&receipts);
+    let again = (1..=100).filter(|entry| send(&mut third, Qos::AtLeastOnce, *entry).is_ok());
+    assert_eq!(again.collect::<Vec<_>>(), [1, 100]);
+}
+
+#[test]
+fn acknowledgements_in_order_need_no_progress() {
+    let mut window = tracking(&Receipts::default());
+    let [first, _] = [1, 2].map(|entry| send(&mut window, Qos::AtLeastOnce, entry).unwrap());
+    answer(&mut window, Step::Acknowledged, first);
+    assert_eq!(window.take_receipts(Index(0)).unwrap().progress, None);
+}
+
+#[test]
+fn only_retained_messages_that_were_not_acknowledged_come_again() {
+    let finished =
+        |window: &Window| ["a", "b", "c", "d"].map(|it| window.has_finished(&retained(it)));
+    let mut first = tracking(&Receipts::default());
+    let [a, _, c, _] = ["a", "b", "c", "d"].map(|path| send_retained(&mut first, path));
+    answer(&mut first, Step::Acknowledged, a);
+    answer(&mut first, Step::Acknowledged, c);
+    let receipts = first.take_receipts(Index(50)).unwrap();
+    assert_eq!(receipts.retained, Index(49));
+
+    let mut second = tracking(&tracking(&receipts).take_receipts(Index(49)).unwrap());
+    assert_eq!(finished(&second), [true, false, true, false]);
+    assert_eq!(second.finished_path(Index(50)), None);
+    let b = send_retained(&mut second, "b");
+    answer(&mut second, Step::Acknowledged, b);
+
+    let third = tracking(&second.take_receipts(Index(49)).unwrap());
+    assert_eq!(finished(&third), [true, true, true, false]);
+    assert_eq!(third.finished_path(Index(50)), Some(&retained("c").path));
 }

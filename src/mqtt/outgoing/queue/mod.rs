@@ -1,0 +1,194 @@
+//! The task that copies unacknowledged messages from the log into the cluster's queue, so that they outlast a purge.
+//!
+//! It follows the log at a distance of some seconds, in which connected clients acknowledge nearly everything. Sessions read
+//! the log as long as their node has it, and the queue otherwise. No node purges events that the queue has not examined, unless
+//! its disk is short of space.
+//!
+//! | the queue has not advanced for | who updates it |
+//! |---|---|
+//! | less than 15 s | the leader |
+//! | 15 s | every node, since the leader may have joined with a snapshot and lack the events |
+//! | a minute with all members connected, or else ten minutes | the leader also skips the events that it lacks |
+
+mod filters;
+mod room;
+mod round;
+mod waiters;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use self::round::{COMMAND_TIMEOUT, Interruption, Round};
+use self::waiters::Overflow;
+use quorate_domain::command::{Command, QueueMessages};
+use quorate_domain::id::Position;
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_gateway::context::GatewayContext;
+use quorate_replication::log_state::Read;
+use quorate_runtime::telemetry::{event, metrics};
+
+/// Between two rounds. A connected client records its receipts within half of it.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The same while the log grows so fast that its events would leave the memory.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The pause after a round for each unit of work that the next one repeats, so that large queues leave the processor to others.
+const PAUSE_PER_WORK: Duration = Duration::from_micros(3);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+const TAKEOVER_AFTER: Duration = Duration::from_secs(15);
+const SKIP_AFTER: Duration = Duration::from_secs(60);
+const SKIP_WITHOUT_MEMBERS_AFTER: Duration = Duration::from_secs(600);
+/// Between two warnings of full queues.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Starts the task of this node.
+pub(crate) fn start(context: &Arc<GatewayContext>) {
+    let keeper = Keeper {
+        context: Arc::clone(context),
+        target: 0,
+        reviewed: 0,
+        stall: None,
+        warned_at: None,
+    };
+    context.supervisor.spawn_until_stop("MQTT queue", keeper.run());
+}
+
+struct Keeper {
+    context: Arc<GatewayContext>,
+    /// The entry up to which the next round examines the log.
+    target: u64,
+    /// The newest entry when the last round began.
+    reviewed: u64,
+    stall: Option<Stall>,
+    warned_at: Option<Instant>,
+}
+
+/// The queue is behind, and has not advanced.
+#[derive(Clone, Copy)]
+struct Stall {
+    after: Position,
+    since: Instant,
+    /// The last time at which a member was not connected.
+    complete_since: Instant,
+    /// This node has made the other nodes look.
+    is_announced: bool,
+}
+
+impl Keeper {
+    async fn run(mut self) {
+        let context = Arc::clone(&self.context);
+        let journal = context.replication.journal();
+        loop {
+            let work = self.update().await;
+            self.target = journal.applied_now();
+            let Some(work) = work else {
+                sleep(INTERVAL).await;
+                continue;
+            };
+            let until = context.clock.now() + INTERVAL;
+            let written_max = journal.written() + context.limits.configured.journal_bytes / 4;
+            let pause = PAUSE_PER_WORK.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX));
+            sleep(pause.min(PAUSE_MAX)).await;
+            loop {
+                sleep(INTERVAL_MIN).await;
+                if context.clock.now() >= until || journal.written() >= written_max {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Runs a round if that is due here; gives its work.
+    async fn update(&mut self) -> Option<usize> {
+        let context = Arc::clone(&self.context);
+        let replication = &context.replication;
+        let (behind, has_changed) = {
+            let view = replication.view();
+            let queued_bytes = view.sessions().queue().bytes();
+            metrics::mqtt_queued(queued_bytes);
+            if view.configuration().feature_level() < FeatureLevel::BUDGETS
+                || replication.is_quarantined()
+                || !replication.reaches_quorum()
+            {
+                self.stall = None;
+                return None;
+            }
+            let behind = view.sessions().unqueued_after().filter(|after| self.is_behind(*after));
+            self.observe(behind, &view);
+            let reviewed = std::mem::replace(&mut self.reviewed, view.applied());
+            (behind, queued_bytes > 0 && reviewed != view.applied())
+        };
+        let now = context.clock.now();
+        let is_due = match replication.is_leader() {
+            true => behind.is_some() || has_changed,
+            false => self.stall.is_some_and(|it| now >= it.since + TAKEOVER_AFTER),
+        };
+        if !is_due {
+            return None;
+        }
+        let is_hopeless = |it: Stall| {
+            now >= (it.complete_since + SKIP_AFTER).min(it.since + SKIP_WITHOUT_MEMBERS_AFTER)
+        };
+        let skips = replication.is_leader() && self.stall.is_some_and(is_hopeless);
+        let until = Position::end_of_entry(self.target);
+        let mut round = Box::new(Round::begin(&context, until).await);
+        let result = Box::pin(round.run(behind.map(|_| until), skips)).await;
+        let (work, overflow) = round.finish();
+        match result {
+            Ok(()) => self.report(&overflow),
+            Err(Interruption::Gone) => self.announce().await,
+            Err(Interruption::NotApplied) => self.reviewed = 0,
+        }
+        Some(work)
+    }
+
+    /// Whether the log has to be examined after a position. The entry of the last round's command is no reason, or an idle
+    /// cluster would write for ever, unless this node has a snapshot of that entry and so may purge it or lack it.
+    fn is_behind(&self, after: Position) -> bool {
+        let (replication, entry) = (&self.context.replication, after.index.entry());
+        after < Position::end_of_entry(self.target)
+            && (entry + 1 < self.target
+                || matches!(replication.journal().after(after, 1), Read::Blocks(_))
+                || replication.newest_snapshot() >= Some(self.target))
+    }
+
+    fn observe(&mut self, behind: Option<Position>, view: &Machine) {
+        let (now, configuration) = (self.context.clock.now(), view.configuration());
+        let is_up =
+            |node| self.context.replication.is_up(node, configuration.run(node).incarnation);
+        let stall = behind.map(|after| {
+            let new = Stall { after, since: now, complete_since: now, is_announced: false };
+            let stall = self.stall.filter(|it| it.after == after).unwrap_or(new);
+            match configuration.members().iter().all(|(node, _)| is_up(node)) {
+                true => stall,
+                false => Stall { complete_since: now, ..stall },
+            }
+        });
+        self.stall = stall;
+    }
+
+    /// Writes an entry, after which the nodes that have the missing events find the queue behind too.
+    async fn announce(&mut self) {
+        let Some(stall) = self.stall.as_mut().filter(|it| !it.is_announced) else { return };
+        let nothing = Command::QueueMessages(QueueMessages::default());
+        stall.is_announced =
+            self.context.replication.propose(&nothing, COMMAND_TIMEOUT).await.is_ok();
+    }
+
+    fn report(&mut self, overflow: &Overflow) {
+        metrics::mqtt_not_queued(overflow.messages);
+        let now = self.context.clock.now();
+        let is_time = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        let Some(session) = overflow.session.filter(|_| is_time) else { return };
+        self.warned_at = Some(now);
+        let view = self.context.replication.view();
+        tracing::warn!(
+            event = event::MQTT_NOT_QUEUED,
+            %session,
+            client_id = view.session(session).and_then(|it| it.client()),
+            "the queue of a disconnected session is full: its newer messages are kept only until the log is purged"
+        );
+    }
+}

@@ -1,0 +1,77 @@
+//! The memory that the queues of all sessions share. Pure.
+
+use quorate_domain::node::capacity::StateLimit;
+use quorate_domain::session::messaging::queue::Queue;
+
+/// The queue may take one part in so many of the state limit, even if topics have filled the cluster.
+const GUARANTEED_SHARE: u64 = 64;
+/// The last quarter of the room is reserved for sessions whose queues stay within so many bytes. So sessions with much traffic
+/// cannot displace the one command that another device waits for.
+const SMALL_QUEUE_BYTES: u64 = 16 * 1024;
+
+/// Estimated bytes of the queued messages. Each counts for the principal of the first session that takes it.
+#[derive(Debug)]
+pub(super) struct Room {
+    bytes_max: u64,
+    bytes: u64,
+    /// By the number of the principal.
+    of_principals: Vec<u64>,
+}
+
+impl Room {
+    /// `other_bytes` is the size of the state without the queue.
+    pub(super) fn new(limit: Option<StateLimit>, other_bytes: u64) -> Self {
+        let free = limit.map_or(u64::MAX, |limit| {
+            limit.topics_bytes().saturating_sub(other_bytes).max(limit.bytes / GUARANTEED_SHARE)
+        });
+        Self { bytes_max: Queue::bytes_max(limit).min(free), bytes: 0, of_principals: Vec::new() }
+    }
+
+    /// Whether a new message fits, for a session whose queue has `queued_bytes`. No principal takes the last eighth.
+    pub(super) fn admits(&self, bytes: u64, principal: usize, queued_bytes: u64) -> bool {
+        let is_small = queued_bytes + bytes <= SMALL_QUEUE_BYTES;
+        let most = if is_small { self.bytes_max } else { self.bytes_max / 4 * 3 };
+        let own = self.of_principals.get(principal).copied().unwrap_or(0);
+        self.bytes + bytes <= most && own + bytes <= self.bytes_max / 8 * 7
+    }
+
+    pub(super) fn charge(&mut self, bytes: u64, principal: usize) {
+        self.bytes += bytes;
+        if self.of_principals.len() <= principal {
+            self.of_principals.resize(principal + 1, 0);
+        }
+        if let Some(own) = self.of_principals.get_mut(principal) {
+            *own += bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Option<StateLimit> = Some(StateLimit { bytes: 32 << 20 });
+
+    /// Adds messages of 1 KiB while they fit; gives their number.
+    fn fill(room: &mut Room, principal: usize, queued_bytes: u64) -> u64 {
+        let mut count = 0;
+        while room.admits(1_024, principal, queued_bytes) {
+            room.charge(1_024, principal);
+            count += 1;
+        }
+        count
+    }
+
+    #[test]
+    fn large_queues_leave_room_for_small_ones_and_a_principal_for_the_others() {
+        let mut room = Room::new(LIMIT, 0);
+        assert_eq!(fill(&mut room, 0, SMALL_QUEUE_BYTES), 6 << 10);
+        assert_eq!([fill(&mut room, 0, 0), fill(&mut room, 1, 0)], [1 << 10; 2]);
+    }
+
+    #[test]
+    fn a_full_cluster_keeps_some_room() {
+        let bytes_max = |other_mib: u64| Room::new(LIMIT, other_mib << 20).bytes_max;
+        assert_eq!([0, 26, 40].map(bytes_max), [8 << 20, 4 << 20, 512 << 10]);
+    }
+}
