@@ -14,6 +14,10 @@ use crate::world::ADMIN_PASSWORD;
 
 /// Its own unfinished messages.
 const PENDING_MAX: usize = 8;
+/// The longest absence of a subscriber.
+const ABSENCE_MS_MAX: u64 = 15_000;
+/// Messages to nobody that follow each message, so that the log is purged during an absence.
+const FILLERS: usize = 4;
 
 /// What all devices of a run share.
 pub(super) struct Fleet {
@@ -89,7 +93,14 @@ impl<'a> Device<'a> {
             self.fleet.dialed.borrow_mut().push((place, self.number, served));
             self.converse(&mut stream).await;
             _silent = self.dice.percent(30).then_some(stream);
-            sleep(Duration::from_millis(self.dice.below(600))).await;
+            let is_busy = Instant::now() < self.fleet.busy_until;
+            let is_absent = is_busy && self.filter.is_some() && self.dice.percent(20);
+            let pause_ms = if is_absent {
+                self.dice.within(4_000, ABSENCE_MS_MAX)
+            } else {
+                self.dice.below(600)
+            };
+            sleep(Duration::from_millis(pause_ms)).await;
         }
     }
 
@@ -183,6 +194,7 @@ impl<'a> Device<'a> {
         };
         self.fleet.journal.borrow_mut().sent.insert(payload.clone(), sent);
         self.output.extend(&bytes);
+        self.output.extend(packet(0x30, &[&text("filler"), &[0], &[7; 110]]).repeat(FILLERS));
         self.pending.push((id, bytes, payload));
     }
 

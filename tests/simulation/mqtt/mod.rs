@@ -1,5 +1,6 @@
 //! Devices that speak MQTT, in a world with all its faults: no message with QoS 2 comes twice, no acknowledged one is lost, a
-//! packet identifier in flight names one message, a will comes at most once, and a shared message comes to one member.
+//! packet identifier in flight names one message, a will comes at most once, and a shared message comes to one member. Most
+//! runs purge their logs while devices are absent, which costs no session and no message.
 //!
 //! ```text
 //! QUORATE_SEEDS=1000 cargo test --release --test simulation -- mqtt::seeds --nocapture
@@ -40,20 +41,30 @@ fn faults_of(journal: &Journal) -> Vec<String> {
         .collect()
 }
 
+/// Whether a node lacks the part of the log at which the session of a device continues.
+fn is_purged(world: &World, place: usize, device: u8) -> bool {
+    let Some(running) = world.machines[place].running() else { return false };
+    let view = running.replication.view();
+    let session = view.sessions().of_client(&format!("d{device}"));
+    let after = session.and_then(|it| view.sessions().messaging(it.id())?.queued_after());
+    after.is_some_and(|after| !running.replication.remembers(after))
+}
+
 /// Lets time pass, and connects the devices that have dialed.
 async fn tick(world: &mut World, fleet: &Fleet) {
     world.storm(TICK).await;
     for (place, device, stream) in fleet.dialed.take() {
+        fleet.journal.borrow_mut().returns_after_purge +=
+            usize::from(is_purged(world, place, device));
         world.machines[place].serve_mqtt(stream, SocketAddr::from(([10, 0, 9, device], 1)));
     }
 }
 
-async fn live(mut world: World, is_purged: bool) -> Journal {
+async fn live(mut world: World) -> Journal {
     let mut dice = Dice::new(world.random.next());
     world.start_all();
     let bootstrap = Instant::now() + world.plan.pace.bootstrap();
-    let (journal, dialed) =
-        (Journal { is_purged, ..Journal::default() }.into(), Default::default());
+    let (journal, dialed) = (Journal::default().into(), Default::default());
     let busy_until = bootstrap + STORM;
     let fleet = Fleet { journal, dialed, nodes: world.plan.nodes.into(), busy_until };
     let filters = ["m/#", "$share/g/m/#", "$share/g/m/#"].map(str::to_owned);
@@ -93,9 +104,10 @@ async fn live(mut world: World, is_purged: bool) -> Journal {
 
 fn run(seed: u64, fault: Option<PlantedFault>) -> Journal {
     plant(fault);
+    let usual = shape_of(seed);
+    let small_retention = usual.small_retention || !seed.is_multiple_of(2);
     // MQTT needs the newest feature level.
-    let shape = Shape { older_level: None, ..shape_of(seed) };
-    turn(seed, shape, async |world| live(world, shape.small_retention).await)
+    turn(seed, Shape { older_level: None, small_retention, ..usual }, live)
 }
 
 #[test]
@@ -103,7 +115,7 @@ fn seeds() {
     log_lines();
     let first = number_from("QUORATE_FIRST").unwrap_or(1);
     let seeds = first..first + number_from("QUORATE_SEEDS").unwrap_or(SEEDS);
-    let (mut count, mut due, mut sessions_lost, mut failed) = (0, 0, 0, Vec::new());
+    let (mut count, mut due, mut purged, mut failed) = (0, 0, 0, Vec::new());
     for seed in seeds {
         let journal = run(seed, None);
         let faults = faults_of(&journal);
@@ -111,13 +123,13 @@ fn seeds() {
         failed.extend((!faults.is_empty()).then_some(seed));
         count += 1;
         due += AUDIENCES.iter().map(|devices| journal.due(devices).count()).sum::<usize>();
-        sessions_lost += journal.sessions_lost;
+        purged += journal.returns_after_purge;
     }
     println!(
-        "MQTT: {count} seeds, {due} deliveries were due, {sessions_lost} sessions were not present"
+        "MQTT: {count} seeds, {due} deliveries were due, {purged} connections followed a purge"
     );
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
-    assert!(count < 10 || due > 10 * count, "the runs prove too little");
+    assert!(count < 10 || due > 10 * count && purged > count / 4, "the runs prove too little");
 }
 
 #[test]
@@ -130,6 +142,7 @@ fn planted_faults_are_found() {
         (PlantedFault::RecordsUnacknowledged, "lost"),
         (PlantedFault::KeepsPublishedWill, "will"),
         (PlantedFault::IgnoresDealing, "twice"),
+        (PlantedFault::QueuesNothing, "lost"),
     ] {
         let finds = |seed: &u64| {
             faults_of(&run(*seed, Some(planted))).iter().any(|fault| fault.starts_with(kind))

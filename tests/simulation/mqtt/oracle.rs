@@ -22,18 +22,17 @@ pub(super) struct Journal {
     pub(super) received: BTreeMap<u8, Vec<String>>,
     /// When the present session of a device got its subscription.
     pub(super) subscribed: BTreeMap<u8, Instant>,
-    /// Sessions with a subscription that a node could not continue.
-    pub(super) sessions_lost: usize,
-    /// The logs are so short that a remainder may be purged.
-    pub(super) is_purged: bool,
+    /// Connections to a node whose log did not reach back to the position of their session.
+    pub(super) returns_after_purge: usize,
     /// What devices have noticed themselves.
     pub(super) faults: Vec<String>,
 }
 
 impl Journal {
     pub(super) fn session_began(&mut self, device: u8) {
-        let was_subscribed = self.subscribed.remove(&device).is_some();
-        self.sessions_lost += usize::from(was_subscribed && device != super::WORKERS[1]);
+        if self.subscribed.remove(&device).is_some() && device != super::WORKERS[1] {
+            self.faults.push(format!("session: device {device} has lost its subscription"));
+        }
     }
 
     /// Since when all of these devices are subscribed.
@@ -55,8 +54,7 @@ impl Journal {
     pub(super) fn judge_workers(&self, workers: [u8; 2]) -> Vec<String> {
         let seen: BTreeSet<_> =
             workers.iter().filter_map(|it| self.received.get(it)).flatten().collect();
-        let lost =
-            self.due(&workers[..1]).filter(|payload| !self.is_purged && !seen.contains(payload));
+        let lost = self.due(&workers[..1]).filter(|payload| !seen.contains(payload));
         lost.map(|payload| format!("lost: {payload} never came to {workers:?}")).collect()
     }
 

@@ -33,9 +33,7 @@ async fn a_session_gets_what_it_has_missed_and_what_it_has_not_acknowledged() {
 
         let mut device = Device::connect(address, login).await;
         assert!(device.is_present);
-        for (line, former) in
-            [("a 1 1 again", Some(first)), ("a 2 1 again", Some(second)), ("b 3 1", None)]
-        {
+        for (line, former) in [("a 1 1 again", Some(first)), ("b 3 1", None)] {
             let message = device.receive().await;
             assert_eq!(message.line, line);
             assert!(former.is_none_or(|former| former.packet_id == message.packet_id));
