@@ -1,0 +1,116 @@
+//! The command `QueueMessages`, and receipts with progress.
+
+use bytes::Bytes;
+use quorate::domain::command::{Command, QueueMessages, RecordReceipts, SetCapacity};
+use quorate::domain::id::{Index, Position};
+use quorate::domain::machine::Machine;
+use quorate::domain::node::feature_level::FeatureLevel;
+use quorate::domain::outcome::{Outcome, Rejection};
+use quorate::domain::session::messaging::progress::{Progress, RetainedMessage};
+use quorate::domain::session::messaging::queue::QueuedMessage;
+use quorate::domain::session::messaging::receipts::Receipts;
+use quorate::domain::topic::headers::Headers;
+use quorate::domain::topic::path_range::PathRange;
+use quorate::domain::topic::specification::TopicType;
+
+use crate::machine::fixture::{Fixture, ONE, path};
+
+/// A position in the first entry, which every fixture has applied.
+fn at(ordinal: u32) -> Position {
+    Position { index: Index::new(1, 0), ordinal }
+}
+
+fn message(ordinal: u32, name: &str) -> QueuedMessage {
+    QueuedMessage {
+        position: at(ordinal),
+        path: path(name),
+        topic_type: TopicType::Binary,
+        value: Some(Bytes::from_static(b"value")),
+        headers: Headers::new([("mqtt-qos", "1")]).unwrap(),
+        transient: true,
+        dealt: vec![Index(3)],
+    }
+}
+
+fn add(fixture: &mut Fixture, added: Vec<QueuedMessage>) -> Outcome {
+    let until = added.last().unwrap().position;
+    let command = QueueMessages { until, added, ..QueueMessages::default() };
+    fixture.cluster(Command::QueueMessages(command)).0
+}
+
+fn queued(machine: &Machine) -> Vec<u32> {
+    let messages = machine.sessions().queue().messages_after(Position::START);
+    messages.map(|it| it.position.ordinal).collect()
+}
+
+#[test]
+fn a_late_copy_of_a_command_brings_no_removed_message_back() {
+    let mut fixture = Fixture::newest();
+    let first = vec![message(1, "a"), message(2, "b")];
+    assert_eq!(add(&mut fixture, first.clone()), Outcome::Done);
+    let removal = QueueMessages { removed: vec![at(1)], ..QueueMessages::default() };
+    assert_eq!(fixture.cluster(Command::QueueMessages(removal)).0, Outcome::Done);
+    assert_eq!(add(&mut fixture, first), Outcome::Unchanged);
+    assert_eq!(add(&mut fixture, vec![message(1, "a"), message(3, "a")]), Outcome::Done);
+    assert_eq!(queued(&fixture.machine), [2, 3]);
+
+    let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+    let queue = restored.sessions().queue();
+    assert_eq!(queue.messages_after(at(2)).collect::<Vec<_>>(), [&message(3, "a")]);
+    assert_eq!((queue.until(), restored.state_bytes()), (at(3), fixture.machine.state_bytes()));
+}
+
+#[test]
+fn the_queue_counts_as_state_and_takes_a_quarter_of_its_limit_at_most() {
+    let mut fixture = Fixture::newest();
+    let node = fixture.machine.configuration().members().iter().next().unwrap().0;
+    let (each, before) = (message(1, "a").bytes(), fixture.machine.state_bytes());
+    fixture.cluster(Command::SetCapacity(SetCapacity { node, state_bytes: 4 * 3 * each }));
+    add(&mut fixture, (1..=5).map(|ordinal| message(ordinal, "a")).collect());
+    assert_eq!(queued(&fixture.machine), [1, 2, 3]);
+    assert_eq!(fixture.machine.state_bytes(), before + 3 * each);
+}
+
+#[test]
+fn pages_have_every_message_of_their_ranges_in_order() {
+    let mut fixture = Fixture::newest();
+    let name = |ordinal: u32| match ordinal % 1_000 {
+        1 => "few/z",
+        2 => "few/a",
+        _ => "many",
+    };
+    for page in 0..5 {
+        let ordinals = (1..=1_000).map(|ordinal| page * 1_000 + ordinal);
+        add(&mut fixture, ordinals.map(|ordinal| message(ordinal, name(ordinal))).collect());
+    }
+    let read = |range: PathRange, first: u32, last: u32| {
+        let (mut after, mut found, ranges) = (at(first - 1), Vec::new(), [range]);
+        while after < at(last) {
+            let (page, end) = fixture.machine.sessions().queue().page(&ranges, after, at(last));
+            found.extend(page.iter().map(|it| it.position.ordinal));
+            after = end;
+        }
+        found
+    };
+    assert_eq!(read(PathRange::branch(&path("few")), 2, 2_001), [2, 1_001, 1_002, 2_001]);
+    assert_eq!(read(PathRange::ALL, 5, 4_900), (5..=4_900).collect::<Vec<_>>());
+}
+
+#[test]
+fn progress_needs_the_newest_level_and_outlasts_a_snapshot() {
+    let cursor = RetainedMessage { renewed: Index(9), path: path("a/b") };
+    let (open, open_retained) = (vec![at(2)], vec![cursor.key()]);
+    let progress = Progress { finished: at(4), open, cursor: Some(cursor), open_retained };
+    let receipts =
+        Receipts { position: at(1), progress: Some(Box::new(progress)), ..Receipts::default() };
+    let open: Vec<_> = (1..=5).filter(|ordinal| receipts.is_open(at(*ordinal))).collect();
+    assert_eq!(open, [2, 5]);
+
+    let record = || Command::RecordReceipts(RecordReceipts(receipts.clone()));
+    let refused = Fixture::of_level(FeatureLevel::MESSAGING).send(ONE, record()).0;
+    assert_eq!(refused, Outcome::Rejected(Rejection::Undecodable));
+    let mut fixture = Fixture::newest();
+    assert_eq!(fixture.send(ONE, record()).0, Outcome::Done);
+    let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+    assert_eq!(restored.sessions().messaging(ONE).unwrap().receipts(), &receipts);
+}
