@@ -31,7 +31,7 @@ const WORK_PER_ITEM: usize = 10;
 pub(super) struct Waiters {
     all: Vec<Waiter>,
     filters: FilterTrie<Filter>,
-    /// One of the filters does so.
+    /// One of the filters awaits retained messages.
     awaits_retained: bool,
     /// The places in `all` of the shared subscriptions, by their identifiers.
     members: BTreeMap<Index, usize>,
@@ -144,7 +144,8 @@ impl Waiters {
         self.add(Some(reader), session.principal(), messaging.receipts().clone());
     }
 
-    /// Adds a filter for the whole branches that may have its topics. Its session has branch mappings, or it is too long for a path.
+    /// Adds a filter for the whole branches that may have its topics. Its session has branch mappings, or it is too long for a
+    /// path.
     fn add_by_branches(&mut self, access: &Interest, selector: &Selector, mut filter: Filter) {
         let mut selections = Selections::default();
         let _was_accepted_before = selections.add("", true, selector.clone());
