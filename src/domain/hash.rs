@@ -102,6 +102,9 @@ pub(crate) enum ItemKind {
     BranchMapping = 61,
     /// A remote server, and how far it has been copied.
     Remote = 62,
+    /// How far the queue of messages for sessions reaches.
+    Queue = 70,
+    QueuedMessage = 71,
 }
 
 /// The hash of an item that is a few numbers. Inlined, its length is known, which halves its time.

@@ -164,8 +164,7 @@ async fn accept(
             u64::from(connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0)) * 1_000
         }
     };
-    let timeout_ms =
-        asked_ms.min(milliseconds(context.limits.configured.session_reconnect_timeout_max));
+    let timeout_ms = asked_ms.min(milliseconds(context.limits.mqtt.session_expiry_max));
     let refusal_log = RefusalLog::of(client).after(&connect);
     let log =
         |text: &str| refusal_log.write(context, front, RefusedClient::Unverified(&connect), text);

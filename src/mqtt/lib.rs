@@ -9,6 +9,7 @@
 //! | task | how many | ends with |
 //! |---|---|---|
 //! | MQTT listener | one per port | the gateway |
+//! | MQTT queue | one | the gateway |
 //! | MQTT client | per connection | its connection |
 
 mod codec;

@@ -54,6 +54,7 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("topics added by messages and wills", &["mqtt.topics_max"]),
     ("filters that start with a wildcard", &["mqtt.leading_wildcards_max"]),
     ("shared subscriptions", &["PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX"]),
+    ("queued messages per session", &["mqtt.queued_messages_max"]),
     ("messages published per second, per node", &[]),
     ("retained messages sent per second, per node", &["mqtt.retained_rate_max"]),
 ];

@@ -42,6 +42,7 @@ pub(super) mod put_branch_mapping;
 pub(super) mod put_collector;
 pub(super) mod put_remote;
 pub(super) mod put_view;
+pub(super) mod queue_messages;
 pub(super) mod reauthenticate;
 pub(super) mod record_audit;
 pub(super) mod record_receipts;
@@ -134,6 +135,7 @@ macro_rules! table {
             53 = settle_remainder::SettleRemainder(sessions, context),
             54 = add_message_topic::AddMessageTopic(topics, sessions, context, effects),
             55 = set_capacity::SetCapacity(configuration),
+            100 = queue_messages::QueueMessages(sessions, context),
         }
     };
 }

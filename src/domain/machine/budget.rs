@@ -101,6 +101,7 @@ impl Claim {
             | Command::RemoveRemote(_)
             | Command::ReleaseMessage(_)
             | Command::RecordReceipts(_)
+            | Command::QueueMessages(_)
             | Command::SetReconnectTimeout(_)
             | Command::SettleRemainder(_)
             | Command::SetCapacity(_) => None,
@@ -160,12 +161,13 @@ impl Machine {
 
     /// Gives the views the room that the sessions leave to topics and views.
     pub(super) fn note_room_for_views(&mut self, limit: Option<StateLimit>) {
-        self.views.set_room(limit, self.sessions_bytes(), self.topics.bytes());
+        let sessions_bytes = self.sessions_bytes() + self.sessions.queue().bytes();
+        self.views.set_room(limit, sessions_bytes, self.topics.bytes());
     }
 
-    /// Estimated memory of the topics and views.
+    /// Estimated memory of the topics, the views and the queued messages, which leave the reserve to the sessions.
     pub(super) fn topics_bytes(&self) -> u64 {
-        (self.topics.bytes() + self.views.bytes()) as u64
+        (self.topics.bytes() + self.views.bytes()) as u64 + self.sessions.queue().bytes()
     }
 
     /// Estimated memory of the sessions.

@@ -121,7 +121,7 @@ impl Conversation {
         let nothing = Messaging::default();
         let lasting = (welcome.limits.reconnect_timeout_ms > 0)
             .then(|| view.sessions().messaging(welcome.session).unwrap_or(&nothing));
-        let timeout_ms_max = milliseconds(context.limits.configured.session_reconnect_timeout_max);
+        let timeout_ms_max = milliseconds(context.limits.mqtt.session_expiry_max);
         let mut new = Self {
             format: accepted.format,
             commands: Commands::after(welcome.last_request),

@@ -70,6 +70,8 @@ const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// A detached session takes memory on every node.
 const RECONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Devices are switched off for weekends and holidays.
+const SESSION_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 settings! { written;
     /// Which node this is.
@@ -170,6 +172,18 @@ settings! { written;
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
         /// How many filters that start with a wildcard one principal may have across all its sessions.
         leading_wildcards_max: u32 = 1_024, from 0 => u32::MAX;
+        /// The longest time for which the session of a disconnected MQTT client is kept.
+        session_expiry_max: Duration = written
+            .read("limits.session_reconnect_timeout_max")
+            .ok()
+            .flatten()
+            .map_or(SESSION_EXPIRY, |limit: Duration| limit.min(RECONNECT_TIMEOUT_MAX)),
+            shown "7d, or limits.session_reconnect_timeout_max if that is set",
+            from Duration::ZERO => Duration::from_secs(3_650 * 24 * 3600);
+        /// How many unacknowledged messages of one session are kept after the log has been purged.
+        queued_messages_max: u32 = 1_000, from 0 => 1_000_000;
+        /// The size at which a session's queue takes no further message.
+        queued_bytes_max: u64 = 16 << 20, from 0 => 1 << 40;
         /// What to do with a non-retained message whose topic does not exist.
         missing_topic: MissingTopic = MissingTopic::Pass;
         /// The type of the topics that MQTT messages add.

@@ -63,6 +63,9 @@ keep_alive_max = "61s"
 hide_refusals = true
 receive_maximum = 20
 publish_rate_max = 500
+session_expiry_max = "30d"
+queued_messages_max = 50
+queued_bytes_max = "2MiB"
 missing_topic = "create"
 topic_type = "json"
 [cluster]
@@ -135,6 +138,14 @@ fn the_file_of_the_design_is_understood() {
     assert_eq!(settings.cluster.heartbeat, Duration::from_millis(50));
     assert_eq!(settings.cluster.quorum_timeout, Duration::from_millis(600));
     assert!(settings.warnings.is_empty());
+}
+
+#[test]
+fn mqtt_sessions_last_a_week_unless_a_setting_limits_them() {
+    let hours = |text: &str| parse(text).unwrap().mqtt.session_expiry_max.as_secs() / 3_600;
+    let of_all = "limits.session_reconnect_timeout_max = '2h'";
+    let both = format!("{of_all}\nmqtt.session_expiry_max = '30d'");
+    assert_eq!([hours(""), hours(of_all), hours(&both)], [7 * 24, 2, 30 * 24]);
 }
 
 #[test]

@@ -206,6 +206,8 @@ events! {
     MQTT_OPEN = "Q-411";
     /// A login, will, message or filter of an MQTT client was refused (each once per connection), or it violated the protocol.
     MQTT_REFUSED = "Q-412";
+    /// Messages for an MQTT session were not queued, because its queue is full or no node has them any more.
+    MQTT_NOT_QUEUED = "Q-413";
     /// The topics of a remote server have been copied and are being kept up to date.
     REMOTE_COPIED = "Q-420";
     /// The link to a remote server is failing; logged once until it recovers or the reason changes.

@@ -356,6 +356,16 @@ pub const ALL: &[Metric] = &[
         Unit::Count,
         "QoS 1 and QoS 2 messages in flight to MQTT clients.",
     ),
+    gauge(
+        "quorate_mqtt_queued_bytes",
+        Unit::Bytes,
+        "Estimated memory of the messages that are queued for MQTT sessions.",
+    ),
+    counter(
+        "quorate_mqtt_messages_not_queued_total",
+        &[],
+        "Unacknowledged messages that a full queue did not take, and that are lost if the log is purged before their delivery.",
+    ),
     counter(
         "quorate_mqtt_refusals_total",
         &[(

@@ -427,6 +427,18 @@ pub fn mqtt_delivery(sent: u64, in_flight: f64) {
     }
 }
 
+/// The estimated memory of the messages that are queued for sessions of MQTT.
+pub fn mqtt_queued(bytes: u64) {
+    gauge!("quorate_mqtt_queued_bytes").set(bytes as f64);
+}
+
+/// The queue had no room for messages that sessions of MQTT wait for.
+pub fn mqtt_not_queued(messages: u64) {
+    if messages > 0 {
+        counter!("quorate_mqtt_messages_not_queued_total").increment(messages);
+    }
+}
+
 /// A CONNECT, a message or a filter was refused with this reason code of MQTT 5.
 pub fn mqtt_refused(reason: u8) {
     counter!("quorate_mqtt_refusals_total", "reason" => format!("{reason:#04x}")).increment(1);

@@ -51,6 +51,8 @@
 //! 38 remainder since u64 · after (index u64 · ordinal u32) · options u64 · passes u32 · text name · text principal
 //! 39 added by  topic u64 · text principal of the message that has added it
 //! 40 capacity  node u64 · state bytes u64, from feature level 7 on
+//! 41 queue     after (index u64 · ordinal u32) · until (the same), from feature level 7 on
+//! 42 queued    message (see `session/messaging/queue.rs`)
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -89,3 +91,5 @@ pub(super) const SUBSCRIPTION: u8 = 37;
 pub(super) const REMAINDER: u8 = 38;
 pub(super) const MESSAGE_TOPIC: u8 = 39;
 pub(super) const CAPACITY: u8 = 40;
+pub(super) const QUEUE: u8 = 41;
+pub(super) const QUEUED: u8 = 42;

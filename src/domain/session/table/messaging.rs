@@ -9,6 +9,7 @@ use crate::hash::ItemSum;
 use crate::id::{Position, SessionId};
 use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
 use crate::outcome::Rejection;
+use crate::session::messaging::queue::Queue;
 use crate::session::messaging::remainders::{Remainder, Remainders};
 use crate::session::messaging::shares::Shares;
 use crate::session::messaging::{Messaging, Subscription, given_name};
@@ -19,6 +20,7 @@ pub(super) struct MessagingTable {
     by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
     remainders: Remainders,
+    queue: Queue,
     sum: ItemSum,
 }
 
@@ -55,13 +57,14 @@ impl MessagingTable {
 
     /// The part's share of the state hash.
     pub(super) fn hash(&self) -> u64 {
-        self.sum.value().wrapping_add(self.remainders.hash())
+        self.sum.value().wrapping_add(self.remainders.hash()).wrapping_add(self.queue.hash())
     }
 
     /// The same, computed from nothing.
     pub(super) fn recomputed_hash(&self) -> u64 {
         let items = self.by_session.iter().map(|(id, one)| one.recomputed_item(*id));
-        items.collect::<ItemSum>().value().wrapping_add(self.remainders.recomputed_hash())
+        let sum = items.collect::<ItemSum>().value().wrapping_add(self.queue.recomputed_hash());
+        sum.wrapping_add(self.remainders.recomputed_hash())
     }
 }
 
@@ -84,6 +87,16 @@ impl SessionTable {
 
     pub(crate) fn shares(&self) -> &Shares {
         &self.messaging.shares
+    }
+
+    /// The copies of the messages that sessions wait for.
+    #[must_use]
+    pub fn queue(&self) -> &Queue {
+        &self.messaging.queue
+    }
+
+    pub(crate) fn queue_mut(&mut self) -> &mut Queue {
+        &mut self.messaging.queue
     }
 
     pub(crate) fn remainders(&self) -> &Remainders {

@@ -7,6 +7,7 @@ mod expire_sessions;
 mod listen;
 mod move_session;
 mod publish_will;
+mod queue_messages;
 mod register_handler;
 mod release_lock;
 mod select;

@@ -4,6 +4,7 @@
 mod device;
 mod encryption;
 mod limits;
+mod promises;
 mod restart;
 mod sessions;
 

@@ -145,6 +145,8 @@ impl Reader {
             kind::MESSAGING => self.messaging(body),
             kind::SUBSCRIPTION => self.subscription(body),
             kind::REMAINDER => self.remainder(body),
+            kind::QUEUE => self.queue(body),
+            kind::QUEUED => self.queued(body),
             kind::MESSAGE_TOPIC => self.message_topic(body),
             kind::CAPACITY => self.capacity(body),
             kind::END => {
@@ -195,6 +197,8 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE
         | kind::UNUSED..=kind::MESSAGE_TOPIC => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::QUEUE => (WITH_VIEWS, kind::HEAD..=kind::CAPACITY),
+        kind::QUEUED => (WITH_VIEWS, kind::QUEUE..=kind),
         // A local log has it at a lower feature level.
         kind::CAPACITY => (WITH_CONTROL, kind::HEAD..=kind),
         kind::VIEW..=kind::WAITING | kind::PASSING => (WITH_VIEWS, kind::VIEWS..=kind),

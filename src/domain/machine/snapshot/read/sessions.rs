@@ -17,6 +17,7 @@ use crate::selector::Selections;
 use crate::session::answered::{ANSWERS_MAX, AnsweredRing};
 use crate::session::handlers::{Handler, HandlerKind};
 use crate::session::locks::Lock;
+use crate::session::messaging::queue::QueuedMessage;
 use crate::session::messaging::receipts::Receipts;
 use crate::session::messaging::remainders::Remainder;
 use crate::session::messaging::{Messaging, Subscription, SubscriptionOptions};
@@ -222,6 +223,25 @@ impl Reader {
         match self.machine.sessions.remainders_mut().add(remainder) {
             true => Ok(()),
             false => Err(body.illegal("remainder")),
+        }
+    }
+
+    pub(super) fn queue(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let after = Position { index: Index(body.u64()?), ordinal: body.u32()? };
+        let until = Position { index: Index(body.u64()?), ordinal: body.u32()? };
+        match self.machine.sessions.queue_mut().advance(after, until) {
+            true => Ok(()),
+            false => Err(body.illegal("position")),
+        }
+    }
+
+    pub(super) fn queued(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let bytes = body.rest();
+        let mut rest: &[u8] = &bytes;
+        let message = QueuedMessage::take(&mut rest).filter(|_| rest.is_empty());
+        match message.is_some_and(|message| self.machine.sessions.queue_mut().add(message)) {
+            true => Ok(()),
+            false => Err(body.illegal("message")),
         }
     }
 

@@ -16,6 +16,7 @@ use crate::security::script::Statement;
 use crate::selector::Selection;
 use crate::session::handlers::{Handler, HandlerPlace};
 use crate::session::locks::Lock;
+use crate::session::messaging::queue::{Queue, QueuedMessage};
 use crate::session::messaging::remainders::Remainder;
 use crate::session::messaging::{Messaging, Subscription};
 use crate::session::record::Session;
@@ -65,6 +66,8 @@ pub(super) enum Item<'a> {
     Remainder(&'a Remainder),
     MessageTopic(TopicId, &'a str),
     Capacity(NodeId, u64),
+    Queue(&'a Queue),
+    Queued(&'a QueuedMessage),
     End(&'a Machine),
 }
 
@@ -105,6 +108,8 @@ impl Item<'_> {
             Self::Remainder(_) => kind::REMAINDER,
             Self::MessageTopic(..) => kind::MESSAGE_TOPIC,
             Self::Capacity(..) => kind::CAPACITY,
+            Self::Queue(_) => kind::QUEUE,
+            Self::Queued(_) => kind::QUEUED,
             Self::End(_) => kind::END,
         }
     }
@@ -164,6 +169,13 @@ impl Item<'_> {
             Self::Subscription(session, name, one) => {
                 body::put_subscription(record, *session, name, one)
             }
+            Self::Queue(queue) => {
+                for position in [queue.after(), queue.until()] {
+                    record.put_u64_le(position.index.0);
+                    record.put_u32_le(position.ordinal);
+                }
+            }
+            Self::Queued(message) => record.put_slice(&message.to_bytes()),
             Self::Remainder(remainder) => body::put_remainder(record, remainder),
             Self::MessageTopic(topic, principal) => {
                 body::put_message_topic(record, *topic, principal)

@@ -10,6 +10,7 @@ use super::{
     VERSION, VERSION_WITHOUT_CONTROL, VERSION_WITHOUT_LEVELS, VERSION_WITHOUT_SECURITY,
     VERSION_WITHOUT_VIEWS,
 };
+use crate::id::Position;
 use crate::machine::Machine;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::revisions::VersionedStore;
@@ -59,6 +60,7 @@ impl<'a> Records<'a> {
             .chain(
                 configuration.capacities().iter().map(|(node, bytes)| Item::Capacity(node, bytes)),
             )
+            .chain(queue_items(machine))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
@@ -135,6 +137,12 @@ fn messaging_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
         messaging.subscriptions().map(move |(name, one)| Item::Subscription(session, name, one))
     });
     all().map(|(session, messaging)| Item::Messaging(session, messaging)).chain(subscriptions)
+}
+
+fn queue_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
+    let queue = machine.sessions().queue();
+    let head = (queue.until() > Position::START).then_some(Item::Queue(queue));
+    head.into_iter().chain(queue.messages_after(Position::START).map(Item::Queued))
 }
 
 fn view_items(views: &ViewTable) -> impl Iterator<Item = Item<'_>> {
