@@ -27,6 +27,15 @@ pub fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
     format!("\"value\":{text}{encoding}")
 }
 
+/// The type as which a value is printed. With `as_text`, a binary value that is valid UTF-8 is a string.
+pub fn printed_type(topic_type: TopicType, bytes: Option<&[u8]>, as_text: bool) -> TopicType {
+    let is_text = || bytes.is_some_and(|bytes| std::str::from_utf8(bytes).is_ok());
+    match as_text && topic_type == TopicType::Binary && is_text() {
+        true => TopicType::String,
+        false => topic_type,
+    }
+}
+
 /// A value as a part of a line of text.
 pub fn value_in_line(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
     // Line breaks between the tokens of JSON mean nothing, and an escape sequence there would not be JSON.

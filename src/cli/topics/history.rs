@@ -15,7 +15,7 @@ use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::fields::{json_headers, json_value, value_in_line};
+use super::fields::{json_headers, json_value, printed_type, value_in_line};
 use super::manage::parse_path;
 
 #[derive(Debug, clap::Args)]
@@ -34,6 +34,9 @@ pub(super) struct History {
     /// Print one JSON object per value.
     #[arg(long)]
     json: bool,
+    /// Print binary values that are valid UTF-8 as text instead of base64.
+    #[arg(long, conflicts_with = "json")]
+    text: bool,
     /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
@@ -73,7 +76,7 @@ async fn print_pages(client: &Client, path: &TopicPath, history: &History) -> an
         for value in &page.values {
             output::line(match history.json {
                 true => json_line(&page, value, path.as_str(), properties.as_ref())?,
-                false => text_line(&page, value, path.as_str())?,
+                false => text_line(&page, value, path.as_str(), history.text)?,
             });
         }
         left = left.saturating_sub(u32::try_from(page.values.len()).unwrap_or(u32::MAX));
@@ -108,8 +111,14 @@ fn known_type(page: &UpdatePage, path: &str) -> anyhow::Result<TopicType> {
         .with_context(|| format!("{path} has a type that this version does not support"))
 }
 
-fn text_line(page: &UpdatePage, historic: &PastUpdate, path: &str) -> anyhow::Result<String> {
-    let text = value_in_line(known_type(page, path)?, historic.value.as_deref());
+fn text_line(
+    page: &UpdatePage,
+    historic: &PastUpdate,
+    path: &str,
+    as_text: bool,
+) -> anyhow::Result<String> {
+    let bytes = historic.value.as_deref();
+    let text = value_in_line(printed_type(known_type(page, path)?, bytes, as_text), bytes);
     let (position, time) = (historic.index, output::time(historic.wall_time_ms));
     Ok(format!("{position}  {time}  {text}"))
 }

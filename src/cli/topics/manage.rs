@@ -20,7 +20,7 @@ use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::fields::{json_headers, json_value, value_in_line};
+use super::fields::{json_headers, json_value, printed_type, value_in_line};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
@@ -89,6 +89,9 @@ pub(super) struct Get {
     /// Print one JSON object with topic, id, type, properties, version and value.
     #[arg(long)]
     json: bool,
+    /// Print binary values that are valid UTF-8 as text instead of base64.
+    #[arg(long, conflicts_with = "json")]
+    text: bool,
     /// The read consistency. A `stale` read also works without a quorum.
     #[arg(long, value_enum, default_value_t = Reading::Linearizable, value_name = "LEVEL")]
     read: Reading,
@@ -106,6 +109,9 @@ pub(super) struct List {
     /// Include the values.
     #[arg(long)]
     values: bool,
+    /// Print binary values that are valid UTF-8 as text instead of base64.
+    #[arg(long, conflicts_with = "json", requires = "values")]
+    text: bool,
     /// Print one JSON object per item.
     #[arg(long)]
     json: bool,
@@ -331,7 +337,8 @@ pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<
         output::line(row(&topic, true, freshness)?);
     } else {
         mark(freshness);
-        let text = value::to_text(known_type(&topic)?, topic.value.as_deref());
+        let bytes = topic.value.as_deref();
+        let text = value::to_text(printed_type(known_type(&topic)?, bytes, get.text), bytes);
         output::line(output::visible_lines(&text));
     }
     Ok(ExitCode::DONE)
@@ -363,7 +370,8 @@ async fn print_pages(source: &Source, list: &List) -> anyhow::Result<()> {
             output::line(if list.json {
                 row(topic, list.values, page.freshness)?
             } else if list.values {
-                let text = value_in_line(known_type(topic)?, topic.value.as_deref());
+                let bytes = topic.value.as_deref();
+                let text = value_in_line(printed_type(known_type(topic)?, bytes, list.text), bytes);
                 format!("{}\t{text}", output::visible(topic.path.as_str()))
             } else {
                 output::visible(topic.path.as_str()).into_owned()

@@ -14,7 +14,7 @@ use quorate_domain::id::{Lineage, Position};
 use quorate_domain::topic::specification::TopicType;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::fields::{json_headers, json_value, value_in_line};
+use super::fields::{json_headers, json_value, printed_type, value_in_line};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -47,6 +47,9 @@ pub(super) struct Watch {
     /// Print one JSON object per event.
     #[arg(long)]
     json: bool,
+    /// Print binary values that are valid UTF-8 as text instead of base64.
+    #[arg(long, conflicts_with = "json")]
+    text: bool,
 }
 
 pub(super) async fn run(profile: &ProfileArguments, watch: Watch) -> anyhow::Result<ExitCode> {
@@ -120,7 +123,7 @@ async fn print(events: &mut EventStream, watch: &Watch) -> Option<String> {
         let mut next = Some(event);
         // Events that arrived together are printed in one write.
         while let Some(event) = next.take() {
-            let line = if watch.json { json_line(&event) } else { text_line(&event) };
+            let line = if watch.json { json_line(&event) } else { text_line(&event, watch.text) };
             if let Some(line) = line {
                 batch.push_str(&line);
                 batch.push('\n');
@@ -216,13 +219,14 @@ fn json_line(event: &Event) -> Option<String> {
     Some(output::visible_json(&line).into_owned())
 }
 
-fn text_line(event: &Event) -> Option<String> {
+fn text_line(event: &Event, as_text: bool) -> Option<String> {
     let (position, kind) = (event.position(), kind(event)?);
     let path = output::visible(event.topic().map_or("", |topic| topic.path.as_str()));
     Some(match event {
         Event::Value { topic, value, headers, transient, .. } => {
             let topic_type = topic.topic_type.unwrap_or(TopicType::Binary);
-            let text = value_in_line(topic_type, value.as_deref());
+            let bytes = value.as_deref();
+            let text = value_in_line(printed_type(topic_type, bytes, as_text), bytes);
             let mut line = format!("{position}  {path}  {text}");
             for (name, text) in headers.iter() {
                 line += &format!("  {}={}", output::visible(name), output::visible(text));

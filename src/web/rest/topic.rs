@@ -16,7 +16,7 @@ use crate::problem::Problem;
 use crate::rest::body_encoding::{Decompressed, check_charset};
 use crate::rest::conditions::{Condition, condition, is_known, is_wanted, tag_of};
 use crate::rest::target::{Parameters, topic_path};
-use crate::rest::value::{self, Claim, content_type, of_body, to_body};
+use crate::rest::value::{self, Claim, content_type, of_body, text_of, to_body};
 use crate::rest::{TOPICS, json, paced, whole};
 use quorate_domain::id::Index;
 use quorate_domain::limits::VALUE_BYTES_MAX;
@@ -48,7 +48,7 @@ pub(super) async fn fetch(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let path = topic_path(uri.path(), TOPICS)?;
-    Parameters::read(uri.query(), &[])?;
+    let as_text = Parameters::read(uri.query(), &["text"])?.one::<bool>("text")?;
     let Page { index, mut rows, held, .. } = requester.fetch(&one(&path)).await?;
     let row = rows.pop().ok_or_else(|| missing(&path))?;
     let topic_type = TopicType::from_code(row.specification.topic_type);
@@ -68,8 +68,10 @@ pub(super) async fn fetch(
         return Ok((StatusCode::NOT_MODIFIED, tag, known, cached).into_response());
     }
     let body = to_body(topic_type, bytes);
+    let is_text = as_text == Some(true) && text_of(topic_type, &body).is_some();
+    let shown_as = if is_text { Some(TopicType::String) } else { topic_type };
     let form = [
-        (header::CONTENT_TYPE, content_type(topic_type).to_owned()),
+        (header::CONTENT_TYPE, content_type(shown_as).to_owned()),
         (header::CONTENT_LENGTH, body.len().to_string()),
         // A browser shows it as what it is said to be.
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),

@@ -11,6 +11,7 @@ use crate::rest::accept::prefers_lines;
 use crate::rest::conditions::condition;
 use crate::rest::target::Parameters;
 use crate::rest::topic::{Removed, conditional_removal, removed};
+use crate::rest::value::text_of;
 use crate::rest::{json, json_text, paced};
 use crate::unread;
 use quorate_domain::topic::headers::Headers;
@@ -31,6 +32,7 @@ const TOPICS_PER_PAGE: u32 = 1_000;
 struct Pages {
     requester: Requester,
     fetch: Fetch,
+    with_text: bool,
     /// Topics that may still be written; none: all.
     left: Option<u32>,
     /// The first page, which was read before the answer began.
@@ -46,8 +48,10 @@ pub(super) async fn fetch(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read(uri.query(), &["select", "values", "limit", "after"])?;
+    let parameters =
+        Parameters::read(uri.query(), &["select", "values", "text", "limit", "after"])?;
     let values = parameters.one::<bool>("values")?.unwrap_or_default().then_some(0);
+    let with_text = parameters.one::<bool>("text")?.unwrap_or_default();
     let limit = parameters.one::<u32>("limit")?;
     let after = parameters.one::<String>("after")?;
     let mut fetch = Fetch {
@@ -64,7 +68,7 @@ pub(super) async fn fetch(
         fetch.limit = limit.map(Limit::First);
         let first = Some(requester.fetch(&fetch).await?);
         let (left, has_more, sent) = (limit, true, None);
-        let lines = Pages { requester, fetch, left, first, has_more, sent }.lines();
+        let lines = Pages { requester, fetch, with_text, left, first, has_more, sent }.lines();
         return Ok((by_accept, [(header::CONTENT_TYPE, NDJSON)], lines).into_response());
     }
     let Page { rows, more, held, .. } = requester.fetch(&fetch).await?;
@@ -73,7 +77,7 @@ pub(super) async fn fetch(
         if at > 0 {
             body.put_u8(b',');
         }
-        put_row(&mut body, row);
+        put_row(&mut body, row, with_text);
     }
     body.put_slice(if more { b"],\"more\":true}" } else { b"],\"more\":false}" });
     let next = rows.last().filter(|_| more).map(|last| {
@@ -92,7 +96,7 @@ impl Pages {
             match pages.next().await? {
                 Ok(page) => {
                     for row in &page.rows {
-                        put_row(&mut lines, row);
+                        put_row(&mut lines, row, pages.with_text);
                         lines.put_u8(b'\n');
                     }
                     pages.sent = page.held;
@@ -134,8 +138,8 @@ impl Pages {
 }
 
 /// Appends a topic: `{"path":"…","type":"…","properties":{…},"value":…,"headers":{…},"version":"…"}`, without what it has not.
-/// `POST /v1/updates` takes such lines.
-fn put_row(buffer: &mut BytesMut, row: &Row) {
+/// `POST /v1/updates` takes such lines. `with_text` adds the field `text` to a binary value that is valid UTF-8.
+fn put_row(buffer: &mut BytesMut, row: &Row, with_text: bool) {
     let topic_type = row.specification.topic_type;
     let name = TopicType::from_code(topic_type).map_or("unknown", TopicType::name);
     buffer.put_slice(b"{\"path\":");
@@ -149,6 +153,10 @@ fn put_row(buffer: &mut BytesMut, row: &Row) {
     if let Some(value) = &row.value {
         buffer.put_slice(b",\"value\":");
         put_value(buffer, topic_type, Some(value));
+        if with_text && let Some(text) = text_of(TopicType::from_code(topic_type), value) {
+            buffer.put_slice(b",\"text\":");
+            put_text(buffer, text);
+        }
     }
     let headers = row.headers.as_deref().and_then(|headers| Headers::from_bytes(headers).ok());
     if let Some(headers) = headers.filter(|headers| !headers.is_empty()) {
@@ -232,7 +240,7 @@ mod tests {
         };
         let written = |row: &Row| {
             let mut buffer = BytesMut::new();
-            put_row(&mut buffer, row);
+            put_row(&mut buffer, row, false);
             String::from_utf8(buffer.to_vec()).unwrap()
         };
         let all = r#"{"path":"a/\"b\"","type":"string","value":"x\ny","version":"78.3"}"#;

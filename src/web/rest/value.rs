@@ -87,6 +87,12 @@ pub(super) fn content_type(topic_type: Option<TopicType>) -> &'static str {
     }
 }
 
+/// The text of a binary value that is valid UTF-8.
+#[must_use]
+pub(super) fn text_of(topic_type: Option<TopicType>, value: &[u8]) -> Option<&str> {
+    (topic_type == Some(TopicType::Binary)).then(|| std::str::from_utf8(value).ok()).flatten()
+}
+
 /// A value as the body of an answer.
 #[must_use]
 pub(super) fn to_body(topic_type: Option<TopicType>, value: Bytes) -> Bytes {

@@ -30,8 +30,8 @@ use crate::topic::specification::{TopicType, TopicTypeError};
 use crate::topic::value::{self, ValueError};
 
 /// Fields of exports that say when and where a value was read. They have no effect on an import.
-pub const REPORTED: [&str; 9] =
-    ["version", "index", "position", "time", "id", "size", "stale", "age_ms", "encoding"];
+pub const REPORTED: [&str; 10] =
+    ["version", "index", "position", "time", "id", "size", "stale", "age_ms", "encoding", "text"];
 
 /// One line. Its value is the text of the line.
 #[derive(Debug, Clone)]

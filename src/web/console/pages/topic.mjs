@@ -3,7 +3,7 @@
 import { button, clock, facts, fill, h, into, perFrame, problemText, toggle } from '../parts/dom.mjs';
 import { records } from '../parts/records.mjs';
 import { table } from '../parts/table.mjs';
-import { line, valueView } from '../parts/value.mjs';
+import { asText, line, valueView } from '../parts/value.mjs';
 import { remove, set, shell } from './acts.mjs';
 
 const PAGE_VALUES = 50;
@@ -30,13 +30,14 @@ export function topic(context, changed) {
     /** @type {Position | undefined} */
     let next;
     const freeze = toggle('Freeze', () => draw());
+    const readable = toggle('Binary as text', () => draw());
     /** @type {Table<Kept<{ time: number, value: unknown }>>} */
     const list = table('Values', [
-      ['Position', 'position'], ['Time', (one) => clock(one.time)], ['Value', (one) => line(one.value)],
+      ['Position', 'position'], ['Time', (one) => clock(one.time)], ['Value', (one) => line(asText(one.value, readable.isOn()))],
     ], { key: (one) => one.key, long: true });
     const draw = perFrame(() => {
       if (freeze.isOn()) return;
-      view.show(newest.value);
+      view.show(asText(newest.value, readable.isOn()));
       fill(info, facts([['Type', row.type], ['Set at', newest.version], ...Object.entries(row.properties ?? {})]));
       list.show(found.newestFirst());
     });
@@ -57,7 +58,7 @@ export function topic(context, changed) {
     };
     fill(element, h('h2', path), info, view.element, h('div', { class: 'bar' },
       button('Set …', () => set(context, { ...newest, path, type: row.type }), problem),
-      button('Remove …', () => remove(context, `>${path}`, gone), problem), freeze, shell(context, path)), state, problem, list.element, more);
+      button('Remove …', () => remove(context, `>${path}`, gone), problem), freeze, row.type === 'binary' && readable, shell(context, path)), state, problem, list.element, more);
     stop = watch(`>${path}`, (event) => {
       // It may come back.
       fill(state, event.type === 'unsubscribed' && `The topic is gone: ${event.reason}.`);

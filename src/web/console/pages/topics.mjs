@@ -4,7 +4,7 @@ import { article, bar, button, count, field, fill, h, into, perFrame, problemTex
 import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
 import { tree } from '../parts/tree.mjs';
-import { line } from '../parts/value.mjs';
+import { asText, line } from '../parts/value.mjs';
 import { add, remove } from './acts.mjs';
 import { topic } from './topic.mjs';
 
@@ -36,12 +36,13 @@ export function topics(context) {
   /** @type {Table<LiveValue>} */
   const list = table('Live values', [
     ['Topic', 'path', { href: (one) => address('topics', { ...parameters, topic: one.path }) }],
-    ['Value', (one) => line(one.value)],
+    ['Value', (one) => line(asText(one.value, readable.isOn()))],
     ['Updates', 'updates', { value: (one) => one.updates }],
     ['Per second', 'rate', { value: (one) => one.rate }],
     ['Seconds ago', (one) => count(Math.round((Date.now() - one.time) / 1000)), { value: (one) => -one.time || 0 }],
   ], { key: (one) => one.path, long: true });
   const freeze = toggle('Freeze', () => draw());
+  const readable = toggle('Binary as text', () => draw());
   const draw = perFrame(() => freeze.isOn() || list.show([...values.values()]));
 
   function typing() {
@@ -90,6 +91,7 @@ export function topics(context) {
     fill(total);
     fill(problem);
     freeze.hidden = !parameters.live;
+    readable.hidden = !parameters.live;
     fill(places, parameters.live ? list.element : browse.element);
     check();
     if (parameters.live) stop = watch(wanted, take, into(problem));
@@ -98,7 +100,7 @@ export function topics(context) {
 
   return {
     element: article('Topics', bar(() => change({ select: selector.value }),
-      field('Selector', selector), h('button', 'Show'), view, freeze, total,
+      field('Selector', selector), h('button', 'Show'), view, freeze, readable, total,
       button('Add a topic …', () => add(context, detail.reload), problem),
       button('Remove all of these …', () => remove(context, parameters.select || ALL, detail.reload), problem)),
     mistake, problem, h('div', { class: 'split' }, places, detail.element)),

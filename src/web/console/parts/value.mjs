@@ -12,6 +12,16 @@ export function print(value) {
   return typeof value === 'object' ? JSON.stringify(value) : String(value);
 }
 
+/** If `wanted`, a binary value that is valid UTF-8 as its text; any other value as it is. @param {unknown} value @param {boolean} wanted */
+export function asText(value, wanted) {
+  if (!wanted || !(value instanceof Uint8Array)) return value;
+  try {
+    return new TextDecoder('utf-8', { fatal: true }).decode(value);
+  } catch {
+    return value;
+  }
+}
+
 /** A value on one line. @param {unknown} value */
 export function line(value) {
   const text = print(value);
