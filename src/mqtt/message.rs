@@ -5,12 +5,13 @@
 //! | QoS 0 or 1 | `mqtt-qos`; without it a value has the QoS of each subscription |
 //! | Content Type | `content-type` |
 //! | Payload Format Indicator | `mqtt-payload-format` |
-//! | Message Expiry Interval | `mqtt-expires`: the end, in milliseconds since 1970. Of a will, `mqtt-expiry`: the seconds |
+//! | Message Expiry Interval | `mqtt-expires`: the end, in milliseconds since 1970. Of a will until it is published, `mqtt-expiry`: the seconds |
 //! | Response Topic | `mqtt-response-topic` |
 //! | Correlation Data | `mqtt-correlation-data`, in base64 |
 //! | User Property | itself; all of them as JSON in `mqtt-user-properties` if a name is empty, repeated or one of these |
 //!
 //! `mqtt-sender` names the session of the publisher, if that has a matching subscription with No Local.
+//! [`quorate_domain::topic::message`] has the headers on which the state machine acts.
 
 use std::borrow::Cow;
 
@@ -21,6 +22,7 @@ use bytes::Bytes;
 use super::codec::{Properties, Property, PropertyValue, Publish, Qos, id};
 use quorate_domain::id::SessionId;
 use quorate_domain::topic::headers::{Headers, HeadersError};
+use quorate_domain::topic::message::{EMPTY, EXPIRES, EXPIRY, unwrapped};
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::value::{self, TypedValue};
 
@@ -28,14 +30,10 @@ const OWN: &str = "mqtt-";
 const QOS: &str = "mqtt-qos";
 const CONTENT_TYPE: &str = "content-type";
 const PAYLOAD_FORMAT: &str = "mqtt-payload-format";
-const EXPIRES: &str = "mqtt-expires";
-const EXPIRY: &str = "mqtt-expiry";
 const SENDER: &str = "mqtt-sender";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
 const USER_PROPERTIES: &str = "mqtt-user-properties";
-/// Marks the `null` of a JSON topic that was an empty payload. The topic may have another type when it is published.
-const EMPTY: &str = "mqtt-empty";
 
 /// Whether a message deletes the retained one.
 pub(super) fn clears(message: &Publish) -> bool {
@@ -81,11 +79,12 @@ pub(super) fn payload_of<'a>(
 ) -> Cow<'a, [u8]> {
     match (topic_type, value) {
         (_, None) => Cow::Borrowed(&[]),
-        (_, Some(b"null")) if headers.get(EMPTY).is_some() => Cow::Borrowed(&[]),
         (TopicType::Int64 | TopicType::Double, _) => {
             Cow::Owned(value::to_text(topic_type, value).into_bytes())
         }
-        (_, Some(bytes)) => Cow::Borrowed(bytes),
+        (_, Some(bytes)) => {
+            unwrapped(topic_type, bytes, headers).map_or(Cow::Borrowed(bytes), Cow::Owned)
+        }
     }
 }
 

@@ -76,6 +76,19 @@ impl DetachSession {
     }
 }
 
+/// Detaches a session whose node has failed. Its client may have been back on another node for some time.
+pub(super) fn detach_with_node(
+    sessions: &mut SessionTable,
+    context: &Context,
+    effects: &mut Effects<'_>,
+    session: SessionId,
+) {
+    if context.feature_level >= FeatureLevel::BUDGETS {
+        sessions.strand_will(session);
+    }
+    detach(sessions, context, effects, session);
+}
+
 /// Detaches one session; false when it was detached already.
 pub(super) fn detach(
     sessions: &mut SessionTable,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::detach_session::detach;
+use super::detach_session::detach_with_node;
 use crate::command::CommandError;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
@@ -73,7 +73,7 @@ impl NodeLost {
         let lost = sessions.hosted_at(host);
         let page: Vec<SessionId> = lost.map(Session::id).take(PAGE_ITEMS_MAX).collect();
         for &session in &page {
-            detach(sessions, context, effects, session);
+            detach_with_node(sessions, context, effects, session);
         }
         let more = sessions.hosted_at(host).next().is_some();
         Ok(Outcome::Sessions { count: page.len() as u32, more })

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::detach_session::detach;
+use super::detach_session::detach_with_node;
 use crate::command::CommandError;
 use crate::command::archive::{Packed, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
@@ -116,7 +116,7 @@ impl NodeStarted {
         let gone = sessions.hosted_before(node, incarnation);
         let page: Vec<SessionId> = gone.map(Session::id).take(PAGE_ITEMS_MAX).collect();
         for &session in &page {
-            detach(sessions, context, effects, session);
+            detach_with_node(sessions, context, effects, session);
         }
         let more = sessions.hosted_before(node, incarnation).next().is_some();
         Ok(Outcome::Sessions { count: page.len() as u32, more })

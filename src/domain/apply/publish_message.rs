@@ -19,6 +19,8 @@ use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::PathPermission;
 use crate::session::table::SessionTable;
+use crate::session::wills::Will;
+use crate::topic::message::{CLEARED, expiring_from, with_header, wrapped};
 use crate::topic::path::TopicPath;
 use crate::topic::specification::{Specification, TopicType};
 use crate::topic::tree::TopicTree;
@@ -153,6 +155,57 @@ impl CommandRules for PublishMessage {
 }
 
 impl PublishMessage {
+    /// The message that publishes a will. With a wall time, the will's expiry interval starts then.
+    #[must_use]
+    pub fn of_will(will: &Will, wall_time_ms: Option<u64>) -> Self {
+        let mut options = will.options.clone();
+        if let Some(headers) = wall_time_ms.and_then(|it| expiring_from(&options.headers, it)) {
+            options.headers = headers;
+        }
+        Self {
+            update: SetByPath { path: will.path.clone(), value: will.value.clone() },
+            options,
+            number: None,
+            is_will: true,
+            topic: if will.removes_topic { TopicAction::Remove } else { TopicAction::Keep },
+        }
+    }
+
+    /// The value and the options with which the message is published in this state. Readers of the log rely on
+    /// [`may_be_adapted`](crate::topic::message::may_be_adapted) to recognize every change but that of the type.
+    pub(super) fn adapted(
+        &self,
+        topics: &TopicTree,
+        sessions: &SessionTable,
+        context: &Context,
+    ) -> (SetByPath, UpdateOptions) {
+        let (mut update, mut options) = (self.update.clone(), self.options.clone());
+        let topic = topics.at(&update.path);
+        if let Some(value) = topic.and_then(|it| retyped(it.topic_type(), &update.value)) {
+            update.value = value;
+        }
+        if context.feature_level < FeatureLevel::BUDGETS {
+            return (update, options);
+        }
+        let headers = &mut options.headers;
+        let Some(topic) = topic else { return (update, options) };
+        let is_of_message = topics.of_messages().principal_of(topic.info().id).is_some();
+        // Nobody would learn of the refusal of a will, which was valid when it was set.
+        if (is_of_message || self.is_will)
+            && let Some(fitting) = wrapped(topic.topic_type(), &update.value, headers)
+        {
+            (update.value, *headers) = fitting;
+        }
+        if is_of_message
+            && self.topic == TopicAction::Remove
+            && sessions.wills().need_topic(&update.path)
+            && let Some(marked) = with_header(headers, CLEARED, "1")
+        {
+            *headers = marked;
+        }
+        (update, options)
+    }
+
     pub(crate) fn apply(
         &self,
         topics: &mut TopicTree,
@@ -172,9 +225,14 @@ impl PublishMessage {
             |number| sessions.messaging_after(session, |it| it.set_unreleased(number, true));
         let after = number.map(after).transpose()?;
         let topic_type = topics.at(&update.path).map(|topic| topic.topic_type());
-        let retyped = topic_type.and_then(|topic_type| retyped(topic_type, &update.value));
-        let retyped = retyped.map(|value| SetByPath { path: update.path.clone(), value });
-        let update @ SetByPath { path, value } = retyped.as_ref().unwrap_or(update);
+        let is_ordinary = topic_type.is_none_or(|it| it == update.value.value_type)
+            && *topic != TopicAction::Remove;
+        let adapted = (!is_ordinary).then(|| self.adapted(topics, sessions, context));
+        let (update, options) = match &adapted {
+            Some((update, options)) => (update, options),
+            None => (update, options),
+        };
+        let SetByPath { path, value } = update;
         if *topic == TopicAction::Remove && is_removable(topics, sessions, views, path, context)
             || (options.transient || *is_will) && topic_type.is_none()
         {
@@ -198,13 +256,15 @@ impl PublishMessage {
         if *is_will {
             // Deleting frees memory, so there is always room for it.
             let _deleted = sessions.set_will(session, None);
+        } else if context.feature_level >= FeatureLevel::BUDGETS {
+            sessions.overtake_wills(session, path);
         }
         Ok(Outcome::Done)
     }
 }
 
 /// A payload as a value of its topic, if that has another type than its host has expected.
-pub(super) fn retyped(value_type: TopicType, value: &TypedValue) -> Option<TypedValue> {
+fn retyped(value_type: TopicType, value: &TypedValue) -> Option<TypedValue> {
     let has_same_bytes =
         value_type != value.value_type && !value_type.is_number() && !value.value_type.is_number();
     (has_same_bytes && value::check(value_type, value.bytes.as_deref()).is_ok())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
 use super::publish::{Publication, check_headers, check_value, check_writer, pass, publish_with};
-use super::publish_message::{is_removable, publish_last, retyped};
+use super::publish_message::{PublishMessage, is_removable, publish_last};
 use super::set_will::WillV1;
 use super::withdraw::may_set_will;
 use crate::command::archive::{OptionsV1, Packed, StoredCommand, access, pack};
@@ -132,9 +132,14 @@ impl PublishWill {
         if !may_set || check_writer(sessions.locks(), path, *session, None).is_err() {
             return Ok(Outcome::Done);
         }
-        let retyped =
-            will.is_message().then(|| retyped(topics.at(path)?.topic_type(), value)).flatten();
-        let value = retyped.as_ref().unwrap_or(value);
+        let now_ms =
+            (context.feature_level >= FeatureLevel::BUDGETS).then_some(context.wall_time_ms);
+        let adapted = (will.is_message())
+            .then(|| PublishMessage::of_will(will, now_ms).adapted(topics, sessions, context));
+        let (value, options) = match &adapted {
+            Some((update, options)) => (&update.value, options),
+            None => (value, options),
+        };
         // It is the session's own update.
         let origin = Origin { session: *session, ..context.origin };
         let context = &Context { origin, ..*context };

@@ -9,6 +9,10 @@
 //! | it ends in any other way: expired, closed by a controller | is due at once |
 //!
 //! A will that is due is published by a command, once, and is gone then.
+//!
+//! The cluster notices the failure of a node seconds after the node's devices have. By then a device may be back under another
+//! client identifier, so the will of its former session must not follow what it has published since. A `WillMark` records
+//! whichever of the two comes first, and the other one deletes the will. An ordinary loss is not affected.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,6 +28,9 @@ use crate::topic::value::TypedValue;
 
 /// Estimated memory of a will without its path and value, in bytes.
 const WILL_BYTES: usize = 256;
+
+/// More wills than this at one path are those of a topic that many devices share.
+const DEVICE_WILLS_MAX: usize = 16;
 
 /// A value that is published when the client is lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +53,18 @@ pub struct PendingWill {
     pub due_ms: Option<u64>,
 }
 
+/// One of the two reasons that together delete the will of a device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WillMark {
+    /// A newer session of the device has published to the will's path.
+    Overtaken {
+        /// The newest request of the will's session at that time. A later request proves that it has another client.
+        last_request: u64,
+    },
+    /// The session has lost its node.
+    Stranded,
+}
+
 /// The wills of all sessions, also of those that have ended just now.
 #[derive(Debug, Clone, Default)]
 pub struct WillTable {
@@ -53,8 +72,9 @@ pub struct WillTable {
     by_due: OrdSet<(u64, SessionId)>,
     /// Those that are due at once, by path: thousands may wait when a node with many sessions is lost.
     at_once: OrdSet<(TopicPath, SessionId)>,
-    /// Those that need their topic, by path.
-    with_topic: OrdSet<(TopicPath, SessionId)>,
+    /// All of them by path, with whether they need their topic.
+    by_path: OrdSet<(TopicPath, bool, SessionId)>,
+    marks: OrdMap<SessionId, WillMark>,
     sum: ItemSum,
 }
 
@@ -107,9 +127,9 @@ impl PendingWill {
         (self.due_ms == Some(0)).then(|| (self.will.path.clone(), session))
     }
 
-    /// Its place among those that need their topic.
-    fn with_topic(&self, session: SessionId) -> Option<(TopicPath, SessionId)> {
-        self.will.needs_topic().then(|| (self.will.path.clone(), session))
+    /// Its place in the order of paths.
+    fn by_path(&self, session: SessionId) -> (TopicPath, bool, SessionId) {
+        (self.will.path.clone(), self.will.needs_topic(), session)
     }
 
     fn item(&self, session: SessionId) -> u64 {
@@ -127,6 +147,24 @@ impl PendingWill {
             0 => plain,
             bits => item(ItemKind::Will, [plain, bits.into(), digest(options.headers.as_bytes())]),
         }
+    }
+}
+
+impl WillMark {
+    /// The mark as it is stored.
+    pub(crate) fn word(self) -> u64 {
+        match self {
+            Self::Overtaken { last_request } => last_request.saturating_add(1),
+            Self::Stranded => 0,
+        }
+    }
+
+    pub(crate) fn of_word(word: u64) -> Self {
+        word.checked_sub(1).map_or(Self::Stranded, |last_request| Self::Overtaken { last_request })
+    }
+
+    fn item(self, session: SessionId) -> u64 {
+        item(ItemKind::Will, [session.0, self.word()])
     }
 }
 
@@ -161,8 +199,44 @@ impl WillTable {
 
     /// Whether a will needs the topic at this path.
     pub(crate) fn need_topic(&self, path: &TopicPath) -> bool {
-        let [first, last] = [0, u64::MAX].map(|id| (path.clone(), SessionId(id)));
-        self.with_topic.range(first..=last).next().is_some()
+        let [first, last] = [0, u64::MAX].map(|id| (path.clone(), true, SessionId(id)));
+        self.by_path.range(first..=last).next().is_some()
+    }
+
+    /// The sessions other than `own` that have a message for this path as their will, and so may be of one device. There are
+    /// none if many devices share the path.
+    #[must_use]
+    pub fn of_device(&self, path: &TopicPath, own: Option<SessionId>) -> Vec<SessionId> {
+        let first = (path.clone(), false, SessionId(0));
+        let last = (path.clone(), true, SessionId(u64::MAX));
+        let all = self.by_path.range(first..=last).map(|(_, _, session)| *session);
+        let others = all.filter(|session| Some(*session) != own);
+        let mut others: Vec<SessionId> = others.take(DEVICE_WILLS_MAX + 1).collect();
+        if others.len() > DEVICE_WILLS_MAX {
+            return Vec::new();
+        }
+        others.retain(|session| self.get(*session).is_some_and(|it| it.will.is_message()));
+        others
+    }
+
+    pub(super) fn mark(&self, session: SessionId) -> Option<WillMark> {
+        self.marks.get(&session).copied()
+    }
+
+    /// All marks, by session.
+    pub(crate) fn marks(&self) -> impl Iterator<Item = (SessionId, WillMark)> {
+        self.marks.iter().map(|(session, mark)| (*session, *mark))
+    }
+
+    /// Replaces the mark of a session that has a will; none deletes it.
+    pub(super) fn set_mark(&mut self, session: SessionId, mark: Option<WillMark>) {
+        if let Some(former) = self.marks.remove(&session) {
+            self.sum.remove(former.item(session));
+        }
+        if let Some(mark) = mark {
+            self.sum.add(mark.item(session));
+            self.marks.insert(session, mark);
+        }
     }
 
     /// Replaces the will of a session; none deletes it.
@@ -171,13 +245,14 @@ impl WillTable {
             self.sum.remove(former.item(session));
             former.due_ms.map(|due| self.by_due.remove(&(due, session)));
             former.at_once(session).map(|place| self.at_once.remove(&place));
-            former.with_topic(session).map(|place| self.with_topic.remove(&place));
+            self.by_path.remove(&former.by_path(session));
+            self.set_mark(session, None);
         }
         if let Some(will) = will {
             self.sum.add(will.item(session));
             will.due_ms.map(|due| self.by_due.insert((due, session)));
             will.at_once(session).map(|place| self.at_once.insert(place));
-            will.with_topic(session).map(|place| self.with_topic.insert(place));
+            self.by_path.insert(will.by_path(session));
             self.wills.insert(session, will);
         }
     }
@@ -185,7 +260,10 @@ impl WillTable {
     /// Sets when the will of a session is due, whose state is this now; none: it has ended.
     pub(super) fn reschedule(&mut self, session: SessionId, state: Option<SessionState>) {
         let Some(PendingWill { will, .. }) = self.wills.get(&session).cloned() else { return };
+        let is_lost = state != Some(SessionState::Active);
+        let mark = self.mark(session).filter(|mark| is_lost && *mark == WillMark::Stranded);
         self.set(session, Some(PendingWill::of(will, state)));
+        self.set_mark(session, mark);
     }
 
     /// Checks that all orders agree.
@@ -195,11 +273,12 @@ impl WillTable {
         due.sort_unstable();
         let at_once: OrdSet<(TopicPath, SessionId)> =
             self.iter().filter_map(|(session, will)| will.at_once(session)).collect();
-        let with_topic: OrdSet<(TopicPath, SessionId)> =
-            self.iter().filter_map(|(session, will)| will.with_topic(session)).collect();
+        let by_path: OrdSet<(TopicPath, bool, SessionId)> =
+            self.iter().map(|(session, will)| will.by_path(session)).collect();
         match due.iter().eq(self.by_due.iter())
             && at_once == self.at_once
-            && with_topic == self.with_topic
+            && by_path == self.by_path
+            && self.marks.keys().all(|session| self.wills.contains_key(session))
         {
             true => Ok(()),
             false => Err("the order of wills is not that of the wills"),
@@ -213,6 +292,8 @@ impl WillTable {
 
     /// The same, computed from nothing.
     pub(super) fn recomputed_hash(&self) -> u64 {
-        self.iter().map(|(session, will)| will.item(session)).collect::<ItemSum>().value()
+        let wills = self.iter().map(|(session, will)| will.item(session));
+        let marks = self.marks().map(|(session, mark)| mark.item(session));
+        wills.chain(marks).collect::<ItemSum>().value()
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod info;
 pub mod json;
+pub mod message;
 pub mod record;
 pub mod series;
 pub mod tree;

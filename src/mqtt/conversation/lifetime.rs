@@ -11,11 +11,10 @@ use crate::handshake::Accepted;
 use crate::incoming::Plan;
 use crate::reasons::{self, Refusal};
 use quorate_domain::command::{
-    Command, PublishMessage, RecordReceipts, SetByPath, SetReconnectTimeout, SetWill, TopicAction,
+    Command, PublishMessage, RecordReceipts, SetReconnectTimeout, SetWill,
 };
 use quorate_domain::machine::Machine;
 use quorate_domain::session::messaging::receipts::Receipts;
-use quorate_domain::session::wills::Will;
 use quorate_gateway::session::service::End;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
@@ -54,7 +53,7 @@ impl Conversation {
         let purpose = Purpose::Connect(Box::new(accepted.answer(self.incoming.receive_maximum())));
         let plan = accepted.connect.will.as_ref().map(|will| self.incoming.will(will, view));
         if let Some(Plan { action: refusal @ Action::Decided(Err(_)), .. }) = plan {
-            // The session keeps its former will.
+            // The state has changed since the handshake checked the will. The session keeps its former will.
             self.lifetime.has_will = false;
             return self.commands.push(refusal, purpose);
         }
@@ -62,16 +61,10 @@ impl Conversation {
         let former = view.sessions().wills().get(self.incoming.session());
         if let Some(former) = former {
             // The connection that was taken over has ended without a goodbye.
-            if let Will { path, value, delay_ms: 0, options, removes_topic } =
-                Will::clone(&former.will)
-            {
-                let update = SetByPath { path, value };
+            if former.will.delay_ms == 0 {
                 self.send(Command::PublishMessage(PublishMessage {
-                    update,
-                    options,
-                    number: None,
-                    topic: if removes_topic { TopicAction::Remove } else { TopicAction::Keep },
                     is_will: !is_planted(PlantedFault::KeepsPublishedWill),
+                    ..PublishMessage::of_will(&former.will, Some(self.incoming.wall_ms()))
                 }));
                 metrics::will_published();
                 if is_planted(PlantedFault::KeepsPublishedWill) {

@@ -1,12 +1,15 @@
 //! The messages of one client as commands: aliases, topics that are added on the way, and packet identifiers in use.
 
+mod planner;
 pub(super) mod publish_rate;
 mod quotas;
 pub(super) mod refusal_log;
+pub(super) mod will;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::planner::{Planned, Planner, Publisher, addition};
 use self::quotas::Quotas;
 use self::refusal_log::{RefusalLog, RefusedClient};
 use super::codec::{Publish, Qos, Reason, Version, Violation, id};
@@ -14,23 +17,15 @@ use super::commands::Action;
 use super::reasons::Refusal;
 use super::{message, names};
 use crate::MqttFront;
-use quorate_domain::command::authorize::authorize;
-use quorate_domain::command::{
-    AddMessageTopic, Command, PublishMessage, ReleaseMessage, SetByPath, SetWill, TopicAction,
-};
+use quorate_domain::command::{Command, ReleaseMessage};
 use quorate_domain::id::SessionId;
 use quorate_domain::limits::{PATH_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_domain::machine::Machine;
-use quorate_domain::security::permission::PathPermission;
 use quorate_domain::session::messaging::Messaging;
-use quorate_domain::session::wills::Will;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
-use quorate_domain::topic::update_options::UpdateOptions;
-use quorate_domain::topic::value::TypedValue;
 use quorate_gateway::context::GatewayContext;
 use quorate_protocol::ErrorCode;
-use quorate_runtime::config::settings::MissingTopic;
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 
 /// Topic aliases that a client may use.
@@ -169,6 +164,10 @@ impl Incoming {
         Ok(true)
     }
 
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.context.clock.wall_ms()
+    }
+
     /// An empty retained message has been answered.
     pub(super) fn cleared(&mut self) {
         self.clearing = self.clearing.saturating_sub(1);
@@ -210,143 +209,38 @@ impl Incoming {
             && message.qos == Qos::ExactlyOnce
             && !is_planted(PlantedFault::ForgetsReceived))
         .then_some(message.packet_id);
-        self.plan(message, view, |path, value, topic| {
-            let options = options_of(message, &value, Some(now_ms), sender)?;
-            let update = SetByPath { path, value };
-            Ok(Command::PublishMessage(PublishMessage {
-                update,
-                options,
-                number,
-                is_will: false,
-                topic,
-            }))
-        })
+        let planned = self.planner(view).message(message, now_ms, number, sender);
+        self.actions_of(planned)
     }
 
     /// The commands of a will.
     pub(super) fn will(&mut self, will: &Publish, view: &Machine) -> Plan {
-        let delay_ms = u64::from(will.properties.number(id::WILL_DELAY).unwrap_or(0)) * 1_000;
-        let permitted = path_for(will).and_then(|path| self.check_permission(&path, view));
-        self.plan(will, view, |path, value, topic| {
-            permitted?;
-            if view.topic_at(&path).is_some_and(|it| !view.topics().is_written(it.info())) {
-                let text = format!("{path} is written by a topic view or a remote server");
-                return Err(Refusal::new(ErrorCode::ReferenceTopic, text));
-            }
-            let options = options_of(will, &value, None, None)?;
-            let will = Will {
-                path,
-                value,
-                delay_ms,
-                options,
-                removes_topic: topic == TopicAction::Remove,
-            };
-            Ok(Command::SetWill(SetWill { will: Some(will) }))
-        })
+        let planned = self.planner(view).will(will);
+        self.actions_of(planned)
     }
 
-    /// By default only a retained message adds a topic: others may have names that are never used again.
-    fn plan(
-        &mut self,
-        message: &Publish,
-        view: &Machine,
-        command: impl FnOnce(TopicPath, TypedValue, TopicAction) -> Result<Command, Refusal>,
-    ) -> Plan {
-        let planned = path_for(message).and_then(|path| {
-            let (mqtt, topic) =
-                (&self.context.limits.mqtt, self.topic_action(message, &path, view));
-            let known = view.topic_at(&path).map(|topic| topic.topic_type());
-            let known = known.or_else(|| self.adding.get(&path).copied());
-            let topic_type = self.type_of(message, known);
-            let value = message::value_of(topic_type, &message.payload);
-            let missing = match known {
-                Some(_) => MissingTopic::Pass,
-                None if topic == TopicAction::Remove => MissingTopic::Pass,
-                None if message.retain => MissingTopic::Create,
-                None => mqtt.missing_topic,
-            };
-            if missing != MissingTopic::Pass || value.is_none() {
-                self.check_permission(&path, view)?;
-            }
-            if missing == MissingTopic::Refuse {
-                let text = format!("there is no topic {path}, and mqtt.missing_topic is refuse");
-                return Err(Refusal::new(ErrorCode::InvalidPath, text));
-            }
-            let value = value.ok_or_else(|| {
-                let text = format!("the payload is not a valid {topic_type} value for {path}");
-                Refusal::new(ErrorCode::IncompatibleValue, text)
-            })?;
-            let command = command(path.clone(), value, topic)?;
-            // A message may remove the topic of a will until the log has that will.
-            let may_vanish =
-                matches!((&command, topic), (Command::SetWill(_), TopicAction::Add { .. }));
-            if may_vanish {
-                self.quotas().check_room(&path, view)?;
-            }
-            let addition =
-                (missing == MissingTopic::Create || may_vanish).then(|| self.add(path, topic_type));
-            Ok(Plan { addition, action: Action::of(command) })
-        });
-        planned.unwrap_or_else(|refusal| Plan {
-            addition: None,
-            action: Action::Decided(Err(refusal)),
-        })
-    }
-
-    /// The type of a message whose topic has this one now.
-    fn type_of(&self, message: &Publish, known: Option<TopicType>) -> TopicType {
-        let configured = self.context.limits.mqtt.topic_type;
-        // It may add the topic again. If that stays, the state machine converts the value, unless it is empty or a number.
-        let may_change = self.clearing > 0 && configured.is_none() && !message.payload.is_empty();
-        let known = known.filter(|known| !may_change || known.is_number());
-        known.or(configured).unwrap_or_else(|| message::type_for(message))
-    }
-
-    /// A client that may not update a topic learns neither its type nor that it is missing.
-    fn check_permission(&self, path: &TopicPath, view: &Machine) -> Result<(), Refusal> {
-        let denied =
-            |text: &dyn ToString| Refusal::new(ErrorCode::PermissionDenied, text.to_string());
-        let session =
-            view.session(self.session).ok_or_else(|| denied(&ErrorCode::NoSuchSession))?;
-        let value = TypedValue { value_type: TopicType::String, bytes: None };
-        let update = Command::SetByPath(SetByPath { path: path.clone(), value });
-        let rights = self.context.credentials.rights.of(view, session);
-        authorize(&update, &rights, session.principal(), view.topics()).map_err(|it| denied(&it))
-    }
-
-    /// What a message does to its topic. An empty one clears the retained message \[MQTT-3.3.1-6\].
-    fn topic_action(&self, message: &Publish, path: &TopicPath, view: &Machine) -> TopicAction {
-        let may_modify = |session| {
-            self.context
-                .credentials
-                .rights
-                .of(view, session)
-                .may(PathPermission::ModifyTopic, path.as_str())
-        };
-        match message.retain && view.session(self.session).is_some_and(may_modify) {
-            false => TopicAction::Keep,
-            true if message.payload.is_empty() => TopicAction::Remove,
-            true => TopicAction::Add { topics_max: self.context.limits.mqtt.topics_max },
+    fn planner<'a>(&'a self, view: &'a Machine) -> Planner<'a> {
+        Planner {
+            context: &self.context,
+            view,
+            publisher: Publisher::Session(self.session),
+            adding: &self.adding,
+            is_clearing: self.clearing > 0,
         }
     }
 
-    fn add(&mut self, path: TopicPath, topic_type: TopicType) -> (TopicPath, Action) {
-        self.adding.insert(path.clone(), topic_type);
-        let add =
-            AddMessageTopic::new(path.clone(), topic_type, self.context.limits.mqtt.topics_max);
-        (path, Action::of(Command::AddMessageTopic(add)))
+    fn actions_of(&mut self, planned: Result<Planned, Refusal>) -> Plan {
+        match planned {
+            Ok(Planned { addition: added, command }) => {
+                let addition = added.map(|(path, topic_type)| {
+                    self.adding.insert(path.clone(), topic_type);
+                    (path.clone(), Action::of(addition(&self.context, path, topic_type)))
+                });
+                Plan { addition, action: Action::of(command) }
+            }
+            Err(refusal) => Plan { addition: None, action: Action::Decided(Err(refusal)) },
+        }
     }
-}
-
-fn options_of(
-    message: &Publish,
-    value: &TypedValue,
-    now_ms: Option<u64>,
-    sender: Option<SessionId>,
-) -> Result<UpdateOptions, Refusal> {
-    let headers = message::headers_of(message, value.value_type, now_ms, sender)
-        .map_err(|error| Refusal::new(ErrorCode::ValueTooLarge, error))?;
-    Ok(UpdateOptions { always: true, transient: !message.retain, headers })
 }
 
 /// The path of a message that may be published.

@@ -20,28 +20,12 @@ impl Quotas<'_> {
         self.context.limits.mqtt.leading_wildcards_max
     }
 
-    /// Refuses a will whose topic would be refused, before it replaces the former will of its session.
-    pub(super) fn check_room(self, path: &TopicPath, view: &Machine) -> Result<(), Refusal> {
-        let own = view
-            .session(self.session)
-            .map_or(0, |it| view.topics().of_messages().count_of(it.principal()));
-        if view.topic_at(path).is_some() || own < self.context.limits.mqtt.topics_max as usize {
-            return Ok(());
-        }
-        Err(self.explain_addition(Refusal::new(ErrorCode::TooMany, ""), path))
-    }
-
     /// The refusal of a new topic.
     pub(crate) fn explain_addition(self, refusal: Refusal, path: &TopicPath) -> Refusal {
-        if refusal.code != ErrorCode::TooMany {
-            return refusal;
+        match refusal.code == ErrorCode::TooMany {
+            true => too_many_topics(self.context, path),
+            false => refusal,
         }
-        let text = format!(
-            "{path}: the messages of this principal have added mqtt.topics_max = {} topics; \
-             remove some, or raise the setting",
-            self.context.limits.mqtt.topics_max
-        );
-        Refusal { text, ..refusal }
     }
 
     /// The refusal of a filter, which has other limits too.
@@ -61,4 +45,27 @@ impl Quotas<'_> {
         );
         Refusal { text, ..refusal }
     }
+}
+
+/// Refuses a will whose topic would be refused.
+pub(super) fn check_room(
+    context: &GatewayContext,
+    view: &Machine,
+    principal: &str,
+    path: &TopicPath,
+) -> Result<(), Refusal> {
+    let own = view.topics().of_messages().count_of(principal);
+    match view.topic_at(path).is_some() || own < context.limits.mqtt.topics_max as usize {
+        true => Ok(()),
+        false => Err(too_many_topics(context, path)),
+    }
+}
+
+fn too_many_topics(context: &GatewayContext, path: &TopicPath) -> Refusal {
+    let text = format!(
+        "{path}: the messages of this principal have added mqtt.topics_max = {} topics; \
+         remove some, or raise the setting",
+        context.limits.mqtt.topics_max
+    );
+    Refusal::new(ErrorCode::TooMany, text)
 }

@@ -33,6 +33,8 @@ pub struct Retention {
     pub journal_bytes: usize,
     /// The largest state that the node can hold; with `None` it reports no capacity.
     pub state_bytes: Option<u64>,
+    /// Whether topics that messages have added stay although they never had a value.
+    pub keeps_unset_topics: bool,
 }
 
 impl Default for Retention {
@@ -45,6 +47,7 @@ impl Default for Retention {
             scrub_interval: Duration::from_secs(24 * 3600),
             journal_bytes: RING_BYTES_DEFAULT,
             state_bytes: None,
+            keeps_unset_topics: false,
         }
     }
 }

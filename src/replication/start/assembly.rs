@@ -138,6 +138,7 @@ impl Assembly {
             node_lost_timeout: self.timing.node_lost_timeout,
             dead_member_timeout: self.timing.dead_member_timeout,
             state_bytes: self.retention.state_bytes,
+            keeps_unset_topics: self.retention.keeps_unset_topics,
             progress,
             clock: self.clock,
             supervisor: group.clone(),

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::SessionTable;
 use crate::id::SessionId;
 use crate::outcome::Rejection;
-use crate::session::wills::{PendingWill, Will, WillTable};
+use crate::session::wills::{PendingWill, Will, WillMark, WillTable};
 use crate::topic::info::TopicInfo;
+use crate::topic::path::TopicPath;
 
 impl SessionTable {
     #[must_use]
@@ -34,10 +35,57 @@ impl SessionTable {
             *pending.will == *will && pending.due_ms.is_some_and(|due| due <= log_time_ms)
         });
         if is_due {
-            self.wills.set(id, None);
-            self.change(id, |session| session.will_bytes = 0);
+            self.delete_will(id);
         }
         is_due
+    }
+
+    fn delete_will(&mut self, id: SessionId) {
+        self.wills.set(id, None);
+        self.change(id, |session| session.will_bytes = 0);
+    }
+
+    /// A session has published a message. If the path is that of its will, the older sessions of its principal with a will
+    /// for that path count as former connections of the same device.
+    pub(crate) fn overtake_wills(&mut self, writer: SessionId, path: &TopicPath) {
+        if self.wills.get(writer).is_none_or(|own| own.will.path != *path) {
+            return;
+        }
+        for id in self.wills.of_device(path, Some(writer)) {
+            let former = self.get(id);
+            // Nothing is known of a session that has ended, but its will is published within a moment.
+            let is_former = former.zip(self.get(writer)).is_none_or(|(former, newer)| {
+                former.principal() == newer.principal() && former.opened_at() < newer.opened_at()
+            });
+            if !is_former {
+                continue;
+            }
+            let connected = former.filter(|it| it.detached_at_ms().is_none());
+            if let Some(last_request) = connected.map(|it| it.answered().last()) {
+                self.wills.set_mark(id, Some(WillMark::Overtaken { last_request }));
+            } else if self.wills.mark(id) == Some(WillMark::Stranded) {
+                self.delete_will(id);
+            }
+        }
+    }
+
+    /// A session is about to be detached because its node has failed.
+    pub(crate) fn strand_will(&mut self, id: SessionId) {
+        let Some(last_request) = self.get(id).map(|it| it.answered().last()) else { return };
+        if self.wills.mark(id) == Some(WillMark::Overtaken { last_request }) {
+            self.delete_will(id);
+        } else if self.wills.get(id).is_some_and(|it| it.will.is_message()) {
+            self.wills.set_mark(id, Some(WillMark::Stranded));
+        }
+    }
+
+    /// Adds a mark of a snapshot; false if the session has no will, or a mark already.
+    pub(crate) fn restore_will_mark(&mut self, id: SessionId, mark: WillMark) -> bool {
+        let is_legal = self.wills.get(id).is_some() && self.wills.mark(id).is_none();
+        if is_legal {
+            self.wills.set_mark(id, Some(mark));
+        }
+        is_legal
     }
 
     /// Deletes the wills of ended sessions for a topic that has been removed. Messages are for a name, so they stay, unless

@@ -29,6 +29,12 @@ impl MessageTopics {
         self.counts.get(principal).copied().unwrap_or(0)
     }
 
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.principals.len()
     }

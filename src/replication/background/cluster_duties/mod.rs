@@ -1,10 +1,11 @@
 //! Commands that the cluster itself needs. Every node records its `start` and its `capacity`; the leader looks after `members`,
-//! `sessions`, `removals` and `views`.
+//! `sessions`, `removals`, `spent_topics` and `views`.
 
 mod capacity;
 mod members;
 mod removals;
 mod sessions;
+mod spent_topics;
 mod start;
 mod views;
 
@@ -57,6 +58,8 @@ pub(crate) struct ClusterDuties {
     pub(crate) dead_member_timeout: Option<Duration>,
     /// The largest state that this node can hold.
     pub(crate) state_bytes: Option<u64>,
+    /// Whether topics that messages have added stay although they never had a value.
+    pub(crate) keeps_unset_topics: bool,
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) clock: Clock,
     pub(crate) supervisor: Supervisor,

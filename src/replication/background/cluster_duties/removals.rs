@@ -15,13 +15,14 @@ use quorate_domain::topic::path::TopicPath;
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl ClusterDuties {
-    /// Removes topics as their policies say, while this node leads.
+    /// Removes topics as their policies say, and spent topics, while this node leads.
     pub(super) async fn follow_removal_policies(&self) {
-        let mut last = None;
+        let (mut last, mut searched) = (None, None);
         loop {
             tokio::time::sleep(REMOVAL_INTERVAL).await;
             if self.core.is_leader() && self.core.quorum.is_quorate() {
                 self.remove_topics(&mut last).await;
+                self.remove_spent_topics(&mut searched).await;
             }
         }
     }

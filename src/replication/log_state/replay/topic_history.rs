@@ -20,7 +20,7 @@ use quorate_domain::command::{Command, RemoteChange};
 use quorate_domain::id::Index;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::info::TopicInfo;
-use quorate_domain::topic::path::TopicPath;
+use quorate_domain::topic::message::wrapped;
 
 /// Bytes of values and headers after which a page ends; a single longer value fills a whole page.
 const HISTORY_BYTES: usize = 512 * 1024;
@@ -394,8 +394,8 @@ impl<'a> Reader<'a> {
             }
         };
         let command = commands_of(&record.payload).nth(usize::from(index.offset()));
-        let path = &self.request.topic.path;
-        let value = command.and_then(|command| value_of(record.payload.slice_ref(command), path));
+        let topic = &self.request.topic;
+        let value = command.and_then(|command| value_of(record.payload.slice_ref(command), topic));
         let (value, headers) = value.unwrap_or_default();
         let wall_time_ms = wall_ms_of(&record);
         self.last_record = Some(record);
@@ -426,7 +426,7 @@ impl<'a> Reader<'a> {
                     numbers.pop_front();
                     let command = record.payload.slice_ref(command);
                     let (value, headers) =
-                        value_of(command, &self.request.topic.path).unwrap_or_default();
+                        value_of(command, &self.request.topic).unwrap_or_default();
                     let index = Index::new(record.index, number);
                     values.push(PastValue {
                         index,
@@ -506,16 +506,16 @@ fn wall_ms_of(record: &Record) -> u64 {
     wall_time_of(&record.payload).unwrap_or(0)
 }
 
-/// The value to which a command sets the topic at a path, and its headers: copies, since a part of a record keeps all
+/// The value to which a command sets a topic, and its headers: copies, since a part of a record keeps all
 /// that was read with it in memory.
-fn value_of(command: Bytes, path: &TopicPath) -> Option<(Option<Bytes>, Headers)> {
+fn value_of(command: Bytes, topic: &TopicInfo) -> Option<(Option<Bytes>, Headers)> {
     let command = Command::decode(command).ok()?;
     let options = options_of(&command);
     let (value, options) = match command.target() {
         Target::Id(_, value) => (value, options),
         Target::Path(_, access) => (access.value()?, options),
         Target::Copies(changes) => changes.iter().find_map(|change| match change {
-            RemoteChange::Set { path: set, value, options } if set == path => {
+            RemoteChange::Set { path, value, options } if *path == topic.path => {
                 Some((value, Some(options)))
             }
             _ => None,
@@ -523,6 +523,10 @@ fn value_of(command: Bytes, path: &TopicPath) -> Option<(Option<Bytes>, Headers)
         Target::Selector(_) | Target::Nothing => return None,
     };
     let headers = options.map(|options| options.headers.clone()).unwrap_or_default();
+    // The state machine does the same to a message of another type.
+    if let Some((value, headers)) = wrapped(topic.specification.topic_type(), value, &headers) {
+        return Some((value.bytes, headers));
+    }
     Some((value.bytes.as_deref().map(Bytes::copy_from_slice), headers))
 }
 

@@ -21,6 +21,7 @@ use quorate_domain::command::Command;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Index, TopicId};
 use quorate_domain::topic::info::TopicInfo;
+use quorate_domain::topic::message::may_be_adapted;
 
 const SILENT: u8 = 1;
 const PASSED: u8 = 2;
@@ -98,7 +99,13 @@ pub(super) fn put_exception(
 /// the value of a reference topic may come from an earlier command.
 fn as_published(event: &Event) -> Option<&Arc<TopicInfo>> {
     let Effect::Value { topic, dealt: None, .. } = &event.effect else { return None };
-    (!topic.is_reference() && topic.specification.time_series().is_none()).then_some(topic)
+    let is_plain = !topic.is_reference() && topic.specification.time_series().is_none();
+    (is_plain && !is_adapted(event)).then_some(topic)
+}
+
+/// Whether the state machine may have changed the payload or the headers of a message.
+fn is_adapted(event: &Event) -> bool {
+    matches!(&event.effect, Effect::Value { headers, .. } if may_be_adapted(headers))
 }
 
 /// Whether a reader derives these events from the command.
@@ -126,6 +133,9 @@ fn logged_value(command: &Bytes, events: &[Event]) -> Option<Bytes> {
         return values.any(|(_, value)| value.len() > COPIED_BYTES_MAX).then(decoded).flatten();
     }
     let (_, own) = values.find(|(topic, _)| !topic.is_reference())?;
+    if events.iter().any(is_adapted) {
+        return decoded();
+    }
     debug_assert_eq!(decoded().as_ref(), Some(own));
     Some(own.clone())
 }

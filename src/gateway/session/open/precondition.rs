@@ -1,0 +1,44 @@
+//! What a front requires of a client that has logged in, before the client's former session is touched.
+
+use tokio::time::Instant;
+
+use super::{Admitted, catch_up};
+use crate::context::GatewayContext;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::machine::Machine;
+use quorate_domain::security::rights::Rights;
+
+/// A client whose credentials have been accepted, and which has no session yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Candidate<'a> {
+    /// Empty if the client is anonymous.
+    pub principal: &'a str,
+    /// What its session may do in `view`.
+    pub rights: &'a Rights,
+    /// The state of this node.
+    pub view: &'a Machine,
+    /// Whether a refusal is final. Otherwise the node may be behind, and asks again when it has caught up.
+    pub is_final: bool,
+}
+
+/// Refuses a client without any effect on the state.
+pub type Precondition<'a> = &'a (dyn Fn(Candidate<'_>) -> Result<(), OpenRefused> + Sync);
+
+pub(super) async fn check(
+    context: &GatewayContext,
+    admitted: &Admitted,
+    precondition: Precondition<'_>,
+    deadline: Instant,
+) -> Result<(), OpenRefused> {
+    let ask = |is_final| {
+        let view = context.replication.view();
+        let rights = context.credentials.rights.of_roles(&view, &admitted.roles);
+        let principal = admitted.principal.as_str();
+        precondition(Candidate { principal, rights: &rights, view: &view, is_final })
+    };
+    if ask(false).is_ok() {
+        return Ok(());
+    }
+    catch_up(context, deadline).await?;
+    ask(true)
+}
