@@ -13,6 +13,7 @@ use super::codec::{
 use super::format::Format;
 use super::incoming::ALIASES_MAX;
 use super::incoming::refusal_log::{RefusalLog, RefusedClient};
+use super::incoming::will;
 use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::server_reference::last_packet;
@@ -24,6 +25,7 @@ use quorate_domain::session::delivery_settings::CONFLATION;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX};
 use quorate_gateway::session::credentials::secret::draw_session_id;
 use quorate_gateway::session::open::by_client_id::{self, Identified, Identity};
+use quorate_gateway::session::open::precondition::{Candidate, Precondition};
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
@@ -177,7 +179,8 @@ async fn accept(
     // A client of version 3.1.1 does not learn its identifier.
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
     let identity = Identity { protocol: "MQTT", client_id, resumes: !connect.is_clean };
-    let opened = open_session(context, client, &hello, identity, deadline).await;
+    let check = |it: Candidate<'_>| will::check(context, front, refusal_log, &connect, it);
+    let opened = open_session(context, client, &hello, identity, &check, deadline).await;
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
         match code {
@@ -191,6 +194,7 @@ async fn accept(
         }
     });
     let Identified { opened, resumed_at, took_over } = opened.map_err(refused)?;
+    will::await_former(context, &connect).await;
     if took_over {
         metrics::mqtt_taken_over();
     }
@@ -266,6 +270,7 @@ async fn open_session(
     client: &ClientAddress,
     hello: &Hello,
     identity: Identity<'_>,
+    check: Precondition<'_>,
     deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
     let front = Front { encoding: RECORDS, message_bytes_max: PACKET_BYTES_MAX };
@@ -273,7 +278,7 @@ async fn open_session(
         let permit = context.permits.handshakes.take(client.network).ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
-        match by_client_id::open(context, client, hello, identity, front, deadline).await {
+        match by_client_id::open(context, client, hello, identity, check, front, deadline).await {
             Err(OpenRefused { code: ErrorCode::ClientIdBusy, .. })
                 if context.clock.now() + 2 * TAKEOVER_PAUSE < deadline => {}
             opened => return opened,

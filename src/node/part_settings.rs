@@ -15,7 +15,7 @@ use quorate_replication::local::LocalLogSettings;
 use quorate_replication::{
     Formation, PeerSettings, ReplicationSettings, Switches, Timing, Waiting,
 };
-use quorate_runtime::config::settings::{ClusterSettings, NodeRole, NodeSettings};
+use quorate_runtime::config::settings::{ClusterSettings, MissingTopic, NodeRole, NodeSettings};
 use quorate_runtime::memory::MemoryPlan;
 use quorate_transport::EndpointLimits;
 
@@ -110,6 +110,7 @@ fn retention(settings: &NodeSettings) -> Retention {
         scrub_interval: settings.log.scrub_interval,
         journal_bytes: settings.limits.journal_bytes as usize,
         state_bytes: Some(state_bytes_per_log(settings)),
+        keeps_unset_topics: settings.mqtt.missing_topic == MissingTopic::Create,
     }
 }
 

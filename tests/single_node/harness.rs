@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate::client::{Client, ClientConfig, ConnectFailed, Patience};
 use quorate::clock::Clock;
+use quorate::config::settings::MissingTopic;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::name::NodeName;
 use quorate::domain::topic::path::TopicPath;
@@ -191,6 +192,7 @@ impl Node {
         let authority = Authority::from_pem(&ca.certificate).unwrap();
         let supervisor = Supervisor::new("node");
         let disk = FaultyDisk::new(Arc::new(RealDisk));
+        let keeps_unset_topics = limits.mqtt.missing_topic == MissingTopic::Create;
         let settings = ReplicationSettings {
             name: name.clone(),
             dir: dir.path().to_owned(),
@@ -212,7 +214,7 @@ impl Node {
                 versions: PEER_VERSIONS,
             },
             timing: Timing::default(),
-            retention: Retention { segment_bytes: 4 << 20, ..retention },
+            retention: Retention { segment_bytes: 4 << 20, keeps_unset_topics, ..retention },
             bootstrap: BootstrapSettings {
                 admin_password: Some("secret".to_owned()),
                 anonymous: false,

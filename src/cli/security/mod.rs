@@ -234,10 +234,14 @@ async fn revoke(client: &Client, principal: &str, remove: bool) -> anyhow::Resul
         true => format!("remove principal {name}"),
         false => format!("remove tokens of {name}"),
     };
+    let filter = format!("$Principal is {name}");
+    // The removal itself ends the sessions that have an MQTT will.
+    let before = client.sessions_where(&filter).await.map_or(0, |sessions| sessions.len());
     let changed = client.change_security(&script, ScriptOptions::default()).await;
     // In any case: an authentication handler may know principals that the rules do not.
-    let sessions = client.sessions_where(&format!("$Principal is {name}")).await?;
-    let ended = client.control_sessions(&sessions, &SessionControl::Close).await?;
+    let sessions = client.sessions_where(&filter).await?;
+    let closed = client.control_sessions(&sessions, &SessionControl::Close).await?;
+    let ended = closed + before.saturating_sub(sessions.len()) as u64;
     let context = || format!("{ended} sessions of {name} ended, and the rules are unchanged");
     changed.with_context(context)?;
     Ok(ended)

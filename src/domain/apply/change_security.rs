@@ -245,7 +245,10 @@ fn follow_removals(
     let mark = ProfileChange { set, ..ProfileChange::default() };
     for (id, before) in concerned {
         let (existed, exists) = existence(&before.principal);
-        if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED)) {
+        if existed && sessions.wills().get(id).is_some_and(|it| it.will.is_message()) {
+            // It ends with its roles, and so keeps its will. Otherwise its device would be shown as online for ever.
+            end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
+        } else if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED)) {
             // Deleting frees memory, so there is always room for it.
             let _deleted = sessions.set_will(id, None);
             end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);

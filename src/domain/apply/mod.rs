@@ -54,6 +54,7 @@ pub(super) mod remote_branch;
 pub(super) mod remove_by_policy;
 pub(super) mod remove_collector;
 pub(super) mod remove_remote;
+pub(super) mod remove_spent_topics;
 pub(super) mod remove_topics;
 pub(super) mod remove_view;
 pub(super) mod select;
@@ -136,6 +137,7 @@ macro_rules! table {
             54 = add_message_topic::AddMessageTopic(topics, sessions, context, effects),
             55 = set_capacity::SetCapacity(configuration),
             100 = queue_messages::QueueMessages(sessions, context),
+            105 = remove_spent_topics::RemoveSpentTopics(topics, sessions, context, effects),
         }
     };
 }

@@ -87,6 +87,7 @@ impl Claim {
             | Command::ReleaseLock(_)
             | Command::NoteRemovals(_)
             | Command::RemoveByPolicy(_)
+            | Command::RemoveSpentTopics(_)
             | Command::PublishWill(_)
             | Command::ChangeSecurity(_)
             | Command::Reauthenticate(_)

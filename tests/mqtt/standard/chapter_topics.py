@@ -64,6 +64,12 @@ class Topics(Case):
         self.assertEqual(watcher.message().payload, b"gone")
         self.assertIn("gone", self.nodes.run("topics", "history", self.topic))
 
+    def test_the_history_has_wrapped_payloads(self) -> None:
+        client = self.client()
+        client.publish(self.topic, "{}", retain=True, content_type="application/json")
+        client.publish(self.topic, "online", retain=True)
+        self.assertIn('  "online"\n', self.nodes.run("topics", "history", self.topic))
+
     def test_an_empty_will_removes_the_topic_of_a_message(self) -> None:
         watcher = self.subscriber(options=p.AS_PUBLISHED)
         for content_type in ("a/b", "application/json"):

@@ -24,6 +24,19 @@ class Operation(Case):
         self.assertEqual(watcher.message().payload, b"")
         self.assertNotIn(self.topic, self.nodes.run("topics", "list"))
 
+    def test_a_device_that_returns_before_the_will_of_its_dead_node_stays_online(self) -> None:
+        self.use_own_nodes(3)
+        will, watcher = p.will(self.topic, retain=True), self.subscriber(f"{self.topic}/other", node=1)
+        self.client(will=will).publish(self.topic, "first", retain=True)
+        self.client(will=p.will(f"{self.topic}/other"))
+        # The new connection comes first, so that it does not race with the detection of the failure.
+        self.client(node=1, will=will).publish(self.topic, "online", retain=True)
+        self.nodes.kill(0)
+        self.assertEqual(watcher.message().payload, b"gone")
+        # A new session waits for all wills that are due.
+        self.assertEqual(self.client("reader", node=1).drain(), [])
+        self.assertEqual(self.subscriber(node=1).payloads(), ["online"])
+
     def test_an_unanswered_empty_message_does_not_change_the_type_check_of_other_names(self) -> None:
         client = self.client()
         client.publish(self.topic, "binary", retain=True)

@@ -53,6 +53,7 @@
 //! 40 capacity  node u64 · state bytes u64, from feature level 7 on
 //! 41 queue     after (index u64 · ordinal u32) · until (the same), from feature level 7 on
 //! 42 queued    message (see `session/messaging/queue.rs`)
+//! 45 will mark session u64 · its newest request u64 + 1 if the will is overtaken, or 0 if it is stranded, from feature level 7 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -93,3 +94,4 @@ pub(super) const MESSAGE_TOPIC: u8 = 39;
 pub(super) const CAPACITY: u8 = 40;
 pub(super) const QUEUE: u8 = 41;
 pub(super) const QUEUED: u8 = 42;
+pub(super) const WILL_MARK: u8 = 45;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
+use super::precondition::{self, Precondition};
 use super::{
     Admitted, Claimed, ClientAddress, Front, Opened, admit, attach, catch_up, check_host,
     check_node, open_new, outcome_of, propose,
@@ -73,6 +74,7 @@ pub async fn open(
     client: &ClientAddress,
     hello: &Hello,
     identity: Identity<'_>,
+    check: Precondition<'_>,
     front: Front,
     deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
@@ -82,6 +84,7 @@ pub async fn open(
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
     let mut admitted = admit(context, client, hello).await?;
+    precondition::check(context, &admitted, check, deadline).await?;
     if hello.reconnect_timeout_ms > Some(0) {
         let start = || BranchIndex::start(&context.replication, &context.supervisor);
         context.deliveries.branch_index.get_or_init(start);

@@ -2,6 +2,7 @@
 //! [`Inbox`] out.
 
 pub mod by_client_id;
+pub mod precondition;
 mod rebalance;
 
 pub use rebalance::open_movable;

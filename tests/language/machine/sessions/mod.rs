@@ -3,6 +3,7 @@
 mod acquire_lock;
 mod admission;
 mod close_session;
+mod device_wills;
 mod expire_sessions;
 mod listen;
 mod move_session;

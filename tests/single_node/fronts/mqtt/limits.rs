@@ -230,8 +230,10 @@ async fn a_connect_over_the_limit_of_topics_leaves_the_former_will() {
     watcher.subscribe("#", 0, &[]).await;
     let with_will =
         |name| Login { client_id: "pump", is_clean: false, will: Some((name, true)), ..THREE };
-    let _first = Device::connect(address, with_will("a")).await;
+    let mut first = Device::connect(address, with_will("a")).await;
     assert_eq!(Device::try_connect(address, with_will("b")).await.1, 3);
+    first.expect_nothing().await;
+    drop(first);
     assert_eq!(watcher.receive().await.line, "a gone 0");
     watcher.expect_nothing().await;
 }

@@ -7,6 +7,7 @@ mod limits;
 mod promises;
 mod restart;
 mod sessions;
+mod wills;
 
 use std::time::Duration;
 

@@ -195,7 +195,6 @@ async fn a_principal_that_is_added_again_inherits_no_session_message_will_or_tok
     let apply = async |script: &str| {
         soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
     };
-    // The will stays permitted while the principal does not exist.
     apply("set roles for named sessions [\"TOPIC_CONTROL\"]\nadd principal \"ann\" \"secret\"")
         .await;
     let token = soon(admin.add_token("ann", Duration::from_secs(600))).await.unwrap();
@@ -211,9 +210,9 @@ async fn a_principal_that_is_added_again_inherits_no_session_message_will_or_tok
     assert_eq!(watcher.publish("private", "for the predecessor", false).await, 0);
 
     apply("remove principal \"ann\"").await;
-    present.expect_nothing().await;
-    apply("add principal \"ann\" \"another\"").await;
     assert_eq!(present.disconnected().await, 0x98);
+    assert_eq!(watcher.receive().await.line, "will gone 0");
+    apply("add principal \"ann\" \"another\"").await;
     let has_ended = |state: &ConnectionState| matches!(state, ConnectionState::Ended(_));
     soon(native.states().wait_for(has_ended)).await.unwrap();
     for login in [login, Login { will: None, ..with_will }] {

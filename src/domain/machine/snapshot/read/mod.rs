@@ -133,6 +133,7 @@ impl Reader {
             kind::LOCK => self.lock(body),
             kind::REMOVAL => self.removal(body),
             kind::WILL => self.will(body),
+            kind::WILL_MARK => self.will_mark(body),
             kind::SECURITY | kind::RULE | kind::REVISION => self.security.item(body),
             kind::AUDIT => self.audit(body),
             kind::HANDLER => self.handler(body),
@@ -193,6 +194,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A security store ends with a revision.
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
+        kind::WILL_MARK => (WITH_VIEWS, kind::HEAD..=kind),
         kind::HANDLER
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE

@@ -25,7 +25,7 @@ use crate::session::profile::Profile;
 use crate::session::record::{Host, Restored, Session};
 use crate::session::secrets::Secrets;
 use crate::session::state::SessionState;
-use crate::session::wills::{PendingWill, Will};
+use crate::session::wills::{PendingWill, Will, WillMark};
 use crate::topic::path::TopicPath;
 use crate::topic::update_options::UpdateOptions;
 use crate::topic::value::{TypedValue, own};
@@ -156,6 +156,14 @@ impl Reader {
         match self.machine.sessions.restore_lock(&name, Lock { sequence, holder, waiting }) {
             true => Ok(()),
             false => Err(body.illegal("lock")),
+        }
+    }
+
+    pub(super) fn will_mark(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let (session, mark) = (SessionId(body.u64()?), WillMark::of_word(body.u64()?));
+        match self.machine.sessions.restore_will_mark(session, mark) {
+            true => Ok(()),
+            false => Err(body.illegal("session")),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::session::messaging::remainders::Remainder;
 use crate::session::messaging::{Messaging, Subscription};
 use crate::session::record::Session;
 use crate::session::trees::BranchMapping;
-use crate::session::wills::PendingWill;
+use crate::session::wills::{PendingWill, WillMark};
 use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
 use crate::topic::series::events::SeriesEvent;
@@ -68,6 +68,7 @@ pub(super) enum Item<'a> {
     Capacity(NodeId, u64),
     Queue(&'a Queue),
     Queued(&'a QueuedMessage),
+    WillMark(SessionId, WillMark),
     End(&'a Machine),
 }
 
@@ -110,6 +111,7 @@ impl Item<'_> {
             Self::Capacity(..) => kind::CAPACITY,
             Self::Queue(_) => kind::QUEUE,
             Self::Queued(_) => kind::QUEUED,
+            Self::WillMark(..) => kind::WILL_MARK,
             Self::End(_) => kind::END,
         }
     }
@@ -183,6 +185,10 @@ impl Item<'_> {
             Self::Capacity(node, bytes) => {
                 record.put_u64_le(node.0);
                 record.put_u64_le(*bytes);
+            }
+            Self::WillMark(session, mark) => {
+                record.put_u64_le(session.0);
+                record.put_u64_le(mark.word());
             }
             Self::End(machine) => body::put_end(record, machine),
         }

@@ -61,6 +61,7 @@ impl<'a> Records<'a> {
                 configuration.capacities().iter().map(|(node, bytes)| Item::Capacity(node, bytes)),
             )
             .chain(queue_items(machine))
+            .chain(machine.sessions().wills().marks().map(|(id, mark)| Item::WillMark(id, mark)))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
