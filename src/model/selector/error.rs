@@ -37,7 +37,9 @@ pub enum SelectorProblem {
         character: char,
     },
     /// Two slashes with nothing between.
-    #[error("a segment is empty; leave one slash out")]
+    #[error(
+        "a segment is empty; leave one slash out, or write % for an empty level of an MQTT topic name"
+    )]
     EmptySegment,
     /// Over [`limits::PATH_BYTES_MAX`].
     #[error("a topic path can have at most {} bytes", limits::PATH_BYTES_MAX)]

@@ -27,13 +27,25 @@ pub enum PathError {
         bytes: usize,
     },
     /// The path has two slashes in a row, or begins or ends with a slash.
-    #[error("topic path {path:?} has an empty segment at byte {at}")]
+    #[error(
+        "topic path {path:?} has an empty segment at byte {at}; for the MQTT topic name {path:?}, write {:?}",
+        path_of_mqtt_name(.path)
+    )]
     EmptySegment {
         /// The input.
         path: String,
         /// The byte offset of the empty segment.
         at: usize,
     },
+}
+
+/// A level that is empty, or has only percent signs, is a segment with one more.
+fn path_of_mqtt_name(name: &str) -> String {
+    let segment = |level: &str| match level.bytes().all(|byte| byte == b'%') {
+        true => format!("{level}%"),
+        false => level.to_owned(),
+    };
+    name.split('/').map(segment).collect::<Vec<_>>().join("/")
 }
 
 impl TopicPath {
@@ -200,6 +212,14 @@ mod tests {
             paths.each_ref().map(TopicPath::as_str),
             ["a", "a/a", "a/b", "a/b/c", "a/b!", "a!", "b"]
         );
+    }
+
+    #[test]
+    fn the_error_for_an_empty_segment_suggests_the_path_of_the_mqtt_name() {
+        for (name, path) in [("/a", "%/a"), ("a//b/", "a/%/b/%"), ("/%", "%/%%")] {
+            let error = TopicPath::parse(name).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("write {path:?}")), "{error}");
+        }
     }
 
     #[test]
