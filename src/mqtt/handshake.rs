@@ -108,8 +108,7 @@ pub(super) async fn open(
     };
     let version = version_of(first, &body).map_err(|it| broken(Some(first), it))?;
     let version = version.map_err(|nearest| {
-        let text =
-            "the supported versions are 3.1.1 and 5; a bridge with 3.1.1 needs `try_private false`";
+        let text = "the supported versions are 3.1, 3.1.1 and 5";
         log(text);
         let refusal = OpenRefused::new(ErrorCode::Version, text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
@@ -254,7 +253,12 @@ fn hello_of(
     let heartbeat = if timeout_ms > 0 { PROGRESS_INTERVAL } else { HEARTBEAT_MAX };
     Ok(Hello {
         version: VERSION,
-        client: if version == Version::Five { "MQTT 5" } else { "MQTT 3.1.1" }.to_owned(),
+        client: match version {
+            Version::Three if connect.dialect.is_legacy => "MQTT 3.1",
+            Version::Three => "MQTT 3.1.1",
+            Version::Five => "MQTT 5",
+        }
+        .to_owned(),
         credentials,
         resume: None,
         reconnect_timeout_ms: Some(timeout_ms),
@@ -311,6 +315,7 @@ impl Accepted {
         let assigned = self.assigned_id.clone().map(PropertyValue::Text);
         let assigned = assigned.map(|text| (id::ASSIGNED_CLIENT_ID, text));
         let properties = Properties(numbers.chain(assigned).collect());
-        ServerPacket::Connected { is_present: self.resumed_at.is_some(), properties }
+        let is_present = self.resumed_at.is_some() && !self.format.dialect.is_legacy;
+        ServerPacket::Connected { is_present, properties }
     }
 }

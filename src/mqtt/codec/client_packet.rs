@@ -4,7 +4,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::properties::{Properties, id, place};
 use super::reader::{Reader, variable_at};
-use super::{Acknowledgement, Qos, Reason, Step, Version, Violation};
+use super::{Acknowledgement, Dialect, Qos, Reason, Step, Version, Violation};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClientPacket {
@@ -19,6 +19,7 @@ pub(crate) enum ClientPacket {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Connect {
+    pub(crate) dialect: Dialect,
     pub(crate) is_clean: bool,
     /// 0: the client promises no packets.
     pub(crate) keep_alive_s: u16,
@@ -81,6 +82,10 @@ pub(crate) fn take_packet(
 }
 
 const CONNECT: u8 = 0x10;
+/// The bit of the protocol level that a bridge sets.
+const BRIDGE: u8 = 0x80;
+/// The protocol level of version 3.1.
+const LEGACY: u8 = 3;
 
 /// Whether a first byte is that of CONNECT. Its flags count: a handshake of TLS begins with 0x16.
 pub(crate) fn is_connect(first: u8) -> bool {
@@ -90,11 +95,14 @@ pub(crate) fn is_connect(first: u8) -> bool {
 /// The version that the first packet of a connection asks for; for an unknown version of MQTT the nearest one, as `Err`.
 pub(crate) fn version_of(first: u8, body: &[u8]) -> Result<Result<Version, Version>, Violation> {
     match (first, body) {
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 4, ..]) => Ok(Ok(Version::Three)),
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 5, ..]) => Ok(Ok(Version::Five)),
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', 6..=127, ..]) => Ok(Err(Version::Five)),
-        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', _, ..] | [0, 6, b'M', b'Q', b'I', ..]) => {
-            Ok(Err(Version::Three))
+        (CONNECT, [0, 4, b'M', b'Q', b'T', b'T', level, ..]) => Ok(match level & !BRIDGE {
+            0..=3 => Err(Version::Three),
+            4 => Ok(Version::Three),
+            5 => Ok(Version::Five),
+            6.. => Err(Version::Five),
+        }),
+        (CONNECT, [0, 6, b'M', b'Q', b'I', b's', b'd', b'p', level, ..]) => {
+            Ok(if level & !BRIDGE == LEGACY { Ok(Version::Three) } else { Err(Version::Three) })
         }
         _ => Err(Violation::of_protocol("the first packet is not an MQTT CONNECT")),
     }
@@ -158,21 +166,37 @@ impl Body {
     }
 
     fn connect(&mut self) -> Result<Connect, Violation> {
-        let (_name, _version) = (self.reader.data()?, self.reader.byte()?);
+        let (_name, level) = (self.reader.data()?, self.reader.byte()?);
+        let is_legacy = level & !BRIDGE == LEGACY;
+        let is_bridge = level & BRIDGE != 0 && self.version == Version::Three;
         let flags = self.reader.byte()?;
         let has = |bit: u8| flags & (1 << bit) != 0;
         let (has_will, has_password, has_user) = (has(2), has(6), has(7));
         let lacks_user = self.version == Version::Three && has_password && !has_user;
-        if has(0) || lacks_user || !has_will && flags & 0b0011_1000 != 0 {
+        let has_unused = has(0) || !has_will && flags & 0b0011_1000 != 0;
+        if lacks_user || has_unused && !is_legacy {
             return Err(Violation::malformed("the CONNECT flags are invalid"));
         }
         let keep_alive_s = self.reader.two_bytes()?;
         let properties = self.properties(place::CONNECT)?;
         let client_id = self.reader.text()?;
         let will = has_will.then(|| self.will(qos((flags >> 3) & 3)?, has(5))).transpose()?;
+        // In version 3.1, the packet may end before the credentials that its flags announce.
+        let has_user = has_user && !(is_legacy && self.reader.is_empty());
         let user = has_user.then(|| self.reader.text()).transpose()?;
+        let has_password = has_password && !(is_legacy && self.reader.is_empty());
         let password = has_password.then(|| self.reader.data()).transpose()?;
-        Ok(Connect { is_clean: has(1), keep_alive_s, properties, client_id, will, user, password })
+        let dialect = Dialect { is_legacy, is_bridge };
+        Ok(Connect {
+            dialect,
+            is_clean: has(1),
+            keep_alive_s,
+            properties,
+            client_id,
+            will,
+            user,
+            password,
+        })
     }
 
     fn will(&mut self, qos: Qos, retain: bool) -> Result<Publish, Violation> {
@@ -291,6 +315,29 @@ mod tests {
         assert_eq!((connect.user.unwrap(), connect.password.unwrap()), ("u".into(), "p".into()));
         let Publish { name, qos, retain, payload, .. } = connect.will.unwrap();
         assert_eq!((&*name, qos, retain, &*payload), ("t", Qos::AtLeastOnce, true, &b"m"[..]));
+    }
+
+    #[test]
+    fn the_protocol_name_and_level_give_the_version() {
+        let (three, five) = (Version::Three, Version::Five);
+        for (body, expected) in [
+            (&b"\0\x06MQIsdp\x03"[..], Ok(three)),
+            (b"\0\x06MQIsdp\x83", Ok(three)),
+            (b"\0\x06MQIsdp\x04", Err(three)),
+            (b"\0\x04MQTT\x03", Err(three)),
+            (b"\0\x04MQTT\x84", Ok(three)),
+            (b"\0\x04MQTT\x06", Err(five)),
+        ] {
+            assert_eq!(version_of(CONNECT, body), Ok(expected), "{body:x?}");
+        }
+    }
+
+    #[test]
+    fn a_connect_of_version_3_1_may_lack_its_credentials() {
+        let bytes = b"\x10\x0f\0\x06MQIsdp\x83\xcb\0\0\0\x01c";
+        let Ok(ClientPacket::Connect(connect)) = decode(Version::Three, bytes) else { panic!() };
+        assert_eq!(connect.dialect, Dialect { is_legacy: true, is_bridge: true });
+        assert_eq!((connect.user, connect.password), (None, None));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The packets of MQTT 3.1.1 and 5 as a server reads and writes them. Pure: bytes in, bytes out.
+//! The packets of MQTT 3.1, 3.1.1 and 5 as a server reads and writes them. Pure: bytes in, bytes out.
 //!
 //! Numbers in brackets name statements of the OASIS standard of version 5.
 
@@ -19,9 +19,18 @@ pub(super) use self::server_packet::{OutgoingPublish, ServerPacket};
 /// The version of the protocol that a connection speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
-    /// 3.1.1: it has no properties and few reason codes.
+    /// 3.1 and 3.1.1: they have no properties and few reason codes.
     Three,
     Five,
+}
+
+/// What the protocol name and level of CONNECT say beside the [`Version`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Dialect {
+    /// Version 3.1: it has no flag Session Present, and no rules for unused flags.
+    pub(super) is_legacy: bool,
+    /// The client is another broker. Mosquitto says so in place of the options that version 5 has for a filter.
+    pub(super) is_bridge: bool,
 }
 
 /// The quality of service of a message.

@@ -59,6 +59,11 @@ impl Conversation {
         }
         let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
+            if self.format.dialect.is_bridge {
+                // Its messages would come back to it, and those of others would lose the flag Retain.
+                (options.no_local, options.retain_as_published) =
+                    (!names::is_shared(&filter), true);
+            }
             // A command would cancel the retained messages that are not acknowledged.
             if options.retain_handling == RetainHandling::IfNew
                 && !changed.contains(&filter)

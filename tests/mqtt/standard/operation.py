@@ -114,8 +114,7 @@ class Refusals(Case):
     def test_a_connect_that_can_never_succeed_is_logged(self) -> None:
         self.use_own_nodes(1)
         cases = [
-            (p.packet(0x10, p.text("MQIsdp") + bytes([3, 2, 0, 0]) + p.text("old")), "3.1.1 and 5"),
-            (p.packet(0x10, p.text("MQTT") + bytes([0x84, 2, 0, 0]) + p.text("bridge")), "try_private"),
+            (p.packet(0x10, p.text("MQIsdp") + bytes([2, 2, 0, 0]) + p.text("old")), "3.1.1 and 5"),
             (p.packet(0x10, p.text("MQTX")), "not an MQTT CONNECT"),
             (b"\x10\xff\xff\x7f", "131072 bytes"),
             (p.connect(packet_max=8), "Maximum Packet Size"),

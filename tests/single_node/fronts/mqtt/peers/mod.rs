@@ -1,0 +1,3 @@
+//! What other brokers and their clients expect by default.
+
+mod dialects;
