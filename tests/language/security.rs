@@ -200,3 +200,25 @@ fn what_a_handler_allows_gets_no_roles_of_a_principal_of_the_same_name() {
     assert_eq!(store.roles_with("ann", &given), ["CLIENT", "OPERATOR"]);
     assert_eq!(store.roles_with("", &given), ["ANONYMOUS", "OPERATOR"]);
 }
+
+#[test]
+fn a_rule_whose_path_looks_like_a_pattern_draws_a_warning() {
+    let warnings = |script: &str| Script::parse(script).unwrap().warnings();
+    for (path, wildcard) in
+        [("keys/#", "#"), ("a/+/b", "+"), ("dev*", "*"), ("home/%u", "%u"), ("id-%c/in", "%c")]
+    {
+        let script = format!("\nisolate path {path:?}\nset \"R\" path {path:?} permissions []");
+        let found = warnings(&script);
+        assert_eq!(found.len(), 2, "{path}");
+        let beginning = format!("line 2: {wildcard} in the path {path:?} is not a wildcard");
+        assert!(found[0].starts_with(&beginning), "{found:?}");
+    }
+    let harmless = r#"
+        isolate path "%/c++/room#1"
+        deisolate path "a/+"
+        remove "R" permissions for path "a/+"
+    "#;
+    assert!(warnings(harmless).is_empty());
+    let many = warnings(&"isolate path \"+\"\n".repeat(40));
+    assert_eq!((many.len(), many[32].ends_with(": 8")), (33, true));
+}

@@ -189,6 +189,7 @@ async fn change(
 /// Applies or checks a script, and names roles that it gives and that have no permissions.
 async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<u64, RequestError> {
     let version = client.change_security(script, options).await?;
+    warn(script);
     // A principal that may change the rules but not see them gets no hints.
     if let Ok(rules) = client.security_rules(None).await {
         for role in unknown_roles(script, &rules.script) {
@@ -197,6 +198,13 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
         }
     }
     Ok(version)
+}
+
+/// Prints the warnings about a script. They are found here, since nodes of earlier versions give none.
+fn warn(script: &str) {
+    for warning in Script::parse(script).unwrap_or_default().warnings() {
+        output::note(format!("warning: {warning}"));
+    }
 }
 
 /// Roles that a script assigns or includes, and to which neither it nor the rules give anything.

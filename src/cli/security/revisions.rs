@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::read;
+use super::{read, warn};
 use crate::failure::Failure;
 use crate::output::{self, Listing};
 use crate::profile::ProfileArguments;
@@ -174,6 +174,7 @@ async fn replace(
 ) -> anyhow::Result<()> {
     let options = ScriptOptions { replaces: true, expected: Some(newest.version), check: dry_run };
     let version = client.change_security(script, options).await?;
+    warn(script);
     // The cluster leaves out tokens that it does not have.
     let is_left_out = |rule: &&str| {
         let statements = Script::parse(rule).unwrap_or_default().statements;

@@ -57,7 +57,7 @@ impl Client {
         // Without random bytes the change has no identifier, and may be refused when it is sent again.
         let _ = quorate_runtime::entropy::fill(&mut id);
         let (id, script) = (u64::from_le_bytes(id), script.to_owned());
-        let change = SecurityChange { id, script, replaces, expected, check };
+        let change = SecurityChange { id, script, replaces, expected, check, warns: None };
         let query = Query::ChangeSecurity(change);
         self.ask(query, Level::Local, pick!(Answer::SecurityChanged(version) => version)).await
     }

@@ -40,6 +40,7 @@ use self::requests::{
 use self::security::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditPage, PermissionDecision, PermissionQuestion,
     REVISIONS_LISTED_MAX, RulesPage, SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
+    WARNINGS_LISTED_MAX,
 };
 use self::series::{TimeSeriesPage, TimeSeriesRead};
 use self::session_trees::{ListedMapping, MAPPINGS_LISTED_MAX};
@@ -360,6 +361,17 @@ pub enum Answer {
     /// The version of the rules after the change, or the version against which the script was checked.
     #[n(12)]
     SecurityChanged(#[n(0)] u64),
+    /// The same for a change that has asked for warnings, if there are any.
+    #[n(18)]
+    #[cbor(map)]
+    SecurityWarned {
+        /// As in [`Self::SecurityChanged`].
+        #[n(0)]
+        version: u64,
+        /// For people.
+        #[cbor(n(1), default, decode_with = "cbor::list::<_, _, WARNINGS_LISTED_MAX>")]
+        warnings: Vec<String>,
+    },
     /// One page of the rules.
     #[n(13)]
     SecurityRules(#[n(0)] SecurityRules),

@@ -7,6 +7,8 @@ use quorate_model::id::Index;
 
 /// Limit of records of the audit trail in one answer.
 pub const AUDIT_EVENTS_MAX: usize = 256;
+/// Limit of warnings about a script in one answer.
+pub const WARNINGS_LISTED_MAX: usize = 64;
 /// Limit of revisions in one answer.
 pub const REVISIONS_LISTED_MAX: usize = 100;
 
@@ -33,6 +35,9 @@ pub struct SecurityChange {
     #[cbor(n(4), default)]
     #[cfg_attr(feature = "server", serde(default))]
     pub check: bool,
+    /// Whether the answer is to have the warnings about the script. Nodes of earlier versions ignore this.
+    #[n(5)]
+    pub warns: Option<bool>,
 }
 
 impl std::fmt::Debug for SecurityChange {

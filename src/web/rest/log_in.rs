@@ -146,8 +146,14 @@ pub(super) async fn log_out(
         deleted.extend(cookie.delete_former(token));
         let script = Statement::RemoveToken(hash).to_string();
         let (replaces, expected, check) = (false, None, false);
-        let query =
-            Query::ChangeSecurity(SecurityChange { id: 0, script, replaces, expected, check });
+        let query = Query::ChangeSecurity(SecurityChange {
+            id: 0,
+            script,
+            replaces,
+            expected,
+            check,
+            warns: None,
+        });
         change(&context, context.client(remote), &principal, None, query).await?;
     }
     let deleted = deleted.into_iter().map(|line| (header::SET_COOKIE, line));

@@ -211,7 +211,7 @@ declare namespace Answer {
 
   interface To {
     audit: { events: Audited[] };
-    change_security: number;
+    change_security: number | { version: number; warnings: string[] };
     cluster_status: { json: Status };
     decide: { permitted: boolean; rule: string; roles: string[] };
     drain_member: unknown;

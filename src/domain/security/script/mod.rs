@@ -33,6 +33,7 @@
 
 mod lexer;
 mod parse;
+mod warnings;
 
 use std::fmt;
 

@@ -47,15 +47,21 @@ export function security({ read }) {
   }
 
   /** One that is sent twice changes the rules once. @param {boolean} check */
-  const send = (check) => read({ change_security: {
-    id: String(Math.floor(Math.random() * 2 ** 53)), script: script.value, replaces: replaces.checked, expected: version, check,
-  } });
-  const check = async () => fill(result, `The script is valid for version ${await send(true)} of the rules.`);
+  async function send(check) {
+    const changed = await read({ change_security: {
+      id: String(Math.floor(Math.random() * 2 ** 53)), script: script.value, replaces: replaces.checked, expected: version, check, warns: true,
+    } });
+    const { version: now, warnings } = typeof changed === 'number' ? { version: changed, warnings: [] } : changed;
+    const warned = warnings.map((warning) => ` Warning: ${warning}.`).join('');
+    fill(result, (check ? `The script is valid for version ${now} of the rules.` : `The rules have version ${now}.`) + warned);
+    return warned;
+  }
+  const check = async () => { await send(true); };
 
   async function apply() {
-    await check();
-    ask('Apply the script', h('p', replaces.checked ? 'The script replaces ALL rules.' : 'The script changes some of the rules.'), 'Apply', async () => {
-      fill(result, `The rules have version ${await send(false)}.`);
+    const warned = await send(true);
+    ask('Apply the script', h('p', (replaces.checked ? 'The script replaces ALL rules.' : 'The script changes some of the rules.') + warned), 'Apply', async () => {
+      await send(false);
       await load();
     });
   }

@@ -1,3 +1,4 @@
 //! What other brokers and their clients expect by default.
 
 mod dialects;
+mod rules;
