@@ -10,6 +10,7 @@ use super::codec::{
     ClientPacket, Connect, Properties, PropertyValue, Reason, ServerPacket, Version, Violation, id,
     is_connect, version_of,
 };
+use super::conversation::bridge_state;
 use super::format::Format;
 use super::incoming::ALIASES_MAX;
 use super::incoming::refusal_log::{RefusalLog, RefusedClient};
@@ -18,7 +19,7 @@ use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::server_reference::last_packet;
 use super::socket::Socket;
-use crate::MqttFront;
+use crate::{MqttFront, names};
 use quorate_domain::id::Position;
 use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use quorate_domain::session::delivery_settings::CONFLATION;
@@ -113,7 +114,7 @@ pub(super) async fn open(
         let refusal = OpenRefused::new(ErrorCode::Version, text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
     })?;
-    let connect = match ClientPacket::decode(version, first, body) {
+    let mut connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
         Ok(_) => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
         Err(violation) => {
@@ -138,10 +139,18 @@ pub(super) async fn open(
     if let Some(pause) = address.and_then(|it| front.flapping.pause(it, context.clock.now())) {
         tokio::time::sleep(pause).await;
     }
+    // Whether this will is dropped depends on rights that are known only after the login.
+    let state = connect.will.take_if(|will| names::is_bridge_state(&will.name)).map(Box::new);
     let accepted = accept(context, front, client, format, connect, deadline).await;
-    accepted.map_err(|(reason, refusal)| {
+    let mut accepted = accepted.map_err(|(reason, refusal)| {
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
-    })
+    })?;
+    let session = accepted.opened.welcome.session;
+    if let Some(will) = state.filter(|will| !bridge_state::is_dropped(context, session, &will.name))
+    {
+        accepted.connect.will = Some(*will);
+    }
+    Ok(accepted)
 }
 
 async fn accept(

@@ -13,6 +13,14 @@ const SHARED: &str = "$share/";
 /// The longest name of a share.
 const SHARE_NAME_BYTES_MAX: usize = 256;
 
+/// The names at which the bridges of Mosquitto announce whether they are connected.
+pub(super) const BRIDGE_STATES: &str = "$SYS/broker/connection/+/state";
+
+/// Whether this is one of the few names with `$` at which a client may publish.
+pub(super) fn is_bridge_state(name: &str) -> bool {
+    name.starts_with('$') && matches(BRIDGE_STATES, name)
+}
+
 pub(super) fn is_shared(filter: &str) -> bool {
     filter.starts_with(SHARED)
 }

@@ -1,5 +1,6 @@
 //! What the packets of one client mean, and what the answers of its session mean for it. No socket and no waiting.
 
+pub(super) mod bridge_state;
 mod filters;
 mod lifetime;
 
@@ -209,6 +210,11 @@ impl Conversation {
         let Publish { qos, packet_id, .. } = message;
         if !self.incoming.admit(&mut message, self.format.version)? {
             self.in_turn(Purpose::Repeated(packet_id));
+            return Ok(());
+        }
+        if bridge_state::is_dropped(self.incoming.context(), self.incoming.session(), &message.name)
+        {
+            self.in_turn(Purpose::Message { qos, packet_id, clears: false });
             return Ok(());
         }
         let is_own = self.outgoing.subscriptions.has_no_local(&message.name);

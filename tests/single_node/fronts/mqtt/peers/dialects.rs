@@ -1,5 +1,6 @@
 //! Version 3.1, and bridges that other brokers open.
 
+use quorate::client::ScriptOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -48,4 +49,22 @@ async fn a_bridge_gets_retain_flags_and_not_its_own_messages() {
     assert_eq!(bridge.publish("of/site", "1", false).await, 0);
     assert_eq!(device.publish("of/cluster", "2", true).await, 0);
     assert_eq!(bridge.receive().await.line, "of/cluster 2 0 retained");
+}
+
+#[tokio::test]
+async fn the_state_of_a_bridge_is_published_if_it_may_write_there_and_dropped_otherwise() {
+    const STATE: &str = "$SYS/broker/connection/site/state";
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    let script = r#"add principal "reader" "secret""#;
+    soon(admin.change_security(script, ScriptOptions::default())).await.unwrap();
+    let mut watcher = Device::connect(address, FIVE).await;
+    assert_eq!(watcher.subscribe("$SYS/broker/connection/+/state", 0, &[]).await, 0);
+    for (user, client_id) in [("reader", "first"), ("admin", "second")] {
+        let login = Login { user, client_id, will: Some((STATE, true)), ..BRIDGE };
+        assert_eq!(Device::connect(address, login).await.publish(STATE, user, true).await, 0);
+    }
+    for payload in ["admin", "gone"] {
+        assert_eq!(watcher.receive().await.line, format!("{STATE} {payload} 0"));
+    }
 }
