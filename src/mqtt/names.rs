@@ -10,6 +10,8 @@ use quorate_domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
 const SHARED: &str = "$share/";
+/// The beginning of a shared subscription without a name, as EMQX has it.
+pub(super) const QUEUE: &str = "$queue/";
 /// The longest name of a share.
 const SHARE_NAME_BYTES_MAX: usize = 256;
 
@@ -22,12 +24,14 @@ pub(super) fn is_bridge_state(name: &str) -> bool {
 }
 
 pub(super) fn is_shared(filter: &str) -> bool {
-    filter.starts_with(SHARED)
+    filter.starts_with(SHARED) || filter.starts_with(QUEUE)
 }
 
 /// A filter without the name of its share, if it has one; `None` if that is not legal \[MQTT-4.8.2-1, -2\].
 pub(super) fn without_share(filter: &str) -> Option<&str> {
-    let Some(shared) = filter.strip_prefix(SHARED) else { return Some(filter) };
+    let Some(shared) = filter.strip_prefix(SHARED) else {
+        return Some(filter.strip_prefix(QUEUE).unwrap_or(filter));
+    };
     let (name, filter) = shared.split_once('/')?;
     ((1..=SHARE_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['+', '#']))
         .then_some(filter)
@@ -79,6 +83,9 @@ pub(super) fn selector_of(filter: &str) -> Option<String> {
         None if filter == "#" => ("+", "//"),
         None => (filter, ""),
     };
+    if levels.len() > PATH_BYTES_MAX {
+        return None;
+    }
     let pattern = |level: &str| match level {
         "+" => Some(".*".to_owned()),
         _ => (!level.contains(['+', '#'])).then(|| quoted(&segment_of(level))),
@@ -149,7 +156,8 @@ mod tests {
 
     #[test]
     fn filters_are_those_of_the_standard() {
-        for illegal in ["", "a#", "#/a", "a/#/#", "a+/b", "+a"] {
+        let too_long = "a".repeat(PATH_BYTES_MAX) + "/+";
+        for illegal in ["", "a#", "#/a", "a/#/#", "a+/b", "+a", &too_long] {
             assert_eq!(selector_of(illegal), None, "{illegal}");
         }
         let long = format!("$share/{}/a", "g".repeat(SHARE_NAME_BYTES_MAX + 1));

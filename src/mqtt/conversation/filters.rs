@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::BytesMut;
 
+use super::filter_checks::selector_for;
 use super::{Conversation, Purpose};
 use crate::codec::{FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation};
 use crate::commands::Action;
@@ -12,7 +13,7 @@ use crate::outgoing::subscriptions::stored;
 use crate::reasons::{self, Refusal};
 use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
-use quorate_protocol::ErrorCode;
+use quorate_domain::machine::Machine;
 
 /// What follows the result of an action for one filter, or for all.
 #[derive(Debug)]
@@ -57,6 +58,7 @@ impl Conversation {
         if filters.iter().any(|(filter, options)| options.no_local && names::is_shared(filter)) {
             return Err(Violation::of_protocol("a shared subscription has the option No Local"));
         }
+        let (view, session) = (self.incoming.context().replication.view(), self.incoming.session());
         let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
             if self.format.dialect.is_bridge {
@@ -73,24 +75,26 @@ impl Conversation {
                 continue;
             }
             changed.insert(filter.clone());
-            let (is_shared, is_known) =
-                (names::is_shared(&filter), self.outgoing.subscriptions.has(&filter));
+            let selector = selector_for(self.incoming.context(), &view, session, &filter);
+            let is_outdated =
+                selector.as_ref().is_ok_and(|it| self.is_outdated(&view, &filter, it));
+            if is_outdated {
+                self.commands.push(end(&filter, false), Purpose::Left(filter.clone()));
+            }
+            let is_shared = names::is_shared(&filter);
+            let is_known = !is_outdated && self.outgoing.subscriptions.has(&filter);
             options.retain_handling = match options.retain_handling {
                 RetainHandling::IfNew if !is_known && !is_shared => RetainHandling::Always,
                 RetainHandling::Always if !is_shared => RetainHandling::Always,
                 _ => RetainHandling::Never,
             };
-            let selector = names::without_share(&filter).and_then(names::selector_of);
-            let (action, join) = match selector.as_deref() {
-                None => {
-                    let text = names::broken_rule(&filter);
-                    (Action::Decided(Err(Refusal::new(ErrorCode::InvalidSelector, text))), None)
-                }
-                Some(selector) => {
+            let (action, join) = match selector {
+                Err(refusal) => (Action::Decided(Err(refusal)), None),
+                Ok(selector) => {
                     let with = |is_member| {
                         Action::of(Command::Subscribe(Subscribe {
                             name: filter.clone(),
-                            wanted: Some((selector.to_owned(), stored(options, is_member))),
+                            wanted: Some((selector.clone(), stored(options, is_member))),
                             keeps_ended: false,
                             unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
                         }))
@@ -102,6 +106,14 @@ impl Conversation {
         }
         self.answer_filters(packet_id, true);
         Ok(())
+    }
+
+    /// Whether the session has this filter from a version that took `$queue` for a level. A subscription keeps its selector.
+    fn is_outdated(&self, view: &Machine, filter: &str, selector: &str) -> bool {
+        let messaging = view.sessions().messaging(self.incoming.session());
+        let former = messaging.and_then(|messaging| messaging.subscription(filter));
+        filter.starts_with(names::QUEUE)
+            && former.is_some_and(|it| it.selector.as_str() != selector)
     }
 
     pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<String>) {

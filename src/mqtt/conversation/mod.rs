@@ -1,6 +1,7 @@
 //! What the packets of one client mean, and what the answers of its session mean for it. No socket and no waiting.
 
 pub(super) mod bridge_state;
+mod filter_checks;
 mod filters;
 mod lifetime;
 
@@ -87,7 +88,7 @@ pub(super) enum Purpose {
     /// This packet, in its turn.
     Answer(Acknowledgement),
     Filter(Box<FilterPurpose>),
-    /// The end of a shared subscription that its group has refused.
+    /// The end of a shared subscription that its group has refused, or that is replaced.
     Left(String),
     /// The packets that have waited for these receipts.
     Receipts,
