@@ -249,7 +249,7 @@ impl OpenSession {
     }
 }
 
-/// Ends the session that has the same client identifier: clients that fight for one get it in turn, at most once in
+/// Ends the session that has the same principal and client identifier: clients that fight for one get it in turn, at most once in
 /// [`TAKEOVER_MS_MIN`]. Its client is there, so nothing is published as if it were lost: the will is deleted, and what removal
 /// policies keep for the former session stays for this one.
 fn replace_former(
@@ -261,10 +261,11 @@ fn replace_former(
     effects: &mut Effects<'_>,
 ) -> Result<(), Rejection> {
     let Some(client) = session.client() else { return Ok(()) };
-    let Some(former) = sessions.of_client(client) else { return Ok(()) };
-    if former.principal() != session.principal() {
-        return Err(Rejection::ClientIdTaken);
-    }
+    let Some(former) = sessions.of_client(client, session.principal()) else {
+        // At lower levels, all principals share one set of identifiers.
+        let is_taken = context.feature_level < FeatureLevel::BUDGETS && sessions.has_client(client);
+        return if is_taken { Err(Rejection::ClientIdTaken) } else { Ok(()) };
+    };
     if former.opened_at().entry() > seen {
         return Err(Rejection::ClientIdBusy);
     }
@@ -334,8 +335,12 @@ mod tests {
         let (outcome, effects) = fixture.cluster(opening(8, "ann"));
         assert_eq!((outcome, effects.len()), (Outcome::Rejected(Rejection::ClientIdBusy), 0));
         fixture.log_time_ms += TAKEOVER_MS_MIN;
+        let (_, effects) = fixture.cluster(opening(10, "bob"));
+        assert_eq!(session_changes(&effects), [(SessionId(10), SessionChange::Opened)]);
+        let mut earlier = Fixture::of_level(FeatureLevel::CORRECTIONS);
+        earlier.cluster(opening(7, "ann"));
         let taken = Outcome::Rejected(Rejection::ClientIdTaken);
-        assert_eq!(fixture.cluster(opening(8, "bob")).0, taken);
+        assert_eq!(earlier.cluster(opening(10, "bob")).0, taken);
         let (outcome, effects) = fixture.cluster(opening(8, "ann"));
         assert_eq!(outcome, Outcome::Session { epoch: 1 });
         let replaced = SessionChange::Closed(CloseReason::Replaced);
@@ -348,7 +353,7 @@ mod tests {
         fixture.log_time_ms -= TAKEOVER_MS_MIN;
         // The same command again is no other session.
         assert_eq!(fixture.cluster(opening(8, "ann")), (Outcome::Session { epoch: 1 }, vec![]));
-        let holder = fixture.machine.sessions().of_client("pump").unwrap();
+        let holder = fixture.machine.sessions().of_client("pump", "ann").unwrap();
         let (id, wall_time_ms) = (holder.id(), fixture.log_time_ms + 5_000_000);
         assert_eq!((id, holder.profile().start_time_ms()), (SessionId(8), wall_time_ms));
     }

@@ -23,7 +23,7 @@ use super::profile::Profile;
 use super::record::{Host, Session, Usage};
 use super::state::{SessionInput, SessionState, Transition};
 use super::wills::WillTable;
-use crate::hash::ItemSum;
+use crate::hash::{ItemSum, digest};
 use crate::id::{Index, NodeId, SessionId};
 use crate::outcome::{Outcome, Rejection};
 
@@ -35,8 +35,8 @@ pub struct SessionTable {
     by_expiry: OrdSet<(u64, SessionId)>,
     /// The sessions whose credentials expire, by wall time.
     by_validity: OrdSet<(u64, SessionId)>,
-    /// The sessions that have a client identifier.
-    by_client: OrdMap<Arc<str>, SessionId>,
+    /// The sessions that have a client identifier, by [`client_key`].
+    by_client: OrdSet<(u64, u64, SessionId)>,
     /// The resources that the sessions of each principal use, and all together.
     by_principal: OrdMap<Arc<str>, Usage>,
     usage: Usage,
@@ -73,10 +73,22 @@ impl SessionTable {
         self.by_id.get(&id).map(Arc::as_ref)
     }
 
-    /// The session that has this client identifier.
+    /// The session of a principal that has this client identifier.
     #[must_use]
-    pub fn of_client(&self, client: &str) -> Option<&Session> {
-        self.get(*self.by_client.get(client)?)
+    pub fn of_client(&self, client: &str, principal: &str) -> Option<&Session> {
+        let (of_client, of_principal) = (digest(client.as_bytes()), digest(principal.as_bytes()));
+        let key = |id| (of_client, of_principal, SessionId(id));
+        let mut found =
+            self.by_client.range(key(0)..=key(u64::MAX)).filter_map(|it| self.get(it.2));
+        found.find(|session| session.client() == Some(client) && session.principal() == principal)
+    }
+
+    /// Whether a session of any principal has this client identifier.
+    pub(crate) fn has_client(&self, client: &str) -> bool {
+        let key = |rest| (digest(client.as_bytes()), rest, SessionId(rest));
+        let mut found =
+            self.by_client.range(key(0)..=key(u64::MAX)).filter_map(|it| self.get(it.2));
+        found.any(|session| session.client() == Some(client))
     }
 
     /// All sessions, in the order of their identifiers.
@@ -187,10 +199,13 @@ impl SessionTable {
         if !validities.iter().eq(self.by_validity.iter()) {
             return Err("the order of expiring credentials is not that of the sessions");
         }
-        let clients = self.iter().filter_map(|session| Some((session.client()?, session.id)));
-        let mut clients: Vec<_> = clients.collect();
+        let mut clients: Vec<_> = self.iter().filter_map(client_key).collect();
         clients.sort_unstable();
-        if !clients.into_iter().eq(self.by_client.iter().map(|(client, id)| (&**client, *id))) {
+        let is_found = |session: &Session| {
+            let found = |client| self.of_client(client, session.principal()).map(Session::id);
+            session.client().is_none_or(|client| found(client) == Some(session.id))
+        };
+        if !clients.iter().eq(self.by_client.iter()) || !self.iter().all(is_found) {
             return Err("the registry of client identifiers is not that of the sessions");
         }
         if self.by_id.iter().any(|(id, session)| *id != session.id) {
@@ -282,8 +297,8 @@ impl SessionTable {
             self.sum.add(item);
         }
         self.index(&session);
-        if let Some(client) = session.client() {
-            self.by_client.insert(client.into(), session.id);
+        if let Some(key) = client_key(&session) {
+            self.by_client.insert(key);
         }
         if let Some(until_ms) = session.profile().valid_until_ms() {
             self.by_validity.insert((until_ms, session.id));
@@ -355,8 +370,8 @@ impl SessionTable {
             self.sum.remove(item);
         }
         self.unindex(session.host, session.expires_at_ms(), id);
-        if let Some(client) = session.client() {
-            self.by_client.remove(client);
+        if let Some(key) = client_key(&session) {
+            self.by_client.remove(&key);
         }
         if let Some(until_ms) = session.profile().valid_until_ms() {
             self.by_validity.remove(&(until_ms, id));
@@ -377,6 +392,11 @@ impl SessionTable {
             None => self.by_host.remove(&(host, id)).is_some(),
         };
     }
+}
+
+/// The digests of a session's client identifier and principal. Those of different texts may be equal.
+fn client_key(session: &Session) -> Option<(u64, u64, SessionId)> {
+    Some((digest(session.client()?.as_bytes()), digest(session.principal().as_bytes()), session.id))
 }
 
 /// When a session in this state expires.

@@ -1,9 +1,37 @@
 //! Security rules as those expect them who know the ACL files of other brokers.
 
+use quorate::client::ScriptOptions;
 use serde_json::json;
 
+use crate::fronts::mqtt::device::{Device, FIVE, Login, THREE, serve_mqtt};
 use crate::fronts::web_socket::{Page, serve_web};
-use crate::harness::Node;
+use crate::harness::{Node, soon};
+
+async fn apply(node: &Node, script: &str) {
+    soon(node.client().await.change_security(script, ScriptOptions::default())).await.unwrap();
+}
+
+#[tokio::test]
+async fn two_principals_with_one_client_identifier_have_separate_sessions() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    apply(&node, r#"add principal "guest" "secret""#).await;
+    let login = |user| Login { user, client_id: "pump", is_clean: false, ..THREE };
+    for user in ["guest", "admin"] {
+        let mut device = Device::connect(address, login(user)).await;
+        assert!(!device.is_present, "{user}");
+        assert_eq!(device.subscribe(user, 1, &[]).await, 1);
+        device.leave().await;
+    }
+    let mut sender = Device::connect(address, FIVE).await;
+    for user in ["admin", "guest"] {
+        assert_eq!(sender.publish(user, "x", false).await, 0);
+    }
+    for user in ["guest", "admin"] {
+        let mut device = Device::connect(address, login(user)).await;
+        assert_eq!(device.receive().await.line, format!("{user} x 1"));
+    }
+}
 
 #[tokio::test]
 async fn a_page_that_asks_for_warnings_is_warned_of_a_path_with_a_wildcard() {
