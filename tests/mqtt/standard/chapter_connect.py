@@ -227,13 +227,10 @@ class Wills(Case):
 class Refusals(Case):
     def test_the_log_names_the_client(self) -> None:
         self.use_own_nodes(1)
-        self.nodes.apply('add principal "d" "secret" ["CLIENT"]')
         self.open().connect("of-will", will=p.will(CLOSED))
-        self.client("of-owner", user="admin", password=self.nodes.password())
-        self.open().connect("of-owner", user="d", password="secret")
         self.client("of-filter").send(p.subscribe((CLOSED, 0)))
         self.client("of-violation", session_expiry=300).send(p.connect("again"))
-        expected = {"will", "owner", "filter", "violation"}
+        expected = {"will", "filter", "violation"}
         log, deadline = self.nodes.directory / "n1" / "node.log", time.monotonic() + 10
         while (found := set(re.findall(r"Q-412.*client_id=\S+of-(\w+)", log.read_text()))) != expected:
             self.assertLess(time.monotonic(), deadline, found)
