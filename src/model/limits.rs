@@ -158,6 +158,10 @@ pub const PRINCIPALS_MAX: usize = 10_000;
 pub const STORED_ROLES_MAX: usize = 1_000;
 /// Assignments of permissions to roles at paths, and isolated paths.
 pub const PATH_PERMISSIONS_MAX: usize = 10_000;
+/// Groups of shared subscriptions that are reserved for roles.
+pub const RESERVED_GROUPS_MAX: usize = 1_000;
+/// The name of a group of shared subscriptions.
+pub const GROUP_BYTES_MAX: usize = 256;
 /// Session properties whose values clients may choose.
 pub const TRUSTED_PROPERTIES_MAX: usize = 64;
 /// Authentication handlers that are asked in turn.

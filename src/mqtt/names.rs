@@ -5,15 +5,13 @@
 
 use std::borrow::Cow;
 
-use quorate_domain::limits::{PATH_BYTES_MAX, SELECTOR_BYTES_MAX};
+use quorate_domain::limits::{GROUP_BYTES_MAX, PATH_BYTES_MAX, SELECTOR_BYTES_MAX};
 use quorate_domain::topic::path::TopicPath;
 
 /// The beginning of a shared subscription.
 const SHARED: &str = "$share/";
 /// The beginning of a shared subscription without a name, as EMQX has it.
 pub(super) const QUEUE: &str = "$queue/";
-/// The longest name of a share.
-const SHARE_NAME_BYTES_MAX: usize = 256;
 
 /// The names at which the bridges of Mosquitto announce whether they are connected.
 pub(super) const BRIDGE_STATES: &str = "$SYS/broker/connection/+/state";
@@ -33,8 +31,7 @@ pub(super) fn without_share(filter: &str) -> Option<&str> {
         return Some(filter.strip_prefix(QUEUE).unwrap_or(filter));
     };
     let (name, filter) = shared.split_once('/')?;
-    ((1..=SHARE_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(['+', '#']))
-        .then_some(filter)
+    ((1..=GROUP_BYTES_MAX).contains(&name.len()) && !name.contains(['+', '#'])).then_some(filter)
 }
 
 fn has_only_percent_signs(level: &str) -> bool {
@@ -98,7 +95,7 @@ pub(super) fn selector_of(filter: &str) -> Option<String> {
 pub(super) fn broken_rule(filter: &str) -> String {
     match without_share(filter) {
         None => format!(
-            "a shared subscription needs a name of 1 to {SHARE_NAME_BYTES_MAX} bytes without + or #, \
+            "a shared subscription needs a name of 1 to {GROUP_BYTES_MAX} bytes without + or #, \
              followed by a filter"
         ),
         Some(filter) if filter.contains(['+', '#']) && filter.len() <= PATH_BYTES_MAX => {
@@ -160,7 +157,7 @@ mod tests {
         for illegal in ["", "a#", "#/a", "a/#/#", "a+/b", "+a", &too_long] {
             assert_eq!(selector_of(illegal), None, "{illegal}");
         }
-        let long = format!("$share/{}/a", "g".repeat(SHARE_NAME_BYTES_MAX + 1));
+        let long = format!("$share/{}/a", "g".repeat(GROUP_BYTES_MAX + 1));
         let shared = ["$share/g/a/+", "$share/g", "$share//a", "$share/+/a", &long];
         assert_eq!(shared.map(without_share), [Some("a/+"), None, None, None, None]);
         for (filter, name, expected) in [

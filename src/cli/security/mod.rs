@@ -231,6 +231,9 @@ fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
         {
             given.remove(role);
         }
+        if let Statement::ReserveGroup { roles, .. } = &line.statement {
+            given.retain(|role| !roles.contains(role));
+        }
     }
     given
 }

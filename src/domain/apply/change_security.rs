@@ -131,6 +131,16 @@ impl CommandRules for ChangeSecurity {
     const SENDER: Sender = Sender::Cluster;
     const LEVEL: FeatureLevel = FeatureLevel::SECURITY;
 
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        let names_group = |line: &str| {
+            let is_first = |verb: &str| {
+                line.trim_start().get(..verb.len()).is_some_and(|it| it.eq_ignore_ascii_case(verb))
+            };
+            is_first("reserve") || is_first("release")
+        };
+        self.script.lines().any(names_group).then_some(FeatureLevel::BUDGETS)
+    }
+
     fn target(&self) -> Target<'_> {
         Target::Nothing
     }

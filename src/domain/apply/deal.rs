@@ -98,10 +98,10 @@ impl<'a> Audience<'a> {
                 let seat = match self.seats.get_mut(first + place) {
                     Some(Some(seat)) => Some(*seat),
                     Some(unknown) => {
-                        *unknown = judge.seat(member, &self.above);
+                        *unknown = judge.seat(member, group, &self.above);
                         *unknown
                     }
-                    None => judge.seat(member, &self.above),
+                    None => judge.seat(member, group, &self.above),
                 };
                 let seat = seat.filter(|seat| judge.may_read(seat.reader, path, position));
                 seat.map_or(Readiness::Never, |seat| seat.readiness)
@@ -131,13 +131,17 @@ struct Judge<'a> {
 
 impl Judge<'_> {
     /// None: its session has ended.
-    fn seat(&mut self, member: &Member, above: &[&BranchMapping]) -> Option<Seat> {
+    fn seat(&mut self, member: &Member, group: &Group, above: &[&BranchMapping]) -> Option<Seat> {
         let session = self.sessions.get(member.session)?;
         let reader = *self.by_roles.entry(session.roles()).or_insert_with(|| {
             let rights = self.known_rights.of(self.configuration.security(), session.roles());
             self.readers.push((rights, None));
             self.readers.len() - 1
         });
+        // The group may have been reserved for others since it joined.
+        if !self.readers.get(reader).is_some_and(|(rights, _)| rights.may_join(group.name())) {
+            return Some(Seat { readiness: Readiness::Never, reader });
+        }
         let presence = match session.detached_at_ms() {
             None => Readiness::Now,
             Some(_) if member.is_queued && session.reconnect_timeout_ms() > 0 => Readiness::Later,

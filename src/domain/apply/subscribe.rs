@@ -114,7 +114,9 @@ impl CommandRules for Subscribe {
     }
 
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
-        self.wanted.as_ref().map_or(Ok(()), |(selector, _)| session.selects(selector))
+        let Some((selector, _)) = &self.wanted else { return Ok(()) };
+        session.joins(&self.name)?;
+        session.selects(selector)
     }
 
     fn describe(&self, _: &TopicTree) -> String {
@@ -273,8 +275,9 @@ mod tests {
             Command::CloseSession(CloseSession { session, reason: CloseReason::Replaced })
         };
         let due = |fixture: &Fixture| {
-            members
-                .map(|member| fixture.machine.sessions().remainder_for(member).map(|it| it.0.since))
+            members.map(|member| {
+                fixture.machine.sessions().remainder_for(member, |_, _| true).map(|it| it.0.since)
+            })
         };
         let end = Subscribe {
             name: "g".to_owned(),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::permission::{GlobalPermission, PathPermission};
-use super::rights::Rights;
+use super::rights::{Rights, group_of};
 use crate::id::TopicId;
 use crate::selector::Selector;
 use crate::session::locks::{AUTHENTICATOR, WRITER};
@@ -21,6 +21,8 @@ pub enum Denied {
     Path(PathPermission, String),
     /// One at a path or somewhere below it.
     Branch(PathPermission, String),
+    /// A role for which this group of shared subscriptions is reserved.
+    Group(String),
 }
 
 /// Whether sessions of these rights may hold the lock of a name.
@@ -139,6 +141,11 @@ impl Authorizer<'_> {
         }
     }
 
+    pub(crate) fn joins(&self, subscription: &str) -> Result<(), Denied> {
+        let closed = group_of(subscription).filter(|_| !self.rights.may_join(subscription));
+        closed.map_or(Ok(()), |group| Err(Denied::Group(group.to_owned())))
+    }
+
     pub(crate) fn selects(&self, selector: &str) -> Result<(), Denied> {
         if self.rights.decided_everywhere(PathPermission::SelectTopic) == Some(true) {
             return Ok(());
@@ -162,6 +169,9 @@ impl fmt::Display for Denied {
             }
             Self::Branch(permission, branch) => {
                 write!(to, "this needs the permission {permission} at {branch} and all paths below")
+            }
+            Self::Group(group) => {
+                write!(to, "the shared group {group} is reserved for other roles")
             }
         }
     }

@@ -22,6 +22,10 @@ pub struct Rights {
     /// What the roles are assigned together, by path.
     assigned: BTreeMap<String, PathPermissions>,
     isolated: OrdSet<String>,
+    /// The groups of shared subscriptions that are reserved for any roles.
+    reserved: OrdMap<String, Vec<String>>,
+    /// The groups among them that are reserved for one of these roles.
+    joinable: BTreeSet<String>,
 }
 
 /// Different sets of roles whose rights are remembered; past it all are found again.
@@ -111,6 +115,14 @@ impl Rights {
         self.default.has(permission) || self.assigned.values().any(|set| set.has(permission))
     }
 
+    /// Whether a subscription of this name is not shared, or its group is not reserved for other roles.
+    #[must_use]
+    pub fn may_join(&self, subscription: &str) -> bool {
+        let is_open =
+            |group: &str| !self.reserved.contains_key(group) || self.joinable.contains(group);
+        self.reserved.is_empty() || group_of(subscription).is_none_or(is_open)
+    }
+
     fn at(&self, path: &str) -> PathPermissions {
         for place in upwards(path) {
             if let Some(assigned) = self.assigned.get(place) {
@@ -152,7 +164,13 @@ impl SecurityStore {
     #[must_use]
     pub fn rights(&self, roles: &[String]) -> Rights {
         let roles = self.closure(roles);
-        let mut rights = Rights { isolated: self.isolated().clone(), ..Rights::default() };
+        let (isolated, reserved) = (self.isolated().clone(), self.reserved().clone());
+        let mut rights = Rights { isolated, reserved, ..Rights::default() };
+        for (group, admitted) in self.reserved() {
+            if admitted.iter().any(|role| roles.contains(role.as_str())) {
+                rights.joinable.insert(group.clone());
+            }
+        }
         for role in roles.iter().filter_map(|role| self.role(role)) {
             rights.global = rights.global.and(role.global.unwrap_or_default());
             rights.default = rights.default.and(role.paths.unwrap_or_default());
@@ -247,6 +265,15 @@ impl fmt::Display for Rule {
 
 fn names<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     names.map(str::to_owned).collect()
+}
+
+/// The group that rules name for a subscription: `G` for `$share/G/…`, and `$queue` for `$queue/…`.
+pub(super) fn group_of(subscription: &str) -> Option<&str> {
+    match subscription.split_once('/')? {
+        ("$share", rest) => rest.split('/').next(),
+        (queue @ "$queue", _) => Some(queue),
+        _ => None,
+    }
 }
 
 /// A path and its ancestors, the nearest first; nothing for the whole tree.

@@ -13,6 +13,8 @@
 //! | `remove "R" permissions for path "a/b"` | the path no longer decides for the role |
 //! | `set "R" includes ["S" …]` | the role has all that these have |
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
+//! | `reserve shared group "G" for ["R" …]` | only these roles can be members of the group of shared subscriptions |
+//! | `release shared group "G"` | every role can again |
 //! | `lock "R" role by principal "N"` | only this principal can change the role |
 //! | `add principal "N" "PASSWORD" ["R" …] locked by "M"` | the last two parts may be left out |
 //! | `remove principal "N"` | its open sessions continue until they are closed, or the name is added again |
@@ -70,6 +72,8 @@ pub enum Statement {
     Includes { role: String, roles: Vec<String> },
     Isolate(TopicPath),
     Deisolate(TopicPath),
+    ReserveGroup { group: String, roles: Vec<String> },
+    ReleaseGroup(String),
     LockRole { role: String, by: String },
     AddPrincipal { name: String, password: Password, roles: Vec<String>, locked_by: Option<String> },
     RemovePrincipal(String),
@@ -240,6 +244,8 @@ impl Statement {
             | Self::Includes { .. }
             | Self::Isolate(_)
             | Self::Deisolate(_)
+            | Self::ReserveGroup { .. }
+            | Self::ReleaseGroup(_)
             | Self::LockRole { .. }
             | Self::VerifyPassword { .. }
             | Self::TrustProperty { .. }
@@ -327,6 +333,10 @@ impl fmt::Display for Statement {
             }
             Self::Isolate(path) => write!(to, "isolate path {}", quoted(path.as_str())),
             Self::Deisolate(path) => write!(to, "deisolate path {}", quoted(path.as_str())),
+            Self::ReserveGroup { group, roles } => {
+                write!(to, "reserve shared group {} for {}", quoted(group), Names(roles))
+            }
+            Self::ReleaseGroup(group) => write!(to, "release shared group {}", quoted(group)),
             Self::LockRole { role, by } => {
                 write!(to, "lock {} role by principal {}", quoted(role), quoted(by))
             }

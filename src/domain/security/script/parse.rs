@@ -60,12 +60,20 @@ impl<'a> Reader<'a> {
             "abstain",
             "trust",
             "ignore",
+            "reserve",
+            "release",
         ];
         match self.one_of(&verbs)? {
             "set" => self.set(),
             "remove" => self.remove(),
             "isolate" => self.place().map(Statement::Isolate),
             "deisolate" => self.place().map(Statement::Deisolate),
+            "reserve" => {
+                let group = self.group()?;
+                self.words(&["for"])?;
+                Ok(Statement::ReserveGroup { group, roles: self.roles()? })
+            }
+            "release" => self.group().map(Statement::ReleaseGroup),
             "lock" => {
                 let role = self.role()?;
                 self.words(&["role", "by", "principal"])?;
@@ -263,6 +271,17 @@ impl<'a> Reader<'a> {
 
     fn principal(&mut self) -> Parsed<String> {
         self.name("principal", limits::PRINCIPAL_BYTES_MAX)
+    }
+
+    /// A name that no filter can have would reserve nothing.
+    fn group(&mut self) -> Parsed<String> {
+        self.words(&["shared", "group"])?;
+        let group = self.name("group", limits::GROUP_BYTES_MAX)?;
+        if group.contains(['/', '+', '#']) {
+            let problem = expected("the name of a group without /, + and #", format!("{group:?}"));
+            return Err((self.subject, problem));
+        }
+        Ok(group)
     }
 
     fn property(&mut self) -> Parsed<String> {

@@ -68,6 +68,14 @@ impl SecurityStore {
             Statement::Deisolate(path) => {
                 self.isolated.remove(path.as_str());
             }
+            Statement::ReserveGroup { group, roles } => {
+                let others = self.reserved.len() - usize::from(self.reserved.contains_key(&group));
+                check_count(others, limits::RESERVED_GROUPS_MAX, "reserved groups")?;
+                self.reserved.insert(group, roles);
+            }
+            Statement::ReleaseGroup(group) => {
+                self.reserved.remove(&group);
+            }
             Statement::LockRole { role, by: owner } => {
                 self.role_mut(role, by)?.locked_by = Some(owner);
             }
@@ -190,7 +198,8 @@ mod tests {
     #[test]
     fn what_the_store_holds_is_bounded() {
         type Line = fn(usize) -> String;
-        let kinds: [(usize, Line); 5] = [
+        let kinds: [(usize, Line); 6] = [
+            (limits::RESERVED_GROUPS_MAX, |at| format!("reserve shared group \"{at}\" for []\n")),
             (limits::STORED_ROLES_MAX, |at| format!("set \"r{at}\" permissions []\n")),
             (limits::PATH_PERMISSIONS_MAX, |at| format!("isolate path \"p/{at}\"\n")),
             (limits::PATH_PERMISSIONS_MAX, |at| {

@@ -59,6 +59,8 @@ pub struct SecurityStore {
     paths: OrdMap<String, OrdMap<String, PathPermissions>>,
     /// Nothing above these decides about them.
     isolated: OrdSet<String>,
+    /// The groups of shared subscriptions that only these roles can join.
+    reserved: OrdMap<String, Vec<String>>,
     principals: OrdMap<String, Principal>,
     anonymous: AnonymousPolicy,
     /// Beside the roles of every anonymous session.
@@ -294,6 +296,10 @@ impl SecurityStore {
         }
         let isolated = self.isolated.iter().filter_map(|path| TopicPath::parse(path).ok());
         all.extend(isolated.map(Statement::Isolate));
+        all.extend(self.reserved.iter().map(|(group, roles)| Statement::ReserveGroup {
+            group: group.clone(),
+            roles: roles.clone(),
+        }));
         all.push(Statement::Handlers(self.handlers.clone()));
         let (policy, roles) = (self.anonymous, self.allowed_roles.clone());
         all.push(Statement::Anonymous { policy, roles });
@@ -430,10 +436,17 @@ impl SecurityStore {
         &self.isolated
     }
 
+    pub(super) fn reserved(&self) -> &OrdMap<String, Vec<String>> {
+        &self.reserved
+    }
+
     /// Both let every role do the same.
     #[must_use]
     pub fn permits_as(&self, other: &Self) -> bool {
-        self.roles == other.roles && self.paths == other.paths && self.isolated == other.isolated
+        self.roles == other.roles
+            && self.paths == other.paths
+            && self.isolated == other.isolated
+            && self.reserved == other.reserved
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.

@@ -13,6 +13,7 @@ use crate::session::messaging::queue::Queue;
 use crate::session::messaging::remainders::{Remainder, Remainders};
 use crate::session::messaging::shares::Shares;
 use crate::session::messaging::{Messaging, Subscription, given_name};
+use crate::session::record::Session;
 
 /// Has the sessions that have ever had a subscription or an unreleased message.
 #[derive(Debug, Clone, Default)]
@@ -108,15 +109,22 @@ impl SessionTable {
     }
 
     /// The next remainder that a session has to deliver: the attached members that acknowledge messages take it in turn,
-    /// oldest first. True: all others have passed it on.
+    /// oldest first, if they still `may_join` the group of that name. True: all others have passed it on.
     #[must_use]
-    pub fn remainder_for(&self, id: SessionId) -> Option<(&Remainder, bool)> {
-        let is_attached = |id| self.get(id).is_some_and(|it| it.detached_at_ms().is_none());
+    pub fn remainder_for(
+        &self,
+        id: SessionId,
+        may_join: impl Fn(&Session, &str) -> bool,
+    ) -> Option<(&Remainder, bool)> {
+        let is_ready = |id: SessionId, name: &str| {
+            self.get(id).is_some_and(|it| it.detached_at_ms().is_none() && may_join(it, name))
+        };
         let mut shared = self.messaging(id)?.subscriptions().filter(|(_, it)| it.options.is_shared);
         shared.find_map(|(name, own)| {
             let remainder = self.remainders().of_group(name).next()?;
             let members = self.shares().members_of(name, &own.selector).iter();
-            let mut ready = members.filter(|it| it.is_queued && is_attached(it.session)).peekable();
+            let mut ready =
+                members.filter(|it| it.is_queued && is_ready(it.session, name)).peekable();
             let chosen =
                 ready.by_ref().take((remainder.passes as usize).saturating_add(1)).last()?;
             (chosen.session == id).then(|| (remainder, ready.peek().is_none()))

@@ -51,3 +51,37 @@ async fn a_page_that_asks_for_warnings_is_warned_of_a_path_with_a_wildcard() {
     assert!(check(2, "keys/#", false).await["security_changed"].is_u64());
     assert!(check(3, "keys", true).await["security_changed"].is_u64());
 }
+
+#[tokio::test]
+async fn a_reserved_group_has_only_members_with_its_roles() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    apply(&node, "add principal \"guest\" \"secret\"\nadd principal \"worker\" \"secret\" [\"W\"]")
+        .await;
+    let mut sender = Device::connect(address, FIVE).await;
+    let mut guest = Device::connect(address, Login { user: "guest", ..FIVE }).await;
+    let mut worker = Device::connect(address, Login { user: "worker", ..FIVE }).await;
+    let filter = "$share/workers/jobs/#";
+    assert_eq!(guest.subscribe(filter, 0, &[]).await, 0);
+    apply(
+        &node,
+        "reserve shared group \"workers\" for [\"W\"]\nreserve shared group \"$queue\" for []",
+    )
+    .await;
+    assert_eq!(worker.subscribe(filter, 0, &[]).await, 0);
+    // The earlier member gets none of them.
+    for number in 0..20 {
+        assert_eq!(sender.publish("jobs/a", &number.to_string(), false).await, 0);
+        assert_eq!(worker.receive().await.line, format!("jobs/a {number} 0"));
+    }
+    for (filter, code) in [
+        ("$share/workers/other", 0x87),
+        ("$queue/jobs/#", 0x87),
+        ("$share/own/jobs/#", 0),
+        ("jobs/#", 0),
+    ] {
+        assert_eq!(guest.subscribe(filter, 0, &[]).await, code, "{filter}");
+    }
+    apply(&node, "release shared group \"workers\"").await;
+    assert_eq!(guest.subscribe("$share/workers/other", 0, &[]).await, 0);
+}
