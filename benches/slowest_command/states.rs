@@ -154,7 +154,8 @@ impl State {
             let selector = format!("?{}/", ".*/".repeat(levels));
             let options = SubscriptionOptions { is_queued: false, is_shared: true, of_front: 0 };
             let (name, wanted) = (session.to_string(), Some((selector, options)));
-            let subscribe = Subscribe { name, wanted, keeps_ended: false, unprefixed_max: None };
+            let subscribe =
+                Subscribe { name, wanted, keeps_ended: false, unprefixed_max: None, limits: None };
             state.must(session, Command::Subscribe(subscribe));
         }
         state

@@ -56,9 +56,11 @@ pub const COLLECTOR_LABEL_BYTES_MAX: usize = 256;
 pub const LOCKS_MAX: usize = 64;
 /// The value of a session's will.
 pub const WILL_BYTES_MAX: usize = 64 * 1024;
-/// Shared subscriptions of the cluster. All of them may select the same value.
+/// Named subscriptions of one session, whatever limit its commands name. Each is a selection.
+pub const SUBSCRIPTIONS_MAX: usize = 65_536;
+/// Shared subscriptions of the cluster, for a command that names no limits. All of them may select the same value.
 pub const SHARED_SUBSCRIPTIONS_MAX: usize = 2_048;
-/// Shared subscriptions of one principal.
+/// The same of one principal.
 pub const PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX: usize = 512;
 /// Shared subscriptions of ended sessions whose messages wait for another member.
 pub const REMAINDERS_MAX: usize = 16_384;

@@ -12,6 +12,7 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Position, SessionId};
+use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SELECTIONS_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -31,6 +32,28 @@ pub struct Subscribe {
     pub keeps_ended: bool,
     /// The most subscriptions without a literal prefix that the principal may have with a new one.
     pub unprefixed_max: Option<u32>,
+    /// `None` below [`FeatureLevel::BUDGETS`], where the limits are [fixed](SubscriptionLimits::FIXED).
+    pub limits: Option<SubscriptionLimits>,
+}
+
+/// The limits that the host of a session has for its new subscriptions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SubscriptionLimits {
+    /// Subscriptions of the session.
+    pub of_session: u32,
+    /// Shared subscriptions of its principal. The cluster may have four times as many.
+    pub shared: u32,
+    /// The same for shared subscriptions that can select the same value.
+    pub overlapping: u32,
+}
+
+impl SubscriptionLimits {
+    /// The limits of a command that names none.
+    pub const FIXED: Self = Self {
+        of_session: SELECTIONS_MAX as u32,
+        shared: PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX as u32,
+        overlapping: u32::MAX,
+    };
 }
 
 #[derive(Archive, Serialize)]
@@ -47,6 +70,15 @@ struct SubscribeV2 {
 }
 
 #[derive(Archive, Serialize)]
+struct SubscribeV3 {
+    subscribe: SubscribeV1,
+    unprefixed_max: Option<u32>,
+    of_session: u32,
+    shared: u32,
+    overlapping: u32,
+}
+
+#[derive(Archive, Serialize)]
 struct WantedV1 {
     selector: String,
     flags: u8,
@@ -54,35 +86,54 @@ struct WantedV1 {
 }
 
 impl StoredCommand for Subscribe {
-    const VERSION: u16 = 2;
+    const VERSION: u16 = 3;
 
     fn write(&self) -> Packed {
-        let Self { name, wanted, keeps_ended, unprefixed_max } = self.clone();
+        let Self { name, wanted, keeps_ended, unprefixed_max, limits } = self.clone();
         let wanted = wanted.map(|(selector, options)| WantedV1 {
             selector,
             flags: options.flags(),
             of_front: options.of_front,
         });
         let subscribe = SubscribeV1 { name, wanted, keeps_ended };
-        match unprefixed_max {
-            None => pack(1, &subscribe),
-            Some(unprefixed_max) => pack(2, &SubscribeV2 { subscribe, unprefixed_max }),
+        match (unprefixed_max, limits) {
+            (None, None) => pack(1, &subscribe),
+            (Some(unprefixed_max), None) => pack(2, &SubscribeV2 { subscribe, unprefixed_max }),
+            (_, Some(SubscriptionLimits { of_session, shared, overlapping })) => {
+                pack(3, &SubscribeV3 { subscribe, unprefixed_max, of_session, shared, overlapping })
+            }
         }
     }
 
     fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
-        let (subscribe, unprefixed_max) = match version {
-            1 => (access(bytes)?, None),
-            _ => {
+        let (subscribe, unprefixed_max, limits) = match version {
+            1 => (access(bytes)?, None, None),
+            2 => {
                 let ArchivedSubscribeV2 { subscribe, unprefixed_max } = access(bytes)?;
-                (subscribe, Some(unprefixed_max.to_native()))
+                (subscribe, Some(unprefixed_max.to_native()), None)
+            }
+            _ => {
+                let archive: &ArchivedSubscribeV3 = access(bytes)?;
+                let limits = SubscriptionLimits {
+                    of_session: archive.of_session.to_native(),
+                    shared: archive.shared.to_native(),
+                    overlapping: archive.overlapping.to_native(),
+                };
+                let unprefixed_max = archive.unprefixed_max.as_ref().map(|it| it.to_native());
+                (&archive.subscribe, unprefixed_max, Some(limits))
             }
         };
         let ArchivedSubscribeV1 { name, wanted, keeps_ended } = subscribe;
         let wanted = wanted.as_ref().map(|ArchivedWantedV1 { selector, flags, of_front }| {
             (selector.to_string(), SubscriptionOptions::of(*flags, of_front.to_native()))
         });
-        Ok(Self { name: name.to_string(), wanted, keeps_ended: *keeps_ended, unprefixed_max })
+        Ok(Self {
+            name: name.to_string(),
+            wanted,
+            keeps_ended: *keeps_ended,
+            unprefixed_max,
+            limits,
+        })
     }
 
     fn sample() -> Self {
@@ -91,6 +142,7 @@ impl StoredCommand for Subscribe {
             wanted: Some((">a".to_owned(), SubscriptionOptions::of(3, 5))),
             keeps_ended: false,
             unprefixed_max: None,
+            limits: None,
         }
     }
 
@@ -101,6 +153,11 @@ impl StoredCommand for Subscribe {
             wanted: (!choices.one_in(4)).then_some(wanted),
             keeps_ended: choices.one_in(2),
             unprefixed_max: choices.below(3).checked_sub(1).map(u32::from),
+            limits: choices.below(4).checked_sub(1).map(u32::from).map(|most| SubscriptionLimits {
+                of_session: most,
+                shared: most + 1,
+                overlapping: most,
+            }),
         }
     }
 }
@@ -108,6 +165,10 @@ impl StoredCommand for Subscribe {
 impl CommandRules for Subscribe {
     const SENDER: Sender = Sender::Session;
     const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
+
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        self.limits.map(|_| FeatureLevel::BUDGETS)
+    }
 
     fn target(&self) -> Target<'_> {
         Target::Nothing
@@ -175,7 +236,12 @@ impl Subscribe {
         };
         let is_shared =
             |one: &Option<Subscription>| one.as_ref().is_some_and(|it| it.options.is_shared);
-        if is_shared(&next) && !is_shared(&former) && !sessions.may_share(session) {
+        let SubscriptionLimits { of_session, shared, overlapping } =
+            self.limits.unwrap_or(SubscriptionLimits::FIXED);
+        if is_shared(&next)
+            && !is_shared(&former)
+            && sessions.exceeded_by_sharing(session, &selector, shared, overlapping).is_some()
+        {
             return Err(Rejection::TooMany);
         }
         let selects = next.is_some();
@@ -189,7 +255,14 @@ impl Subscribe {
         })?;
         if (selects || !after.uses_scope(name))
             && let Some(change) = sessions
-                .select(session, &scope_of(name), selects, selector, &mut context.work())
+                .select_up_to(
+                    session,
+                    &scope_of(name),
+                    selects,
+                    selector,
+                    of_session as usize,
+                    &mut context.work(),
+                )
                 .map_err(rejection)?
         {
             effects.push(Effect::selections(session, change));
@@ -208,7 +281,6 @@ mod tests {
     use crate::command::{CloseSession, Command, DetachSession, OpenSession, SettleRemainder};
     use crate::effect::CloseReason;
     use crate::id::TopicId;
-    use crate::limits::PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX;
     use crate::topic::specification::TopicType;
 
     fn shared(name: &str) -> Command {
@@ -218,6 +290,7 @@ mod tests {
             wanted,
             keeps_ended: false,
             unprefixed_max: None,
+            limits: None,
         })
     }
 
@@ -256,6 +329,7 @@ mod tests {
                 wanted: None,
                 keeps_ended: false,
                 unprefixed_max: None,
+                limits: None,
             }),
         );
         assert!(fixture.machine.session(members[1]).unwrap().selections().is_empty());
@@ -284,6 +358,7 @@ mod tests {
             wanted: None,
             keeps_ended: true,
             unprefixed_max: None,
+            limits: None,
         };
         fixture.send(ended, Command::Subscribe(end));
         fixture.cluster(close(ended));
@@ -313,6 +388,7 @@ mod tests {
                 wanted: None,
                 keeps_ended,
                 unprefixed_max: None,
+                limits: None,
             })
         };
         fixture.send(TWO, shared("g"));

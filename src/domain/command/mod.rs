@@ -38,6 +38,7 @@ pub use self::table::*;
 pub use crate::apply::apply_remote::RemoteChange;
 pub use crate::apply::control_sessions::SessionControl;
 pub use crate::apply::publish_message::TopicAction;
+pub use crate::apply::subscribe::SubscriptionLimits;
 use crate::id::{StreamId, TopicId};
 use crate::topic::path::TopicPath;
 use crate::topic::update_options::UpdateOptions;
@@ -284,6 +285,11 @@ mod tests {
         }
         golden_of_version_2(&Command::Subscribe(Subscribe {
             unprefixed_max: Some(9),
+            ..Subscribe::sample()
+        }));
+        golden_of_version_2(&Command::Subscribe(Subscribe {
+            unprefixed_max: Some(9),
+            limits: Some(SubscriptionLimits { of_session: 10, shared: 11, overlapping: 12 }),
             ..Subscribe::sample()
         }));
         let mut publish = PublishWill::sample();

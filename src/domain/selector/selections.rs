@@ -9,7 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::Selector;
+use super::{SegmentIndex, Selector};
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::limits;
 use crate::topic::path::TopicPath;
@@ -38,6 +38,8 @@ pub struct Selections {
     sums: Sums,
     /// No scope is empty, none begins with a deselect entry.
     scopes: OrdMap<Arc<str>, Arc<Scope>>,
+    /// The names of the scopes, exactly if there are [many](Self::are_many) entries.
+    index: Option<SegmentIndex>,
 }
 
 /// The entries of one scope, with the sums that a change of another scope needs.
@@ -70,7 +72,7 @@ pub struct ScopeChange {
 /// Why an entry was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectionsError {
-    /// It would be one more than [`limits::SELECTIONS_MAX`].
+    /// It would be one more than the limit, which is [`limits::SELECTIONS_MAX`] except for named subscriptions.
     #[error("a session holds at most {} selections", limits::SELECTIONS_MAX)]
     TooMany,
     /// Their expressions would take more than [`limits::SELECTIONS_COMPILED_BYTES_MAX`].
@@ -121,16 +123,19 @@ impl Selections {
         select: bool,
         selector: Selector,
     ) -> Result<Option<ScopeChange>, SelectionsError> {
-        self.change_within(scope, select, selector, &mut { Work::UNLIMITED })
+        self.change_within(scope, select, selector, limits::SELECTIONS_MAX, &mut {
+            Work::UNLIMITED
+        })
     }
 
-    /// As [`Self::change`]. An entry is kept if it takes more than `work` to find out whether it is superfluous, which does not
-    /// change what is selected.
+    /// As [`Self::change`], for at most `entries_max` entries. An entry is kept if it takes more than `work` to find out whether
+    /// it is superfluous, which does not change what is selected.
     pub(crate) fn change_within(
         &mut self,
         scope: &str,
         select: bool,
         selector: Selector,
+        entries_max: usize,
         work: &mut Work,
     ) -> Result<Option<ScopeChange>, SelectionsError> {
         check_scope(scope)?;
@@ -154,10 +159,10 @@ impl Selections {
             after.push(Selection { select, selector });
         }
         let next = self.with(scope, after);
-        if next.sums.entries > limits::SELECTIONS_MAX {
+        // A change that only shrinks is always accepted.
+        if next.len() > entries_max.max(self.len()) {
             return Err(SelectionsError::TooMany);
         }
-        // A change that only shrinks is always accepted.
         let (kept, all) = (next.sums.compiled_bytes, self.sums.compiled_bytes);
         if kept > limits::SELECTIONS_COMPILED_BYTES_MAX && kept > all {
             return Err(SelectionsError::TooComplex);
@@ -182,20 +187,49 @@ impl Selections {
     /// The same with other entries in a scope.
     fn with(&self, scope: &str, entries: Vec<Selection>) -> Self {
         let mut next = self.clone();
-        if let Some(before) = next.scopes.remove(scope) {
-            next.sums.remove(before.sums);
-        }
+        next.remove(scope);
         if !entries.is_empty() {
             let mut after = Scope::new(scope, entries.len());
             entries.into_iter().for_each(|entry| after.push(entry));
             next.insert(scope, after);
         }
+        next.update_index();
         next
     }
 
     fn insert(&mut self, name: &str, scope: Scope) {
         self.sums.add(scope.sums);
+        if let Some(index) = &mut self.index {
+            index.insert(name, scope.segments());
+        }
         self.scopes.insert(name.into(), Arc::new(scope));
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Arc<Scope>> {
+        let scope = self.scopes.remove(name)?;
+        self.sums.remove(scope.sums);
+        if let Some(index) = &mut self.index {
+            index.remove(name, scope.segments());
+        }
+        Some(scope)
+    }
+
+    /// Builds or drops the index after the number of entries has changed.
+    fn update_index(&mut self) {
+        if !self.are_many() {
+            self.index = None;
+        } else if self.index.is_none() {
+            let index = self.index.insert(SegmentIndex::default());
+            for (name, scope) in &self.scopes {
+                index.insert(name, scope.segments());
+            }
+        }
+    }
+
+    /// There are more than [`limits::SELECTIONS_MAX`], so nothing should visit all of them for each change or each value.
+    #[must_use]
+    pub fn are_many(&self) -> bool {
+        self.len() > limits::SELECTIONS_MAX
     }
 
     /// The entries of a scope, in order; none if there is no such scope.
@@ -217,18 +251,16 @@ impl Selections {
         selector: Selector,
     ) -> Result<(), SelectionsError> {
         check_scope(scope)?;
-        if self.len() == limits::SELECTIONS_MAX {
+        if self.len() == limits::SUBSCRIPTIONS_MAX {
             return Err(SelectionsError::TooMany);
         }
-        let mut entries = match self.scopes.remove(scope) {
-            Some(before) => {
-                self.sums.remove(before.sums);
-                Arc::unwrap_or_clone(before)
-            }
+        let mut entries = match self.remove(scope) {
+            Some(before) => Arc::unwrap_or_clone(before),
             None => Scope::new(scope, 1),
         };
         entries.push(Selection { select, selector });
         self.insert(scope, entries);
+        self.update_index();
         Ok(())
     }
 
@@ -241,11 +273,14 @@ impl Selections {
     /// At least one scope selects the path with this text.
     #[must_use]
     pub fn matches_str(&self, path: &str) -> bool {
-        self.scopes.values().any(|scope| {
-            let deciding =
-                scope.entries.iter().rev().find(|entry| entry.selector.matches_str(path));
+        let selects = |entries: &[Selection]| {
+            let deciding = entries.iter().rev().find(|entry| entry.selector.matches_str(path));
             deciding.is_some_and(|entry| entry.select)
-        })
+        };
+        match &self.index {
+            None => self.scopes.values().any(|scope| selects(&scope.entries)),
+            Some(index) => index.candidates(path).any(|name| selects(self.entries(name))),
+        }
     }
 
     /// The most work that [`Self::matches`] takes for this path.
@@ -320,6 +355,14 @@ impl Scope {
         let hash = ItemSum::from_iter([digest(name.as_bytes())]);
         let sums = Sums { bytes: SCOPE_BYTES + name.len(), hash, ..Sums::default() };
         Self { entries: Vec::with_capacity(room), sums }
+    }
+
+    /// What is known of the first segments of all paths that it selects.
+    fn segments(&self) -> Vec<Option<&str>> {
+        match self.entries.as_slice() {
+            [only] => only.selector.literal_segments(SegmentIndex::SEGMENTS),
+            _ => Vec::new(),
+        }
     }
 
     fn push(&mut self, entry: Selection) {

@@ -26,10 +26,11 @@ impl Interests {
         scope: &str,
         select: bool,
         selector: Selector,
+        entries_max: usize,
         work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        let change =
-            Arc::make_mut(&mut self.selections).change_within(scope, select, selector, work)?;
+        let selections = Arc::make_mut(&mut self.selections);
+        let change = selections.change_within(scope, select, selector, entries_max, work)?;
         let part = || ChangedPart::Scope(scope.to_owned());
         Ok(change.map(|change| InterestChange::new(part(), change)))
     }
@@ -43,7 +44,13 @@ impl Interests {
         work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
         let mut entries = self.listeners.get(&listener).map_or_else(Arc::default, Arc::clone);
-        let change = Arc::make_mut(&mut entries).change_within("", select, selector, work)?;
+        let change = Arc::make_mut(&mut entries).change_within(
+            "",
+            select,
+            selector,
+            limits::SELECTIONS_MAX,
+            work,
+        )?;
         let Some(change) = change else { return Ok(None) };
         self.put_listener(listener, entries)?;
         Ok(Some(InterestChange::new(ChangedPart::Listener(listener), change)))
@@ -128,7 +135,7 @@ impl Interests {
         let entries = || self.listeners.values().map(|entries| entries.len());
         let items = self.listeners().map(|(listener, entries)| listener_item(listener, entries));
         for (holds, what) in [
-            (self.selections.len() <= limits::SELECTIONS_MAX, "too many selections"),
+            (self.selections.len() <= limits::SUBSCRIPTIONS_MAX, "too many selections"),
             (self.listeners.len() <= limits::LISTENERS_MAX, "too many listeners"),
             (entries().sum::<usize>() <= limits::SELECTIONS_MAX, "too many listener entries"),
             (entries().all(|entries| entries > 0), "a listener has no entries"),

@@ -230,6 +230,12 @@ impl Interest {
         Self::new(Arc::clone(&selected.selections), listeners)
     }
 
+    /// The number of its selections.
+    #[must_use]
+    pub(crate) fn selections_len(&self) -> usize {
+        self.selections.len()
+    }
+
     /// Nothing is selected, and there is no listener.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -395,13 +401,17 @@ pub fn selected_ranges(selections: &Selections) -> Vec<PathRange> {
     ranges_of(selections.scopes().flat_map(|(_, entries)| entries))
 }
 
-/// The literal path that each of the selectors begins with; the empty text is the root.
+/// The literal path that each of the selectors begins with; the empty text is the root. Many selections have only the root:
+/// they find a path quickly by themselves, and listing all of them at each change would take quadratic time.
 fn prefixes_of<'a>(
     selections: impl Iterator<Item = &'a Selections>,
 ) -> impl Iterator<Item = &'a str> {
-    let entries = selections.flat_map(Selections::scopes).flat_map(|(_, entries)| entries);
-    let selecting = entries.filter(|entry| entry.select);
-    selecting.map(|entry| entry.selector.prefix().map_or("", TopicPath::as_str))
+    selections.flat_map(|selections| {
+        let scopes = selections.scopes().take_while(move |_| !selections.are_many());
+        let selecting = scopes.flat_map(|(_, entries)| entries).filter(|entry| entry.select);
+        let prefixes = selecting.map(|entry| entry.selector.prefix().map_or("", TopicPath::as_str));
+        prefixes.chain(selections.are_many().then_some(""))
+    })
 }
 
 fn ranges_of<'a>(entries: impl Iterator<Item = &'a Selection>) -> Vec<PathRange> {

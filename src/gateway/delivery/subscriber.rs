@@ -33,7 +33,8 @@ use quorate_protocol::handshake::ResetReason;
 /// Streams of initial values of one session that are being sent; each holds a state in memory. The next
 /// change of interest is sent when one of them has ended.
 const BULKS_UNSENT_MAX: usize = 4;
-/// Changes of interest that a [stateless](Encoding::stateless) client has not reached; with one more it is reset.
+/// Changes of interest that a [stateless](Encoding::stateless) client has not reached; with one more it is reset. A client
+/// with more selections may have two changes for each, since it may make all of them before it reads.
 const ANNOUNCEMENTS_AHEAD_MAX: usize = 2 * SELECTIONS_MAX;
 /// A session that joins the fan-out within so many entries is not slow: until then nothing is conflated.
 const CATCH_UP_ENTRIES: u64 = 4_096;
@@ -234,7 +235,9 @@ impl Subscriber {
             let view = self.context.hold(self.delivery.log(), view);
             follow(&mut queue, view, after, request, past, || self.next_bulk());
         }
-        let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX;
+        let selections =
+            queue.interest().selections_len().max(queue.newest_interest().selections_len());
+        let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX.max(2 * selections);
         drop(queue);
         if is_over {
             self.start_over(ResetReason::SelectionsChanged);
@@ -293,10 +296,12 @@ impl Subscriber {
         self.outbox.lock().set_delivery(settings);
     }
 
-    /// Changes of interest that have been applied and whose items have not all been sent.
+    /// Changes of interest that have been applied and whose items have not all been sent. For a stateless client, only the
+    /// changes that a reset has merged count: the others have their own limit.
     #[must_use]
     pub(crate) fn changes_ahead(&self) -> usize {
-        self.outbox.lock().requests_ahead()
+        let queue = self.outbox.lock();
+        if self.is_stateless { queue.requests_of_next_change() } else { queue.requests_ahead() }
     }
 
     /// Waits for a permit for a stream of initial values.

@@ -274,8 +274,8 @@ impl Body {
     ) -> Result<Vec<T>, Violation> {
         let mut filters = Vec::new();
         while !self.reader.is_empty() {
-            if filters.len() == quorate_domain::limits::SELECTIONS_MAX {
-                let text = "a packet has more than 1,024 filters";
+            if filters.len() == quorate_domain::limits::SUBSCRIPTIONS_MAX {
+                let text = "a packet has more than 65,536 filters";
                 return Err(Violation::new(Reason::QUOTA_EXCEEDED, text));
             }
             filters.push(read(&mut self.reader)?);

@@ -1,10 +1,12 @@
 //! SUBSCRIBE and UNSUBSCRIBE: a command for each filter, and one answer for all.
 
 use std::collections::BTreeSet;
+use std::vec::IntoIter;
 
 use bytes::BytesMut;
 
 use super::filter_checks::selector_for;
+use super::filter_limits::{explain_filter, explain_member, limits_of};
 use super::{Conversation, Purpose};
 use crate::codec::{FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation};
 use crate::commands::Action;
@@ -14,6 +16,16 @@ use crate::reasons::{self, Refusal};
 use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
+
+/// Filters of a packet whose commands are sent together. The next ones follow when these have been answered.
+const FILTERS_PER_STEP: usize = 512;
+
+/// The filters of a packet for which no command has been sent.
+#[derive(Debug)]
+pub(crate) enum Rest {
+    Subscribe(IntoIter<(String, FilterOptions)>),
+    Unsubscribe(IntoIter<String>),
+}
 
 /// What follows the result of an action for one filter, or for all.
 #[derive(Debug)]
@@ -26,8 +38,8 @@ pub(crate) enum FilterPurpose {
     Join(String, usize),
     /// One reason of UNSUBACK.
     Unsubscribe { filter: String, keeps_ended: bool },
-    /// SUBACK or UNSUBACK with the reasons so far.
-    Answer { packet_id: u16, is_subscribe: bool },
+    /// The next step, or SUBACK or UNSUBACK with the reasons so far.
+    Answer { packet_id: u16, rest: Rest },
 }
 
 /// The answer to the unanswered packet so far.
@@ -40,12 +52,22 @@ pub(super) struct FilterAnswers {
     joins: Vec<(Action, FilterPurpose)>,
 }
 
+impl Rest {
+    fn is_empty(&self) -> bool {
+        match self {
+            Self::Subscribe(filters) => filters.as_slice().is_empty(),
+            Self::Unsubscribe(filters) => filters.as_slice().is_empty(),
+        }
+    }
+}
+
 fn end(filter: &str, keeps_ended: bool) -> Action {
     Action::of(Command::Subscribe(Subscribe {
         name: filter.to_owned(),
         wanted: None,
         keeps_ended,
         unprefixed_max: None,
+        limits: None,
     }))
 }
 
@@ -58,6 +80,11 @@ impl Conversation {
         if filters.iter().any(|(filter, options)| options.no_local && names::is_shared(filter)) {
             return Err(Violation::of_protocol("a shared subscription has the option No Local"));
         }
+        self.answer_filters(packet_id, Rest::Subscribe(filters.into_iter()));
+        Ok(())
+    }
+
+    fn subscribe_to(&mut self, filters: impl Iterator<Item = (String, FilterOptions)>) {
         let (view, session) = (self.incoming.context().replication.view(), self.incoming.session());
         let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
@@ -97,6 +124,7 @@ impl Conversation {
                             wanted: Some((selector.clone(), stored(options, is_member))),
                             keeps_ended: false,
                             unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
+                            limits: limits_of(self.incoming.context(), &view),
                         }))
                     };
                     (with(is_shared && is_known), (is_shared && !is_known).then(|| with(true)))
@@ -104,8 +132,6 @@ impl Conversation {
             };
             self.for_filter(action, FilterPurpose::Subscribe(filter, options, join));
         }
-        self.answer_filters(packet_id, true);
-        Ok(())
     }
 
     /// Whether the session has this filter from a version that took `$queue` for a level. A subscription keeps its selector.
@@ -117,6 +143,10 @@ impl Conversation {
     }
 
     pub(super) fn unsubscribe(&mut self, packet_id: u16, filters: Vec<String>) {
+        self.answer_filters(packet_id, Rest::Unsubscribe(filters.into_iter()));
+    }
+
+    fn unsubscribe_from(&mut self, filters: impl Iterator<Item = String>) {
         for filter in filters {
             let keeps_ended = self.outgoing.has_unfinished(&filter);
             let action = match self.outgoing.subscriptions.has(&filter) {
@@ -125,16 +155,20 @@ impl Conversation {
             };
             self.for_filter(action, FilterPurpose::Unsubscribe { filter, keeps_ended });
         }
-        self.answer_filters(packet_id, false);
     }
 
     fn for_filter(&mut self, action: Action, purpose: FilterPurpose) {
         self.commands.push(action, Purpose::Filter(Box::new(purpose)));
     }
 
-    fn answer_filters(&mut self, packet_id: u16, is_subscribe: bool) {
+    /// Takes the next step of a packet.
+    fn answer_filters(&mut self, packet_id: u16, mut rest: Rest) {
         self.is_changing = true;
-        self.for_filter(Action::Decided(Ok(())), FilterPurpose::Answer { packet_id, is_subscribe });
+        match &mut rest {
+            Rest::Subscribe(filters) => self.subscribe_to(filters.take(FILTERS_PER_STEP)),
+            Rest::Unsubscribe(filters) => self.unsubscribe_from(filters.take(FILTERS_PER_STEP)),
+        }
+        self.for_filter(Action::Decided(Ok(())), FilterPurpose::Answer { packet_id, rest });
     }
 
     pub(super) fn conclude_filter(
@@ -146,10 +180,13 @@ impl Conversation {
         output: &mut BytesMut,
     ) {
         let result = result.map_err(|refusal| {
+            let (context, session) = (self.incoming.context(), self.incoming.session());
             let refusal = match &purpose {
                 FilterPurpose::Subscribe(filter, ..) => {
+                    let refusal = explain_filter(context, session, refusal);
                     self.incoming.quotas().explain_filter(refusal, filter)
                 }
+                FilterPurpose::Join(filter, _) => explain_member(context, session, filter, refusal),
                 _ => refusal,
             };
             self.incoming.report_filter(&refusal.text);
@@ -181,19 +218,22 @@ impl Conversation {
                 self.commands.push(end(&filter, false), Purpose::Left(filter));
             }
             // Also waits for the end of one that its group has refused.
-            (FilterPurpose::Answer { packet_id, is_subscribe }, _)
+            (answer @ FilterPurpose::Answer { .. }, _)
                 if !joins.is_empty() || !self.commands.is_empty() =>
             {
                 for (action, purpose) in std::mem::take(joins) {
                     self.for_filter(action, purpose);
                 }
-                self.answer_filters(packet_id, is_subscribe);
+                self.for_filter(Action::Decided(Ok(())), answer);
             }
-            (FilterPurpose::Answer { packet_id, is_subscribe }, _) => {
+            (FilterPurpose::Answer { packet_id, rest }, _) if !rest.is_empty() => {
+                self.answer_filters(packet_id, rest);
+            }
+            (FilterPurpose::Answer { packet_id, rest }, _) => {
                 let FilterAnswers { reasons, explanation, .. } = std::mem::take(&mut self.filters);
-                let packet = match is_subscribe {
-                    true => ServerPacket::Subscribed { packet_id, reasons },
-                    false => ServerPacket::Unsubscribed { packet_id, reasons },
+                let packet = match rest {
+                    Rest::Subscribe(_) => ServerPacket::Subscribed { packet_id, reasons },
+                    Rest::Unsubscribe(_) => ServerPacket::Unsubscribed { packet_id, reasons },
                 };
                 self.format.put(output, &packet, &explanation);
                 self.is_changing = false;

@@ -2,6 +2,7 @@
 
 pub(super) mod bridge_state;
 mod filter_checks;
+mod filter_limits;
 mod filters;
 mod lifetime;
 

@@ -143,7 +143,8 @@ fn a_group_gets_a_message_also_if_the_filters_of_its_other_members_take_all_the_
         state.open(SessionId(session), "group", key);
         let options = SubscriptionOptions { is_queued: false, is_shared: true, of_front: 0 };
         let (name, wanted) = ("g".to_owned(), Some(("?a//".to_owned(), options)));
-        let subscribe = Subscribe { name, wanted, keeps_ended: false, unprefixed_max: None };
+        let subscribe =
+            Subscribe { name, wanted, keeps_ended: false, unprefixed_max: None, limits: None };
         state.send(SessionId(session), &Command::Subscribe(subscribe)).outcomes[0].index
     };
     for session in 3..100 {

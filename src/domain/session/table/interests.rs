@@ -2,10 +2,13 @@
 
 use super::SessionTable;
 use crate::id::SessionId;
-use crate::limits;
+use crate::limits::{self, SESSION_INTERESTS_BYTES_MAX};
 use crate::selector::{SelectionsError, Selector};
 use crate::session::interests::{InterestChange, Interests};
 use crate::work::Work;
+
+/// Estimated memory that a session may take for each named subscription that it may have, in bytes.
+const BYTES_PER_SUBSCRIPTION: usize = 1_024;
 
 impl SessionTable {
     /// Adds a selection to a session; none when it is redundant.
@@ -17,7 +20,24 @@ impl SessionTable {
         selector: Selector,
         work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        self.change_interests(id, |interests| interests.select(scope, select, selector, work))
+        self.select_up_to(id, scope, select, selector, limits::SELECTIONS_MAX, work)
+    }
+
+    /// The same for a session that may have `entries_max` selections.
+    pub(crate) fn select_up_to(
+        &mut self,
+        id: SessionId,
+        scope: &str,
+        select: bool,
+        selector: Selector,
+        entries_max: usize,
+        work: &mut Work,
+    ) -> Result<Option<InterestChange>, SelectionsError> {
+        let entries_max = entries_max.min(limits::SUBSCRIPTIONS_MAX);
+        let bytes_max = SESSION_INTERESTS_BYTES_MAX.max(entries_max * BYTES_PER_SUBSCRIPTION);
+        self.change_interests(id, bytes_max, |interests| {
+            interests.select(scope, select, selector, entries_max, work)
+        })
     }
 
     /// The same on behalf of another session, which is counted.
@@ -47,17 +67,23 @@ impl SessionTable {
         selector: Selector,
         work: &mut Work,
     ) -> Result<Option<InterestChange>, SelectionsError> {
-        self.change_interests(id, |interests| interests.listen(listener, select, selector, work))
+        self.change_interests(id, SESSION_INTERESTS_BYTES_MAX, |interests| {
+            interests.listen(listener, select, selector, work)
+        })
     }
 
     /// Removes a session's listener; none if there was none.
     pub(crate) fn unlisten(&mut self, id: SessionId, listener: u32) -> Option<InterestChange> {
-        self.change_interests(id, |interests| Ok(interests.unlisten(listener))).unwrap_or(None)
+        self.change_interests(id, SESSION_INTERESTS_BYTES_MAX, |interests| {
+            Ok(interests.unlisten(listener))
+        })
+        .unwrap_or(None)
     }
 
     fn change_interests(
         &mut self,
         id: SessionId,
+        bytes_max: usize,
         change: impl FnOnce(&mut Interests) -> Result<Option<InterestChange>, SelectionsError>,
     ) -> Result<Option<InterestChange>, SelectionsError> {
         let Some(session) = self.get(id) else { return Ok(None) };
@@ -65,7 +91,7 @@ impl SessionTable {
         let Some(done) = change(&mut interests)? else { return Ok(None) };
         // A change that only shrinks is always accepted.
         let growth = interests.bytes().saturating_sub(session.interests.bytes());
-        if growth > 0 && interests.bytes() > limits::SESSION_INTERESTS_BYTES_MAX {
+        if growth > 0 && interests.bytes() > bytes_max {
             return Err(SelectionsError::TooLarge);
         }
         if growth > 0 && !self.may_grow(session, growth) {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::SessionTable;
+use super::sharing::{Sharing, SharingLimit};
 use crate::hash::ItemSum;
 use crate::id::{Position, SessionId};
-use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
 use crate::outcome::Rejection;
 use crate::session::messaging::queue::Queue;
+use crate::selector::Selector;
 use crate::session::messaging::remainders::{Remainder, Remainders};
 use crate::session::messaging::shares::Shares;
 use crate::session::messaging::{Messaging, Subscription, given_name};
@@ -20,9 +21,14 @@ use crate::session::record::Session;
 pub(super) struct MessagingTable {
     by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
+    sharing: Sharing,
     remainders: Remainders,
     queue: Queue,
     sum: ItemSum,
+}
+
+fn is_member(subscription: &Subscription) -> bool {
+    subscription.options.is_shared && !subscription.is_ended
 }
 
 impl MessagingTable {
@@ -30,7 +36,7 @@ impl MessagingTable {
         let Some(former) = self.by_session.remove(&id) else { return };
         self.sum.remove(former.item(id));
         for (name, subscription) in former.subscriptions() {
-            self.shares.set(id, (name, subscription), false);
+            self.set_member(id, &principal, (name, subscription), false);
             let (name, &Subscription { since, options, .. }) = (given_name(name), subscription);
             if options.is_shared && options.is_queued {
                 let after = former.receipts().position.max(Position { index: since, ordinal: 0 });
@@ -46,6 +52,29 @@ impl MessagingTable {
                 });
             }
             self.end_empty_group(name, subscription);
+        }
+    }
+
+    /// Adds a subscription to its group or removes it, if it is a member.
+    fn set_member(
+        &mut self,
+        id: SessionId,
+        principal: &str,
+        named: (&str, &Subscription),
+        joins: bool,
+    ) {
+        if is_member(named.1) {
+            self.shares.set(id, named, joins);
+            self.sharing.set(principal, &named.1.selector, joins);
+        }
+    }
+
+    /// Counts the shared subscriptions of a session for another principal.
+    pub(super) fn change_principal(&mut self, id: SessionId, former: &str, next: &str) {
+        let all = self.by_session.get(&id).into_iter().flat_map(|it| it.subscriptions());
+        for (_, member) in all.filter(|(_, it)| is_member(it)) {
+            self.sharing.set(former, &member.selector, false);
+            self.sharing.set(next, &member.selector, true);
         }
     }
 
@@ -147,16 +176,21 @@ impl SessionTable {
         Ok(next)
     }
 
-    /// Whether a session may have one more shared subscription.
-    pub(crate) fn may_share(&self, id: SessionId) -> bool {
-        let (members, principal) = (|| self.shares().members(), self.principal(id));
-        let own = members().filter(|member| self.principal(member.session) == principal);
-        members().count() < SHARED_SUBSCRIPTIONS_MAX
-            && own.count() < PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX
+    /// The limit that one more shared subscription of a session would exceed. The two numbers are the limits of its principal.
+    #[must_use]
+    pub fn exceeded_by_sharing(
+        &self,
+        id: SessionId,
+        selector: &Selector,
+        members_max: u32,
+        overlap_max: u32,
+    ) -> Option<SharingLimit> {
+        self.messaging.sharing.exceeded(self.principal(id), selector, members_max, overlap_max)
     }
 
     /// Replaces what a session has. `name` is the only subscription whose membership of a group may differ.
     pub(crate) fn set_messaging(&mut self, id: SessionId, next: Messaging, name: Option<&str>) {
+        let principal = self.by_id.get(&id).map_or("", |session| session.principal());
         let (table, usage) = (&mut self.messaging, (next.bytes(), next.unprefixed));
         let next = Arc::new(next);
         let former = table.by_session.insert(id, Arc::clone(&next));
@@ -168,7 +202,7 @@ impl SessionTable {
                 table.sum.remove(item)
             }
             if let Some(named) = name.and_then(|name| Some((name, messaging.subscription(name)?))) {
-                table.shares.set(id, named, is_next);
+                table.set_member(id, principal, named, is_next);
             }
         }
         if let Some(name) = name
@@ -196,7 +230,7 @@ impl SessionTable {
     }
 
     pub(super) fn check_messaging(&self) -> Result<(), &'static str> {
-        let mut shares = Shares::default();
+        let mut counted = MessagingTable::default();
         for (id, messaging) in self.all_messaging() {
             let unprefixed =
                 messaging.subscriptions().filter(|(_, it)| it.selector.prefix().is_none());
@@ -208,10 +242,10 @@ impl SessionTable {
                 return Err("what a session's subscriptions take up is not what was counted");
             }
             for (name, subscription) in messaging.subscriptions() {
-                shares.set(id, (name, subscription), true);
+                counted.set_member(id, self.principal(id), (name, subscription), true);
             }
         }
-        match shares == self.messaging.shares {
+        match counted.shares == self.messaging.shares && counted.sharing == self.messaging.sharing {
             true => Ok(()),
             false => Err("the groups are not those of the shared subscriptions"),
         }

@@ -5,6 +5,7 @@ mod handlers;
 mod interests;
 mod lock_usage;
 mod messaging;
+mod sharing;
 mod unused;
 mod usage;
 mod wills;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use self::messaging::MessagingTable;
+pub use self::sharing::SharingLimit;
 use self::unused::UnusedSessions;
 pub(crate) use self::usage::Bounds;
 use super::handlers::HandlerTable;
@@ -276,6 +278,10 @@ impl SessionTable {
         let growth = if is_same { bytes.saturating_sub(former_bytes) } else { bytes };
         if growth > 0 && !self.has_room(&session, bytes, growth) {
             return Err(Rejection::TooMany);
+        }
+        if !is_same {
+            let former = former.principal().to_owned();
+            self.messaging.change_principal(id, &former, session.principal());
         }
         self.remove(id);
         self.insert(session);

@@ -441,6 +441,12 @@ impl SessionQueue {
         self.switches.iter().map(|switch| switch.transition.requests()).sum()
     }
 
+    /// Requests that the next change of interest announces.
+    #[must_use]
+    pub(crate) fn requests_of_next_change(&self) -> usize {
+        self.switches.front().map_or(0, |switch| switch.transition.requests())
+    }
+
     /// Separate changes of interest that are ahead.
     #[must_use]
     pub(crate) fn transitions_ahead(&self) -> usize {

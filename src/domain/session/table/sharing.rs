@@ -1,0 +1,136 @@
+//! Counts the shared subscriptions of each principal and of the cluster, and how many of them can select the same value.
+//!
+//! The work of dealing a value grows only with the second number, so that has the lower limit.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::hash::digest;
+use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
+use crate::selector::Selector;
+
+/// Selectors that differ only in later segments count as overlapping.
+const DEPTH: usize = 8;
+/// The limits of the cluster are so many times the limits of a principal.
+const CLUSTER_FACTOR: u32 = (SHARED_SUBSCRIPTIONS_MAX / PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX) as u32;
+
+/// The first segments of a selector: [`WILDCARD`], or a digest of the text; then [`END`]. Equal digests only raise a count.
+type Place = [u32; DEPTH];
+const END: u32 = 0;
+const WILDCARD: u32 = 1;
+
+/// A limit on shared subscriptions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SharingLimit {
+    /// On their number.
+    Members,
+    /// On the number that can select the same value.
+    Overlap,
+}
+
+/// The counts. They follow from the subscriptions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Sharing {
+    all: Trie,
+    by_principal: OrdMap<Arc<str>, Trie>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Trie {
+    members: u32,
+    nodes: OrdMap<Place, Node>,
+    /// The children with a literal segment: their parent, their overlap and that segment.
+    ranked: OrdSet<(Place, u32, u32)>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Node {
+    /// The members whose selectors have no further literal segment.
+    here: u32,
+    /// At least as many as there are members here and below that select any one path.
+    overlap: u32,
+}
+
+impl Sharing {
+    /// Counts a member that joins or leaves.
+    pub(super) fn set(&mut self, principal: &str, selector: &Selector, is_member: bool) {
+        let place = place_of(selector);
+        self.all.set(place, is_member);
+        let own = self.by_principal.entry(principal.into()).or_default();
+        own.set(place, is_member);
+        if own.members == 0 {
+            self.by_principal.remove(principal);
+        }
+    }
+
+    /// The limit that one more member would exceed. The two numbers are the limits of its principal.
+    pub(super) fn exceeded(
+        &self,
+        principal: &str,
+        selector: &Selector,
+        members_max: u32,
+        overlap_max: u32,
+    ) -> Option<SharingLimit> {
+        let own = self.by_principal.get(principal).cloned().unwrap_or_default();
+        let place = place_of(selector);
+        [(own, 1), (self.all.clone(), CLUSTER_FACTOR)].into_iter().find_map(|(mut trie, factor)| {
+            let before = trie.node([END; DEPTH]).overlap;
+            trie.set(place, true);
+            if trie.members > members_max.saturating_mul(factor) {
+                return Some(SharingLimit::Members);
+            }
+            // After the limit has been lowered, a member that adds nothing to the largest overlap is still accepted.
+            let most = overlap_max.saturating_mul(factor).max(before);
+            (trie.node([END; DEPTH]).overlap > most).then_some(SharingLimit::Overlap)
+        })
+    }
+}
+
+fn place_of(selector: &Selector) -> Place {
+    let mut place = [END; DEPTH];
+    for (step, segment) in place.iter_mut().zip(selector.literal_segments(DEPTH)) {
+        *step = segment.map_or(WILDCARD, |text| (digest(text.as_bytes()) as u32).max(WILDCARD + 1));
+    }
+    place
+}
+
+impl Trie {
+    fn node(&self, place: Place) -> Node {
+        self.nodes.get(&place).copied().unwrap_or_default()
+    }
+
+    fn set(&mut self, mut place: Place, is_member: bool) {
+        let counted = |count: u32| if is_member { count + 1 } else { count.saturating_sub(1) };
+        self.members = counted(self.members);
+        let mut before = self.node(place);
+        let mut here = counted(before.here);
+        loop {
+            let overlap = here + self.overlap_below(place);
+            match overlap {
+                0 => self.nodes.remove(&place),
+                _ => self.nodes.insert(place, Node { here, overlap }),
+            };
+            let last = place.iter_mut().rfind(|step| **step != END);
+            let Some(last) = last.filter(|_| overlap != before.overlap) else { return };
+            let step = std::mem::replace(last, END);
+            if step != WILDCARD {
+                self.ranked.remove(&(place, before.overlap, step));
+                if overlap > 0 {
+                    self.ranked.insert((place, overlap, step));
+                }
+            }
+            before = self.node(place);
+            here = before.here;
+        }
+    }
+
+    /// A path continues with one of the literal children, and with the wildcard.
+    fn overlap_below(&self, place: Place) -> u32 {
+        let mut wildcard = place;
+        let Some(next) = wildcard.iter_mut().find(|step| **step == END) else { return 0 };
+        *next = WILDCARD;
+        let largest = self.ranked.get_prev(&(place, u32::MAX, u32::MAX)).filter(|it| it.0 == place);
+        largest.map_or(0, |it| it.1) + self.node(wildcard).overlap
+    }
+}
