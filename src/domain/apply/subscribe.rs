@@ -177,7 +177,11 @@ impl CommandRules for Subscribe {
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
         let Some((selector, _)) = &self.wanted else { return Ok(()) };
         session.joins(&self.name)?;
-        session.selects(selector)
+        match self.limits {
+            // Members of earlier versions check the earlier forms of the command too.
+            None => session.selects(selector),
+            Some(_) => session.selects_readable(selector),
+        }
     }
 
     fn describe(&self, _: &TopicTree) -> String {

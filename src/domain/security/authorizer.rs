@@ -5,7 +5,7 @@ use std::fmt;
 use super::permission::{GlobalPermission, PathPermission};
 use super::rights::{Rights, group_of};
 use crate::id::TopicId;
-use crate::selector::Selector;
+use crate::selector::{Selector, SelectorKind};
 use crate::session::locks::{AUTHENTICATOR, WRITER};
 use crate::topic::info::TopicInfo;
 use crate::topic::path::TopicPath;
@@ -154,6 +154,18 @@ impl Authorizer<'_> {
         let Ok(selector) = Selector::parse(selector) else { return Ok(()) };
         let mut prefixes = selector.prefixes();
         prefixes.try_for_each(|prefix| self.may(PathPermission::SelectTopic, &prefix))
+    }
+
+    /// As [`Self::selects`], but a pattern may also begin above the paths that the session is confined to.
+    pub(crate) fn selects_readable(&self, selector: &str) -> Result<(), Denied> {
+        self.selects(selector).or_else(|denied| {
+            let pattern =
+                Selector::parse(selector).ok().filter(|it| it.kind() == SelectorKind::Split);
+            let may = |it: Selector| {
+                self.rights.may_select_readable_in(it.prefix().map_or("", TopicPath::as_str))
+            };
+            if pattern.is_some_and(may) { Ok(()) } else { Err(denied) }
+        })
     }
 }
 

@@ -93,6 +93,18 @@ impl Rights {
             && isolated.all(|path| self.assigned.contains_key(path))
     }
 
+    /// Whether a branch has paths that may be selected and read, and none that may only be read. A subscription to all of it
+    /// then receives nothing that subscriptions to those paths would not.
+    #[must_use]
+    pub fn may_select_readable_in(&self, branch: &str) -> bool {
+        let below = if branch.is_empty() { String::new() } else { format!("{branch}/") };
+        let assigned = self.assigned.range(below.clone()..);
+        let assigned = assigned.take_while(|(path, _)| path.starts_with(&below));
+        let all = assigned.map(|(_, set)| *set).chain([self.at(branch)]);
+        let mut readable = all.filter(|set| set.has(PathPermission::ReadTopic)).peekable();
+        readable.peek().is_some() && readable.all(|set| set.has(PathPermission::SelectTopic))
+    }
+
     /// Whether a permission is given at every path alike; none: it depends on the path.
     #[must_use]
     pub fn decided_everywhere(&self, permission: PathPermission) -> Option<bool> {

@@ -85,3 +85,36 @@ async fn a_reserved_group_has_only_members_with_its_roles() {
     apply(&node, "release shared group \"workers\"").await;
     assert_eq!(guest.subscribe("$share/workers/other", 0, &[]).await, 0);
 }
+
+#[tokio::test]
+async fn a_confined_principal_subscribes_to_everything_and_receives_what_it_may_read() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let rules = r#"
+        add principal "flat" "secret" ["FLAT"]
+        set "CLIENT" default path permissions []
+        set "FLAT" path "home/3" permissions [SELECT_TOPIC READ_TOPIC]
+        set "FLAT" path "home/3/safe" permissions []
+    "#;
+    apply(&node, rules).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    let mut publish = async |payload: &str| {
+        for name in ["home", "home/2/heat", "home/3/safe", "home/4/heat", "home/3/heat"] {
+            assert_eq!(sender.publish(name, payload, true).await, 0);
+        }
+    };
+    publish("1").await;
+    let mut tenant = Device::connect(address, Login { user: "flat", ..FIVE }).await;
+    for filter in ["#", "home/+/heat"] {
+        assert_eq!(tenant.subscribe(filter, 0, &[]).await, 0, "{filter}");
+        assert_eq!(tenant.receive().await.line, "home/3/heat 1 0 retained");
+    }
+    publish("2").await;
+    assert_eq!(tenant.receive().await.line, "home/3/heat 2 0");
+    for filter in ["home", "home/4/#", "other/#"] {
+        assert_eq!(tenant.subscribe(filter, 0, &[]).await, 0x87, "{filter}");
+    }
+    // A wide filter is no way to a branch that may be read but not selected.
+    apply(&node, r#"set "FLAT" path "home/pushed" permissions [READ_TOPIC]"#).await;
+    assert_eq!(tenant.subscribe("home/#", 0, &[]).await, 0x87);
+}
