@@ -34,7 +34,7 @@ use quorate_protocol::handshake::ResetReason;
 /// change of interest is sent when one of them has ended.
 const BULKS_UNSENT_MAX: usize = 4;
 /// Changes of interest that a [stateless](Encoding::stateless) client has not reached; with one more it is reset. A client
-/// with more selections may have two changes for each, since it may make all of them before it reads.
+/// may have two more for each of its selections, since it may make all of them before it reads.
 const ANNOUNCEMENTS_AHEAD_MAX: usize = 2 * SELECTIONS_MAX;
 /// A session that joins the fan-out within so many entries is not slow: until then nothing is conflated.
 const CATCH_UP_ENTRIES: u64 = 4_096;
@@ -237,7 +237,7 @@ impl Subscriber {
         }
         let selections =
             queue.interest().selections_len().max(queue.newest_interest().selections_len());
-        let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX.max(2 * selections);
+        let is_over = queue.transitions_ahead() > ANNOUNCEMENTS_AHEAD_MAX + 2 * selections;
         drop(queue);
         if is_over {
             self.start_over(ResetReason::SelectionsChanged);

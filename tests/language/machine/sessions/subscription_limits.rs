@@ -43,7 +43,8 @@ fn a_session_has_as_many_subscriptions_as_its_commands_allow() {
     assert!(matches!(earlier.send(ONE, numbered(0)).0, Outcome::Rejected(_)));
 
     let mut fixture = Fixture::newest();
-    fixture.send_all(ONE, (0..1_100).map(numbered));
+    fixture.send_all(ONE, (0..550).map(numbered));
+    fixture.send_all(ONE, (550..1_100).map(numbered));
     assert_eq!(fixture.send(ONE, numbered(1_100)).0, TOO_MANY);
     assert_eq!(fixture.send(ONE, end("7")).0, Outcome::Done);
     let selections = fixture.machine.session(ONE).unwrap().selections();
