@@ -180,8 +180,11 @@ fn note(command: &Command) -> Option<Note> {
 
 fn is_expensive(command: &Command) -> bool {
     match command {
+        // A dot in a level of a filter, as in Sparkplug's `spBv1.0`, is escaped and needs no regular expression.
+        Command::Subscribe(Subscribe { wanted: Some((selector, _)), .. }) => {
+            !Selector::is_quick(&selector.replace(r"\.", "."))
+        }
         Command::Select(Select { selector, .. })
-        | Command::Subscribe(Subscribe { wanted: Some((selector, _)), .. })
         | Command::Listen(Listen { selector, .. })
         | Command::ControlSessions(ControlSessions {
             control: SessionControl::Select { selector, .. },
