@@ -53,8 +53,10 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("tokens", &["TOKENS_MAX"]),
     ("topics added by messages and wills", &["mqtt.topics_max"]),
     ("filters that start with a wildcard", &["mqtt.leading_wildcards_max"]),
-    ("shared subscriptions", &["PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX"]),
     ("queued messages per session", &["mqtt.queued_messages_max"]),
+    ("filters of each client", &["mqtt.filters_max"]),
+    ("shared subscriptions", &["mqtt.shared_subscriptions_max"]),
+    ("shared subscriptions that match the same name", &["mqtt.shared_overlap_max"]),
     ("messages published per second, per node", &[]),
     ("retained messages sent per second, per node", &["mqtt.retained_rate_max"]),
 ];

@@ -222,7 +222,7 @@ impl Connection {
                 return if self.socket.has_ended() { Err(Exit::LOST) } else { Ok(()) };
             };
             counted.add(first >> 4);
-            let packet = ClientPacket::decode(self.conversation.format.version, first, body)?;
+            let packet = self.conversation.format.decode(first, body)?;
             if matches!(packet, ClientPacket::Publish(_)) {
                 self.timers.limit(publish_rate::record(&self.front, self.session.principal(), now));
             }

@@ -91,6 +91,10 @@ impl Incoming {
         self.session
     }
 
+    pub(super) fn context(&self) -> &GatewayContext {
+        &self.context
+    }
+
     pub(super) fn quotas(&self) -> Quotas<'_> {
         Quotas { context: &self.context, session: self.session }
     }
@@ -245,7 +249,7 @@ impl Incoming {
 
 /// The path of a message that may be published.
 fn path_for(message: &Publish) -> Result<TopicPath, Refusal> {
-    if message.name.starts_with('$') {
+    if message.name.starts_with('$') && !names::is_bridge_state(&message.name) {
         let text = "names that begin with $ are reserved";
         return Err(Refusal::new(ErrorCode::PermissionDenied, text));
     }

@@ -11,6 +11,7 @@
 
 mod batch;
 mod events;
+mod filter_map;
 mod packets;
 pub(super) mod queue;
 pub(super) mod record;
@@ -215,6 +216,7 @@ impl Outgoing {
             wanted: None,
             keeps_ended: false,
             unprefixed_max: None,
+            limits: None,
         }))
     }
 

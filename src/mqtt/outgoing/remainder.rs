@@ -70,7 +70,9 @@ impl Remainders {
         if self.current.is_none()
             && window.remainder_bound().is_none()
             && let Some((remainder, is_last_member)) =
-                view.sessions().remainder_for(recipient.session)
+                view.sessions().remainder_for(recipient.session, |member, name| {
+                    recipient.context.credentials.rights.of(&view, member).may_join(name)
+                })
         {
             let found = Redelivery::new(recipient, remainder, is_last_member, view.applied());
             self.current = Some(Box::new(found));

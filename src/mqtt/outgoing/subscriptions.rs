@@ -4,8 +4,7 @@
 //! QoS (bits 0–1) · No Local (2) · Retain As Published (3) · begins with retained messages (4) · identifier, or 0 (32–63)
 //! ```
 
-use std::collections::BTreeMap;
-
+use super::filter_map::FilterMap;
 use super::packets::Addressed;
 use super::record::{Message, ValueRecord};
 use crate::codec::{FilterOptions, Qos, RetainHandling};
@@ -30,9 +29,9 @@ struct Subscription {
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     /// Filters without wildcards: a name is looked up here.
-    exact: BTreeMap<String, Subscription>,
-    with_wildcards: BTreeMap<String, Subscription>,
-    shared: BTreeMap<String, Subscription>,
+    exact: FilterMap<Subscription>,
+    with_wildcards: FilterMap<Subscription>,
+    shared: FilterMap<Subscription>,
     /// Shared ones that have ended, by the request that ended them. Nobody else gets what was dealt to them before.
     ending: Vec<(u64, String, Subscription)>,
     /// Those that the session keeps until their messages are acknowledged \[MQTT-3.10.4-3\], by the index of their end.
@@ -99,7 +98,7 @@ pub(super) fn awaits_retained(messaging: &Messaging, stored: &messaging::Subscri
 }
 
 impl Subscriptions {
-    fn of_kind(&mut self, filter: &str) -> &mut BTreeMap<String, Subscription> {
+    fn of_kind(&mut self, filter: &str) -> &mut FilterMap<Subscription> {
         match (names::is_shared(filter), filter.contains(['+', '#'])) {
             (true, _) => &mut self.shared,
             (false, true) => &mut self.with_wildcards,
@@ -148,7 +147,7 @@ impl Subscriptions {
         &self,
         start: &str,
     ) -> impl Iterator<Item = (&str, FilterOptions)> {
-        let all = self.exact.iter().chain(&self.with_wildcards);
+        let all = self.exact.iter().chain(self.with_wildcards.iter());
         all.filter(move |(filter, _)| filter.starts_with(start))
             .map(|(filter, one)| (&**filter, one.options))
     }
@@ -196,7 +195,8 @@ impl Subscriptions {
     }
 
     fn matching(&self, name: &str) -> impl Iterator<Item = &Subscription> {
-        let others = self.with_wildcards.iter().filter(|(filter, _)| names::matches(filter, name));
+        let others = self.with_wildcards.candidates(name);
+        let others = others.filter(|(filter, _)| names::matches(filter, name));
         self.exact.get(name).into_iter().chain(others.map(|(_, one)| one))
     }
 
@@ -235,11 +235,12 @@ impl Subscriptions {
     pub(super) fn dealt(&self, name: &str, value: &ValueRecord<'_>) -> Vec<(u16, Wanted)> {
         let ending = self.ending.iter().map(|(_, filter, one)| (filter, one));
         let kept = self.kept.iter().map(|(_, filter, one)| (filter, one));
-        let copies = self.shared.iter().chain(ending).chain(kept).filter_map(|(filter, one)| {
-            let copy = value.copy_for(one.since)?;
-            names::matches(names::without_share(filter)?, name)
-                .then(|| (copy, Wanted::by(one.options)))
-        });
+        let copies =
+            self.shared.candidates(name).chain(ending).chain(kept).filter_map(|(filter, one)| {
+                let copy = value.copy_for(one.since)?;
+                names::matches(names::without_share(filter)?, name)
+                    .then(|| (copy, Wanted::by(one.options)))
+            });
         let mut copies: Vec<_> = copies.collect();
         copies.sort_unstable_by_key(|(copy, _)| *copy);
         for (_, wanted) in copies.iter_mut().skip(EXACT_COPIES_MAX) {

@@ -184,6 +184,12 @@ settings! { written;
         queued_messages_max: u32 = 1_000, from 0 => 1_000_000;
         /// The size at which a session's queue takes no further message.
         queued_bytes_max: u64 = 16 << 20, from 0 => 1 << 40;
+        /// How many filters one client may have.
+        filters_max: u32 = 20_000, from 0 => 65_536;
+        /// How many shared subscriptions one principal may have across all its sessions.
+        shared_subscriptions_max: u32 = 20_000, from 0 => 1_000_000;
+        /// How many of a principal's shared subscriptions may match the same topic name.
+        shared_overlap_max: u32 = 512, from 1 => 50_000;
         /// What to do with a non-retained message whose topic does not exist.
         missing_topic: MissingTopic = MissingTopic::Pass;
         /// The type of the topics that MQTT messages add.

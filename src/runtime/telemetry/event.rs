@@ -208,6 +208,8 @@ events! {
     MQTT_REFUSED = "Q-412";
     /// Messages for an MQTT session were not queued, because its queue is full or no node has them any more.
     MQTT_NOT_QUEUED = "Q-413";
+    /// A security script that was applied or checked has a rule whose path looks like a wildcard.
+    RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.
     REMOTE_COPIED = "Q-420";
     /// The link to a remote server is failing; logged once until it recovers or the reason changes.

@@ -5,6 +5,7 @@
 
 pub mod progress;
 pub mod queue;
+mod by_name;
 pub mod receipts;
 pub mod remainders;
 pub(crate) mod shares;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
+use self::by_name::ByName;
 use self::receipts::Receipts;
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, Position, SessionId};
@@ -55,8 +57,7 @@ pub struct Subscription {
 /// The subscriptions and the unfinished messages of one session.
 #[derive(Debug, Clone, Default)]
 pub struct Messaging {
-    /// Sorted by name. Most sessions have few, and the smallest map would take a kilobyte.
-    subscriptions: Arc<Vec<(Arc<str>, Subscription)>>,
+    subscriptions: ByName,
     /// Numbers of messages from the client that have been published, and that it may send again.
     unreleased: OrdSet<u16>,
     receipts: Arc<Receipts>,
@@ -117,21 +118,17 @@ fn unreleased_item(number: u16) -> u64 {
 impl Messaging {
     /// By their names.
     pub fn subscriptions(&self) -> impl Iterator<Item = (&Arc<str>, &Subscription)> {
-        self.subscriptions.iter().map(|(name, one)| (name, one))
+        self.subscriptions.iter()
     }
 
     #[must_use]
     pub fn subscription(&self, name: &str) -> Option<&Subscription> {
-        self.subscriptions.get(self.place_of(name)).filter(|it| &*it.0 == name).map(|it| &it.1)
-    }
-
-    fn place_of(&self, name: &str) -> usize {
-        self.subscriptions.partition_point(|(other, _)| &**other < name)
+        self.subscriptions.get(name)
     }
 
     /// Whether a subscription, ended or not, has the scope of this name.
     pub(crate) fn uses_scope(&self, name: &str) -> bool {
-        let first = self.subscriptions.get(self.place_of(given_name(name)));
+        let first = self.subscriptions.first_from(given_name(name));
         first.is_some_and(|(other, _)| given_name(other) == given_name(name))
     }
 
@@ -148,8 +145,7 @@ impl Messaging {
     /// The position after which messages wait for the client; `None` if no subscription lets them.
     #[must_use]
     pub fn queued_after(&self) -> Option<Position> {
-        let has_queue = self.subscriptions().any(|(_, one)| one.options.is_queued);
-        has_queue.then_some(self.receipts.position)
+        self.subscriptions.has_queued().then_some(self.receipts.position)
     }
 
     pub(crate) fn is_unreleased(&self, number: u16) -> bool {
@@ -159,10 +155,7 @@ impl Messaging {
     /// Replaces a subscription; `None` ends it.
     pub(crate) fn put(&mut self, name: &str, subscription: Option<Subscription>) {
         let bytes = SUBSCRIPTION_BYTES + name.len();
-        let (place, exists) = (self.place_of(name), self.subscription(name).is_some());
-        let subscriptions = Arc::make_mut(&mut self.subscriptions);
-        if exists {
-            let (_, former) = subscriptions.remove(place);
+        if let Some(former) = self.subscriptions.remove(name) {
             self.sum.remove(former.item(name));
             self.unprefixed -= usize::from(former.selector.prefix().is_none());
             self.subscription_bytes -= bytes;
@@ -171,8 +164,7 @@ impl Messaging {
             self.sum.add(subscription.item(name));
             self.unprefixed += usize::from(subscription.selector.prefix().is_none());
             self.subscription_bytes += bytes;
-            subscriptions.reserve_exact(1);
-            subscriptions.insert(place, (name.into(), subscription));
+            self.subscriptions.insert(name, subscription);
         }
     }
 

@@ -197,6 +197,11 @@ impl Selecting {
 }
 
 impl Group {
+    /// The name of its subscriptions.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
     /// The number of members.
     pub(crate) fn len(&self) -> usize {
         self.members.len()

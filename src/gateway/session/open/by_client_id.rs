@@ -133,9 +133,9 @@ async fn former_session(
     let mut ask_at = context.clock.now();
     let until = ask_at + HANDOVER;
     loop {
-        let former = context.replication.view().sessions().of_client(client_id)?.clone();
+        let former = context.replication.view().sessions().of_client(client_id, principal)?.clone();
         let protocol = former.properties().get(PROTOCOL).map(String::as_str);
-        if former.principal() != principal || protocol != Some(identity.protocol) {
+        if protocol != Some(identity.protocol) {
             return None;
         }
         let has_to_record = identity.resumes || has_will(context, former.id());

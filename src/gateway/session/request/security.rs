@@ -28,6 +28,7 @@ use quorate_protocol::read::security::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage,
     SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
 };
+use quorate_runtime::telemetry::event;
 
 /// Passwords in clear text that one script may have: to hash each takes tens of milliseconds.
 const PASSWORDS_MAX: usize = 64;
@@ -47,8 +48,36 @@ pub(super) async fn change(
     change: &SecurityChange,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let SecurityChange { id, script, replaces, expected, check } = change;
-    let mut script = parse(script)?;
+    let script = parse(&change.script)?;
+    let warnings = script.warnings();
+    let answer = change_by(context, reader, change, script, patience).await?;
+    for text in &warnings {
+        let (principal, applied) = (&*reader.principal, !change.check);
+        tracing::warn!(
+            event = event::RULE_LOOKS_LIKE_WILDCARD,
+            principal,
+            applied,
+            text,
+            "the path of a security rule looks like a wildcard"
+        );
+    }
+    Ok(match answer {
+        Answer::SecurityChanged(version) if change.warns == Some(true) && !warnings.is_empty() => {
+            Answer::SecurityWarned { version, warnings }
+        }
+        answer => answer,
+    })
+}
+
+/// Makes a change whose script has been parsed.
+async fn change_by(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    change: &SecurityChange,
+    mut script: Script,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    let SecurityChange { id, replaces, expected, check, .. } = change;
     let made = |view: &Machine| {
         let mut revisions = view.configuration().security().revisions();
         revisions.find(|revision| *id != 0 && revision.id == *id).map(|revision| revision.version)
@@ -351,7 +380,14 @@ async fn apply(
     script: String,
     patience: Duration,
 ) -> Result<Answer, Answer> {
-    let change = SecurityChange { id: 0, script, replaces: false, expected: None, check: false };
+    let change = SecurityChange {
+        id: 0,
+        script,
+        replaces: false,
+        expected: None,
+        check: false,
+        warns: None,
+    };
     Box::pin(self::change(context, reader, &change, patience)).await?;
     Ok(Answer::Configured)
 }

@@ -12,6 +12,7 @@ mod queue_messages;
 mod register_handler;
 mod release_lock;
 mod select;
+mod subscription_limits;
 mod unlisten;
 
 use quorate::domain::effect::Effect;

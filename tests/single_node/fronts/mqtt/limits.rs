@@ -247,7 +247,7 @@ async fn the_sessions_of_a_principal_share_a_limit_of_leading_wildcards() {
     soon(client.change_security(script, ScriptOptions::default())).await.unwrap();
     let mut first = Device::connect(address, Login { client_id: "first", ..FIVE }).await;
     let mut second = Device::connect(address, FIVE).await;
-    for filter in ["#", "+/a", "#", "a/#", "/+", "$SYS/none/#", "spBv1.0/#", "a (b)|*/+"] {
+    for filter in ["#", "+/a", "#", "a/#", "/+", "$none/#", "spBv1.0/#", "a (b)|*/+"] {
         assert_eq!(first.subscribe(filter, 0, &[]).await, 0, "{filter}");
     }
     for filter in ["#", "+", "$share/g/+/b"] {

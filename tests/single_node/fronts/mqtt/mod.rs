@@ -5,6 +5,7 @@ mod device;
 mod encryption;
 mod limits;
 mod promises;
+mod peers;
 mod restart;
 mod sessions;
 mod wills;
@@ -199,9 +200,8 @@ async fn identifiers_and_permissions_belong_to_principals() {
     let mut second = Device::connect(address, pump).await;
     assert_eq!(first.disconnected().await, 0x8e);
     let ann = Login { user: "ann", password: "pw", ..FIVE };
-    assert_eq!(Device::try_connect(address, Login { client_id: "pump", ..ann }).await.1, 0x87);
-
-    let mut ann = Device::connect(address, ann).await;
+    // The session of the other principal continues.
+    let mut ann = Device::connect(address, Login { client_id: "pump", ..ann }).await;
     assert_eq!(ann.publish("a", "1", true).await, 0x87);
     assert_eq!(second.publish("secret/a", "1", true).await, 0);
     assert_eq!(
