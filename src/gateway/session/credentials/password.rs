@@ -1,4 +1,4 @@
-//! Checks passwords against argon2id strings, without blocking the node.
+//! Checks passwords against argon2id strings and imported hashes, without blocking the node.
 //!
 //! A check costs some 20 ms and 19 MiB by design. So one check runs at a time, few wait, the rate of wrong
 //! passwords from one address is limited, and a password that was correct is not checked again: a keyed
@@ -14,15 +14,16 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use argon2::password_hash::{self, Output, PasswordHash};
+use argon2::password_hash::{self, Output, PasswordHash, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use ring::hmac;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::session::credentials::imported_hash::ImportedHash;
 use crate::session::credentials::password_throttle::PasswordThrottle;
+use crate::session::credentials::rehash::Rehashes;
 use crate::session::credentials::secret::NoEntropy;
 use quorate_domain::limits::PASSWORD_BYTES_MAX;
-use quorate_replication::hash_password;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 
@@ -55,6 +56,7 @@ pub(crate) struct Passwords {
     pub(super) throttle: PasswordThrottle,
     /// What the check that runs works in.
     memory: Arc<Mutex<Vec<Block>>>,
+    pub(super) rehashes: Rehashes,
 }
 
 /// The right to check a password now.
@@ -78,11 +80,11 @@ pub(crate) enum Verdict {
 }
 
 /// Memory that a check may take, in KiB: the own hashes need 19 MiB.
-const MEMORY_KIB_MAX: u32 = 65_536;
+pub(super) const MEMORY_KIB_MAX: u32 = 65_536;
 /// Passes over that memory.
-const PASSES_MAX: u32 = 8;
+pub(super) const PASSES_MAX: u32 = 8;
 /// Lanes of a hash.
-const LANES_MAX: u32 = 4;
+pub(super) const LANES_MAX: u32 = 4;
 
 /// Why a new password was not hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -113,6 +115,7 @@ impl Passwords {
             proven: Mutex::new(HashSet::new()),
             throttle: PasswordThrottle::new(clock),
             memory: Arc::default(),
+            rehashes: Rehashes::default(),
         })
     }
 
@@ -235,12 +238,29 @@ impl Passwords {
             return Err(NotHashed::Illegal);
         }
         let _place = self.waiting.try_acquire().map_err(|_| NotHashed::Busy)?;
-        let _turn = self.running.acquire().await.map_err(|_| NotHashed::Busy)?;
-        let password = password.to_owned();
-        let hash = supervisor
-            .blocking_low_priority("password hash", move || hash_password(&password))
-            .await;
-        hash.ok().flatten().ok_or(NotHashed::Busy)
+        self.hash_in_turn(supervisor, password).await.ok_or(NotHashed::Busy)
+    }
+
+    /// A new hash of a password that was found right. The next login on this node needs no check against it.
+    pub(super) async fn rehash(&self, supervisor: &Supervisor, password: &str) -> Option<String> {
+        let hash = self.hash_in_turn(supervisor, password).await?;
+        let (tag, mut proven) = (self.tag(&hash, password), self.lock());
+        if proven.len() < PROVEN_MAX {
+            proven.insert(tag);
+        }
+        Some(hash)
+    }
+
+    async fn hash_in_turn(&self, supervisor: &Supervisor, password: &str) -> Option<String> {
+        let _turn = self.running.acquire().await.ok()?;
+        let mut salt = [0; 16];
+        quorate_runtime::entropy::fill(&mut salt).ok()?;
+        let (memory, password) = (Arc::clone(&self.memory), password.to_owned());
+        let hash = move || {
+            let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
+            new_hash(&password, &salt, &mut memory).ok()
+        };
+        supervisor.blocking_low_priority("password hash", hash).await.ok().flatten()
     }
 
     fn tag(&self, hash: &str, password: &str) -> [u8; 32] {
@@ -262,6 +282,9 @@ impl Passwords {
 /// Whether a password can be checked against this hash, and in a time and memory that the node can spare.
 #[must_use]
 pub(crate) fn is_usable(hash: &str) -> bool {
+    if ImportedHash::parse(hash).is_some() {
+        return true;
+    }
     let Ok(parsed) = PasswordHash::new(hash) else { return false };
     let is_bounded = |parameters: Params| {
         parameters.m_cost() <= MEMORY_KIB_MAX
@@ -274,7 +297,25 @@ pub(crate) fn is_usable(hash: &str) -> bool {
         && Params::try_from(&parsed).is_ok_and(is_bounded)
 }
 
+fn new_hash(password: &str, salt: &[u8], memory: &mut Vec<Block>) -> password_hash::Result<String> {
+    let argon2 = Argon2::default();
+    memory.resize(argon2.params().block_count(), Block::default());
+    let hash = Output::init_with(Params::DEFAULT_OUTPUT_LEN, |hash| {
+        let memory = memory.as_mut_slice();
+        Ok(argon2.hash_password_into_with_memory(password.as_bytes(), salt, hash, memory)?)
+    })?;
+    let (m, t, p) = (Params::DEFAULT_M_COST, Params::DEFAULT_T_COST, Params::DEFAULT_P_COST);
+    Ok(format!("$argon2id$v=19$m={m},t={t},p={p}${}${hash}", SaltString::encode_b64(salt)?))
+}
+
 fn is_right(stored: &str, password: &str, memory: &mut Vec<Block>) -> password_hash::Result<bool> {
+    if let Some(imported) = ImportedHash::parse(stored) {
+        if imported.is_of(password, memory) {
+            return Ok(true);
+        }
+        // Most imported hashes are quick to check, and a quick refusal would reveal that the principal exists.
+        return is_right(NOBODY, password, memory).map(|_| false);
+    }
     if !is_usable(stored) {
         return Ok(false);
     }
@@ -304,7 +345,7 @@ fn is_right(stored: &str, password: &str, memory: &mut Vec<Block>) -> password_h
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use argon2::password_hash::{PasswordHasher, SaltString};
+    use argon2::password_hash::PasswordHasher;
 
     use super::*;
     use crate::session::credentials::password_throttle::{WAIT_MAX, WRONG};
@@ -431,6 +472,11 @@ mod tests {
         (0..1_000).for_each(|_| passwords.throttle.count_wrong(Some(from)));
         let wait = passwords.throttle.waits(from).unwrap();
         assert!(wait > Duration::from_secs(50) && wait <= WAIT_MAX, "{wait:?}");
+    }
+
+    #[test]
+    fn a_new_hash_is_the_one_that_the_library_makes() {
+        assert_eq!(new_hash("open sesame", &[3; 16], &mut Vec::new()), Ok(hash("open sesame")));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::GatewayContext;
+use crate::session::credentials::imported_hash::ImportedHash;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::refusal;
@@ -186,6 +187,9 @@ async fn prepare(
     store: &SecurityStore,
     check: bool,
 ) -> Result<(), Answer> {
+    let level = context.replication.view().configuration().feature_level();
+    let is_too_new =
+        |hash: &str| level < FeatureLevel::BUDGETS && ImportedHash::parse(hash).is_some();
     let mut hashed = 0;
     for ScriptLine { line, column, statement } in &mut script.statements {
         let problem = |problem| invalid(&ScriptError { line: *line, column: *column, problem });
@@ -193,6 +197,12 @@ async fn prepare(
             Statement::AddPrincipal { password, .. } | Statement::SetPassword { password, .. } => {
                 let plain = match password {
                     Password::Plain(plain) => plain,
+                    Password::Hash(hash) if is_too_new(hash) => {
+                        let text = format!(
+                            "line {line}: a password hash from Mosquitto needs feature level 7; upgrade all nodes first"
+                        );
+                        return Err(refused(ErrorCode::FeatureLevel, &text, None));
+                    }
                     Password::Hash(hash) if is_usable(hash) => continue,
                     Password::Hash(_) => return Err(problem(Problem::UnusableHash)),
                 };
