@@ -196,11 +196,16 @@ fn the_examples_of_the_configuration_print_what_the_page_shows() {
 }
 
 #[test]
-fn the_import_of_diffusion_prints_what_the_page_shows() {
+fn the_imports_print_what_the_page_shows() {
     let mut reader = Reader::new();
     let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/diffusion/5");
     symlink(files, reader.dir.path().join("etc")).unwrap();
-    assert_eq!(reader.follow(&page("docs/coming-from.md")), 1);
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/mosquitto/site");
+    symlink(files, reader.dir.path().join("mosquitto")).unwrap();
+    let cluster = Cluster::start(reader.dir.path(), &[]);
+    let profile = cluster.dir.join("client.toml");
+    reader.shell += &format!("export QUORATE_PROFILE={}\n", profile.display());
+    assert_eq!(reader.follow(&page("docs/coming-from.md")), 6);
 }
 
 /// Follows a page beside a new cluster; gives the number of its commands.

@@ -45,7 +45,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// Convert a Diffusion server's configuration to node.toml and rules.txt, and list the differences.
+    /// Convert a Mosquitto or Diffusion configuration to node.toml and rules.txt, and list the differences.
     Import(super::import::Arguments),
     #[command(flatten)]
     Replicated(revisions::Subcommands),

@@ -1,16 +1,11 @@
-//! `quorate config import`: settings and rules from the configuration of a Diffusion server.
+//! `quorate config import`: settings and rules from the configuration of a Mosquitto broker or a Diffusion server.
 //!
 //! It reads and writes files only: no name is resolved, and no address is contacted.
 
-mod connectors;
-mod hazelcast;
-mod replication;
-mod rules;
-mod server;
+mod diffusion;
+mod mosquitto;
 mod source;
-mod store;
 mod translation;
-mod xml;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +13,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde_json::json;
 
-use self::source::Source;
 use self::translation::{Note, Translation};
 use quorate_cli::failure::Failure;
 use quorate_cli::output;
@@ -26,26 +20,17 @@ use quorate_domain::node::name::NodeName;
 use quorate_runtime::config::new_files;
 use quorate_runtime::supervisor::ExitCode;
 
-const FILES: [&str; 6] = [
-    "Server.xml",
-    "Replication.xml",
-    "Connectors.xml",
-    "hazelcast.xml",
-    "Security.store",
-    "SystemAuthentication.store",
-];
-
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// The directory that contains one server's XML files and stores, usually its `etc`.
+    /// Mosquitto's .conf file or the directory of its mosquitto.conf, or the `etc` directory of a Diffusion server.
     dir: PathBuf,
     /// The output directory for node.toml and rules.txt. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
-    /// The node's name, instead of the one in Server.xml.
+    /// The node's name, instead of n1 or the name in Diffusion's Server.xml.
     #[arg(long)]
     name: Option<NodeName>,
-    /// How many nodes bootstrap the cluster. By default, this is estimated from the members and the quorum.
+    /// For Diffusion: how many nodes bootstrap the cluster. By default, this is estimated from the members and the quorum.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=7))]
     expect: Option<u32>,
     /// Print one JSON object with the files `written`, the `notes`, and the `next` commands.
@@ -55,12 +40,22 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut translation = Translation::default();
-    let (name, rules) = translate(arguments, &mut translation)?;
+    let (origin, name, scripts) = match mosquitto_conf(&arguments.dir) {
+        Some(conf) => {
+            let (name, scripts) = mosquitto::translate(&conf, arguments, &mut translation)?;
+            ("a Mosquitto broker", name, scripts)
+        }
+        None => {
+            let (name, script) = diffusion::translate(arguments, &mut translation)?;
+            ("a Diffusion server", name, Vec::from_iter(script))
+        }
+    };
     let mut next = translation.add_certificates(&name);
     next.push("quorate config check node.toml".to_owned());
-    let mut files = vec![(arguments.out.join("node.toml"), translation.to_toml()?, 0o644)];
-    // It has hashes of passwords.
-    files.extend(rules.map(|rules| (arguments.out.join("rules.txt"), rules, 0o600)));
+    let mut files = vec![(arguments.out.join("node.toml"), translation.to_toml(origin)?, 0o644)];
+    // They have hashes of passwords.
+    let scripts = scripts.into_iter().enumerate();
+    files.extend(scripts.map(|(at, script)| (arguments.out.join(script_name(at)), script, 0o600)));
     write(&arguments.out, &files)?;
 
     let written: Vec<String> = files.iter().map(|(path, ..)| path.display().to_string()).collect();
@@ -77,45 +72,21 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::DONE)
 }
 
-/// Gives the node's name, and the rules if the files have any.
-fn translate(
-    arguments: &Arguments,
-    to: &mut Translation,
-) -> anyhow::Result<(NodeName, Option<String>)> {
-    let dir = &arguments.dir;
-    let sources = FILES.map(|file| Source::read(dir, file));
-    if sources.iter().all(|source| matches!(source, Ok(None))) {
-        let (dir, files) = (dir.display(), FILES.join(", "));
-        return Err(Failure::usage(format!(
-            "{dir} has none of {files}; specify the server's etc directory"
-        )));
+/// The main configuration file, if the argument refers to a Mosquitto installation.
+fn mosquitto_conf(path: &Path) -> Option<PathBuf> {
+    if path.extension().is_some_and(|extension| extension == "conf") && !path.is_dir() {
+        return Some(path.to_owned());
     }
-    let [server, replication, connectors, grid, roles, principals] = sources;
-    let server = xml::read(server?, "server", to, server::read)?;
-    let name = server.name(arguments.name.as_ref(), to);
-    let replication = xml::read(replication?, "replication", to, replication::read)?;
-    let peer_host = match connectors? {
-        None => {
-            let why = "the node serves its own machine only; set client.listen and web.listen";
-            to.note(&source::Place::of("Connectors.xml"), "not found", why);
-            None
-        }
-        file => xml::read(file, "connectors", to, |root, to| {
-            connectors::read(root, replication.connector.as_ref(), to)
-        })?,
-    };
-    match grid? {
-        file if replication.is_enabled => {
-            let grid = xml::read(file, "hazelcast", to, hazelcast::read)?;
-            replication.form_cluster(grid, peer_host, arguments.expect, to);
-        }
-        Some(file) => to.note(&file.at(1, 1), "not read", "Replication.xml enables no replication"),
-        None => {}
+    let is_diffusion = diffusion::FILES.iter().any(|file| path.join(file).exists());
+    Some(path.join("mosquitto.conf")).filter(|conf| conf.exists() && !is_diffusion)
+}
+
+/// The file of a security script, counted from 0.
+fn script_name(at: usize) -> String {
+    match at {
+        0 => "rules.txt".to_owned(),
+        _ => format!("rules-{}.txt", at + 1),
     }
-    for file in source::others(dir, &FILES) {
-        to.note(&source::Place::of(&file), "not read", "the import does not know this file");
-    }
-    Ok((name, rules::script(roles?, principals?, server.handlers, to)?))
 }
 
 /// Writes new files: path, text and mode.

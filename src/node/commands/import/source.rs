@@ -28,18 +28,14 @@ pub(super) struct Place {
 impl Source {
     /// `None` if there is no such file.
     pub(super) fn read(dir: &Path, name: &'static str) -> anyhow::Result<Option<Self>> {
-        let (place, mut bytes) = (Place::of(name), Vec::new());
-        let file = File::open(dir.join(name));
-        match file.and_then(|file| file.take(IMPORTED_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        let place = Place::of(name);
+        let bytes = match bytes_of(&dir.join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => {
                 return Err(place.refuse(format!("cannot read it in {}: {error}", dir.display())));
             }
-            Ok(read) if read as u64 > IMPORTED_BYTES_MAX => {
-                return Err(place.refuse(format!("it has more than {IMPORTED_BYTES_MAX} bytes")));
-            }
-            Ok(_) => {}
-        }
+            Ok(bytes) => bytes,
+        };
         let text = match declared_encoding(&bytes).filter(|_| !bytes.is_ascii()).as_deref() {
             None | Some("UTF-8" | "UTF8") => {
                 text_file::decode(bytes).map_err(|error| place.refuse(error))?
@@ -57,6 +53,16 @@ impl Source {
     pub(super) fn at(&self, line: usize, column: usize) -> Place {
         Place { file: self.name.to_owned(), line, column }
     }
+}
+
+/// The content of a file that is not too large to be imported.
+pub(super) fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = File::open(path)?.take(IMPORTED_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if read as u64 > IMPORTED_BYTES_MAX {
+        return Err(io::Error::other(format!("it has more than {IMPORTED_BYTES_MAX} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// The encoding in an XML declaration, in upper case. A byte order mark overrides it.
@@ -77,6 +83,11 @@ pub(super) fn others(dir: &Path, known: &[&str]) -> Vec<String> {
 impl Place {
     pub(super) fn of(file: &str) -> Self {
         Self { file: file.to_owned(), line: 0, column: 0 }
+    }
+
+    /// The start of a line.
+    pub(super) fn of_line(file: &str, line: usize) -> Self {
+        Self { file: file.to_owned(), line, column: 1 }
     }
 
     /// The error that ends the import.

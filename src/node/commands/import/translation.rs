@@ -38,7 +38,7 @@ impl Translation {
 
     /// Names certificates if the node listens for other machines; gives the commands that make them.
     pub(super) fn add_certificates(&mut self, name: &NodeName) -> Vec<String> {
-        if !self.settings.keys().any(|key| key.ends_with(".listen")) {
+        if !self.settings.keys().any(|key| key.ends_with("listen")) {
             return Vec::new();
         }
         let place = Place::of("quorate cert");
@@ -53,8 +53,8 @@ impl Translation {
     }
 
     /// The text of node.toml. A value that a node would refuse is refused at its place.
-    pub(super) fn to_toml(&self) -> anyhow::Result<String> {
-        let mut text = "# Imported from the configuration of a Diffusion server.\n".to_owned();
+    pub(super) fn to_toml(&self, origin: &str) -> anyhow::Result<String> {
+        let mut text = format!("# Imported from the configuration of {origin}.\n");
         for (key, (value, place)) in &self.settings {
             text.push_str(&format!("{key} = {value}  # {place}\n"));
         }

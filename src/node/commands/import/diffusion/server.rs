@@ -1,8 +1,8 @@
 //! `Server.xml`: the name, and the order of authentication handlers.
 
-use super::source::Place;
-use super::translation::Translation;
 use super::xml::Element;
+use crate::commands::import::source::Place;
+use crate::commands::import::translation::Translation;
 use quorate_domain::node::name::NodeName;
 use quorate_domain::security::store::SYSTEM_HANDLER;
 

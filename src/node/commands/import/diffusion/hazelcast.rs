@@ -4,9 +4,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU32;
 
 use super::connectors::address;
-use super::source::Place;
-use super::translation::Translation;
 use super::xml::Element;
+use crate::commands::import::source::Place;
+use crate::commands::import::translation::Translation;
 use quorate_domain::node::address::NodeAddress;
 use quorate_runtime::config::seed_ranges::range_of;
 

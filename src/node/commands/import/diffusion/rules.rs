@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 
-use super::source::{Place, Source};
 use super::store::{self, FOREIGN_HASH, Language};
-use super::translation::Translation;
+use crate::commands::import::source::{Place, Source};
+use crate::commands::import::translation::Translation;
 use crate::hash_password;
 use quorate_domain::limits::SCRIPT_BYTES_MAX;
 use quorate_domain::security::permission::{

@@ -1,8 +1,8 @@
 //! The statements of a `.store` file. Its language is that of our rules, except that lists may have several lines, texts
 //! may be in single quotes and have a lone backslash, and a few statements have other words.
 
-use super::source::Source;
-use super::translation::Translation;
+use crate::commands::import::source::Source;
+use crate::commands::import::translation::Translation;
 use quorate_domain::security::script::{Script, ScriptLine, quoted};
 
 /// How the hash of a password begins; [`read`] puts it in place of one that is marked as `hashed`.

@@ -8,8 +8,8 @@ use std::str::FromStr;
 
 use roxmltree::{Document, Error, Node, ParsingOptions};
 
-use super::source::{Place, Source};
-use super::translation::Translation;
+use crate::commands::import::source::{Place, Source};
+use crate::commands::import::translation::Translation;
 
 /// Elements, texts and comments of a file. It also limits the depth of the parser's recursion.
 const XML_NODES_MAX: u32 = 4_096;

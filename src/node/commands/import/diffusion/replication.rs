@@ -6,9 +6,9 @@ use toml::{Table, Value};
 
 use super::connectors::address;
 use super::hazelcast::{Discovery, Grid};
-use super::source::Place;
-use super::translation::Translation;
 use super::xml::Element;
+use crate::commands::import::source::Place;
+use crate::commands::import::translation::Translation;
 use quorate_domain::topic::path::TopicPath;
 
 /// The most that `cluster.expect` allows.

@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::source::Place;
-use super::translation::Translation;
 use super::xml::Element;
+use crate::commands::import::source::Place;
+use crate::commands::import::translation::Translation;
 use quorate_domain::node::address::NodeAddress;
 
 /// Clients get the first connector that is not the one `for_peers`, or else that one. Gives the address at which the

@@ -1,0 +1,153 @@
+//! The security scripts that give a new cluster the imported principals and their access.
+//!
+//! Every session gets the role `MQTT` in place of `CLIENT` or `ANONYMOUS`, which read everything. An assignment that several users
+//! need is a role that they share, because a cluster has a limit on assignments.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::grants::{Access, Branch, Grants};
+use super::password_file::User;
+use crate::commands::import::script_name;
+use crate::commands::import::source::Place;
+use crate::commands::import::translation::Translation;
+use quorate_domain::limits::{PATH_PERMISSIONS_MAX, ROLE_BYTES_MAX, ROLES_MAX, SCRIPT_BYTES_MAX};
+use quorate_domain::security::permission::{PathPermission, PathPermissions};
+use quorate_domain::security::script::{AnonymousPolicy, Password, Statement};
+
+/// The role of every session. As in Mosquitto, it may subscribe to anything, and receives what its other roles may read.
+const EVERYBODY: &str = "MQTT";
+/// Shared roles of one principal. The rest of its roles are left to the operator.
+const SHARED_ROLES_MAX: usize = ROLES_MAX / 2;
+
+/// A user or the anonymous clients, with their access.
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) user: Option<User>,
+    pub(super) grants: Grants,
+}
+
+/// The statements so far.
+#[derive(Debug, Default)]
+struct Rules<'a> {
+    /// How many accounts have each access to each branch.
+    holders: BTreeMap<(&'a Branch, Access), usize>,
+    /// The shared roles that have their statement.
+    defined: BTreeSet<String>,
+    assignments: usize,
+    statements: Vec<Statement>,
+}
+
+/// A principal follows all its permissions, so a cluster that has only the first scripts allows nothing more.
+pub(super) fn scripts(accounts: &[Account], to: &mut Translation) -> anyhow::Result<Vec<String>> {
+    let mut rules = Rules::default();
+    for (branch, access) in accounts.iter().flat_map(|account| &account.grants.branches) {
+        *rules.holders.entry((branch, *access)).or_default() += 1;
+    }
+    let (role, permissions) = (EVERYBODY.to_owned(), permissions_of(Access::NONE));
+    rules.statements.extend([
+        Statement::NamedRoles(vec![role.clone()]),
+        Statement::AnonymousRoles(vec![role.clone()]),
+        Statement::DefaultPermissions { role, permissions },
+    ]);
+    if accounts.iter().all(|account| account.user.is_some()) {
+        let policy = AnonymousPolicy::Deny;
+        rules.statements.push(Statement::Anonymous { policy, roles: Vec::new() });
+    }
+    for (number, account) in accounts.iter().enumerate() {
+        rules.add(number, account);
+    }
+    if rules.assignments > PATH_PERMISSIONS_MAX {
+        return Err(Place::of("acl_file").refuse(format!(
+            "it needs {} assignments of permissions to paths, and a cluster has at most {PATH_PERMISSIONS_MAX}; \
+             combine the lines of each user with #",
+            rules.assignments
+        )));
+    }
+    let scripts = split(&rules.statements);
+    if scripts.len() > 1 {
+        let what = format!("the rules continue up to {}", script_name(scripts.len() - 1));
+        let why =
+            format!("a script has at most {SCRIPT_BYTES_MAX} bytes; apply the files in order");
+        to.note(&Place::of("rules.txt"), what, why);
+    }
+    Ok(scripts)
+}
+
+impl<'a> Rules<'a> {
+    fn add(&mut self, number: usize, Account { user, grants }: &'a Account) {
+        let own = match user {
+            Some(user) => format!("user:{}", user.name),
+            None => "anonymous".to_owned(),
+        };
+        let own = if own.len() <= ROLE_BYTES_MAX { own } else { format!("user-{number}") };
+        let mut roles = BTreeSet::new();
+        if grants.default != Access::NONE {
+            let role = format!("{}:#", word_of(grants.default));
+            if self.defined.insert(role.clone()) {
+                let (role, permissions) = (role.clone(), permissions_of(grants.default));
+                self.statements.push(Statement::DefaultPermissions { role, permissions });
+            }
+            roles.insert(role);
+        }
+        for (branch, access) in &grants.branches {
+            let name = branch.join("/");
+            // No topic can be at or below a path that is too long.
+            let Some(path) = quorate_mqtt::path_of_name(&name) else { continue };
+            let shared = format!("{}:{name}/#", word_of(*access));
+            let is_shared = self.holders.get(&(branch, *access)).is_some_and(|count| *count > 1)
+                && shared.len() <= ROLE_BYTES_MAX
+                && roles.len() < SHARED_ROLES_MAX;
+            let role = if is_shared { shared } else { own.clone() };
+            if !is_shared || self.defined.insert(role.clone()) {
+                let (role, permissions) = (role.clone(), permissions_of(*access));
+                self.statements.push(Statement::PathPermissions { role, path, permissions });
+                self.assignments += 1;
+            }
+            roles.insert(role);
+        }
+        let roles = roles.into_iter().collect();
+        self.statements.push(match user {
+            Some(User { name, hash }) => {
+                let (name, password) = (name.clone(), Password::Hash(hash.clone()));
+                Statement::AddPrincipal { name, password, roles, locked_by: None }
+            }
+            None => Statement::Anonymous { policy: AnonymousPolicy::Allow, roles },
+        });
+    }
+}
+
+fn word_of(access: Access) -> &'static str {
+    match (access.read, access.write) {
+        (true, true) => "readwrite",
+        (true, false) => "read",
+        (false, true) => "write",
+        (false, false) => "deny",
+    }
+}
+
+/// A retained message adds and removes its topic, so writing includes `MODIFY_TOPIC`.
+fn permissions_of(access: Access) -> PathPermissions {
+    let permissions = [
+        (PathPermission::SelectTopic, true),
+        (PathPermission::ReadTopic, access.read),
+        (PathPermission::UpdateTopic, access.write),
+        (PathPermission::ModifyTopic, access.write),
+    ];
+    permissions.into_iter().filter_map(|(permission, has)| has.then_some(permission)).collect()
+}
+
+/// The texts of as few scripts as their limit allows.
+fn split(statements: &[Statement]) -> Vec<String> {
+    let heading = |at| format!("# For a new cluster: quorate security apply {}\n", script_name(at));
+    let (mut scripts, mut script) = (Vec::new(), heading(0));
+    for statement in statements {
+        let line = format!("{statement}\n");
+        if script.len() + line.len() > SCRIPT_BYTES_MAX {
+            scripts.push(script);
+            script = heading(scripts.len());
+        }
+        script.push_str(&line);
+    }
+    scripts.push(script);
+    scripts
+}
