@@ -1,6 +1,7 @@
 //! Replicated configuration: cluster and lineage, the members and their incarnations, who may
 //! connect.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -13,7 +14,7 @@ use super::node::members::Members;
 use super::outcome::Rejection;
 use super::security::audit::AuditTrail;
 use super::security::revisions::{Revision, VersionedStore};
-use super::security::script::{AnonymousPolicy, Script};
+use super::security::script::{ARGON2ID, AnonymousPolicy, Password, Script, Statement};
 pub use super::security::store::ADMINISTRATOR;
 use super::security::store::SecurityStore;
 use super::session::filter::FilteredSession;
@@ -177,7 +178,7 @@ impl Configuration {
         self.security.rights_version().wrapping_add(self.trees.version())
     }
 
-    /// A principal's password as an argon2id PHC string.
+    /// The hash of a principal's password.
     #[must_use]
     pub fn password(&self, principal: &str) -> Option<&str> {
         self.security.store().principal(principal).map(|one| one.password.as_str())
@@ -259,11 +260,19 @@ impl Configuration {
     /// [`Rejection::InvalidScript`]: the host has checked it against another state.
     pub(crate) fn change_security(&mut self, revision: Revision) -> Result<(), Rejection> {
         let script = Script::parse(&revision.script).map_err(|_| Rejection::InvalidScript)?;
-        if !script.is_storable() || self.security.change(revision).is_err() {
+        // Members below that level cannot parse such a script.
+        let is_too_new = self.feature_level < FeatureLevel::BUDGETS && has_imported_hash(&script);
+        if is_too_new || !script.is_storable() || self.security.change(revision).is_err() {
             return Err(Rejection::InvalidScript);
         }
         self.security_hash = hash_of(&self.security);
         Ok(())
+    }
+
+    /// Replaces password hashes, by principal and former hash, without a new version of the store.
+    pub(crate) fn replace_hashes(&mut self, hashes: &BTreeMap<(&str, &str), &str>) {
+        self.security.replace_hashes(hashes);
+        self.security_hash = hash_of(&self.security);
     }
 
     /// Sets the security store of a restored state.
@@ -286,6 +295,16 @@ impl Configuration {
             .wrapping_add(self.trees.recomputed_hash())
             .wrapping_add(level_item(self.feature_level))
     }
+}
+
+fn has_imported_hash(script: &Script) -> bool {
+    script.statements.iter().any(|line| match &line.statement {
+        Statement::AddPrincipal { password: Password::Hash(hash), .. }
+        | Statement::SetPassword { password: Password::Hash(hash), .. } => {
+            !hash.starts_with(ARGON2ID)
+        }
+        _ => false,
+    })
 }
 
 fn identity_item(identity: ClusterIdentity) -> u64 {
