@@ -1,6 +1,6 @@
 """Compares a node that `quorate config import` has set up with the Mosquitto broker that it was imported from.
 
-    check.py QUORATE [--port PORT] [--seeds N]
+    same_access.py QUORATE [--port PORT] [--seeds N]
 
 Each installation is served first by Mosquitto and then by a node, on loopback. Every user logs in, publishes to every name and
 subscribes to everything. The node must refuse whatever Mosquitto refuses, and allow the rest unless the import has listed it.
