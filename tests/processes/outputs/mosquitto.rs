@@ -143,13 +143,21 @@ fn ports_certificates_and_limits_become_settings() {
                listener 8883 ::\nmax_connections 500\ncertfile /certs/a b.pem\nkeyfile \"/certs/a.key\"\n\
                listener 9001 127.0.0.1\nprotocol websockets\nmax_connections 20\n\
                listener 1884 127.0.0.1\n\
-               connection cloud\naddress cloud.example\nremote_password secret\ntopic # out\n"
+               connection cloud\naddress cloud.example\nremote_password secret\ntopic # out\n\
+               max_queued_messages 0\nmax_queued_bytes 4096\n"
     });
     let imported = broker.import();
     let expected = r#"
-        mqtt = { listen = "127.0.0.1:1883", tls_listen = "[::]:8883", keep_alive_max = "120s", receive_maximum = 65535 }
         web = { listen = "127.0.0.1:9001", plain = true, certificate = "/certs/a b.pem", key = "/certs/a.key" }
-        limits = { connections = 530, session_reconnect_timeout_max = "7200s" }"#;
+        limits.connections = 530
+        [mqtt]
+        listen = "127.0.0.1:1883"
+        tls_listen = "[::]:8883"
+        keep_alive_max = "120s"
+        receive_maximum = 65535
+        session_expiry_max = "7200s"
+        queued_messages_max = 1000000
+        queued_bytes_max = "4096B""#;
     assert_eq!(imported.settings, expected.parse().unwrap());
     for note in ["15 the listener is left out", "16 connection is left out"] {
         assert!(imported.notes.contains(&format!("{SITE}:{note}")), "{:?}", imported.notes);

@@ -9,7 +9,7 @@ use quorate_runtime::config::{NodeSettings, RunFlags};
 pub(super) const NO_COUNTERPART: &str = "Quorate has no such setting";
 
 /// Options without a setting, and why.
-const LEFT_OUT: [(&str, &str); 9] = [
+const LEFT_OUT: [(&str, &str); 8] = [
     (
         "autosave_interval autosave_on_changes persistence persistence_file persistence_location retained_persistence",
         "a node always stores its state, but the retained messages and sessions in mosquitto.db are not imported",
@@ -23,10 +23,6 @@ const LEFT_OUT: [(&str, &str); 9] = [
         "max_packet_size message_size_limit",
         "a payload can have up to 1 MiB, and no setting changes that",
     ),
-    (
-        "max_queued_bytes max_queued_messages queue_qos0_messages",
-        "see the manual on persistent sessions",
-    ),
     ("memory_limit", "a node plans its memory by limits.memory_bytes"),
     (
         "connection",
@@ -36,7 +32,7 @@ const LEFT_OUT: [(&str, &str); 9] = [
     (
         "allow_duplicate_messages allow_zero_length_clientid auth_plugin_deny_special_chars auto_id_prefix \
          check_retain_source enable_control_api global_max_clients max_inflight_bytes packet_buffer_size plugin_load \
-         psk_file retain_available retain_expiry_interval retry_interval set_tcp_nodelay store_clean_interval \
+         psk_file queue_qos0_messages retain_available retain_expiry_interval retry_interval set_tcp_nodelay store_clean_interval \
          sys_interval upgrade_outgoing_qos websockets_headers_size",
         NO_COUNTERPART,
     ),
@@ -57,14 +53,20 @@ pub(super) fn translate(options: &[ConfOption], to: &mut Translation) -> anyhow:
         match option.key.as_str() {
             "max_keepalive" => set(option, "mqtt.keep_alive_max", seconds(option.number()?), to),
             "max_inflight_messages" => {
-                let limit = Some(option.number()?).filter(|limit| *limit != 0);
-                set(option, "mqtt.receive_maximum", limit.unwrap_or(65_535).into(), to);
+                set(option, "mqtt.receive_maximum", limit(option, 65_535)?.into(), to);
+            }
+            "max_queued_messages" => {
+                set(option, "mqtt.queued_messages_max", limit(option, 1_000_000)?.into(), to);
+            }
+            "max_queued_bytes" => {
+                let bytes = format!("{}B", limit(option, 1 << 40)?);
+                set(option, "mqtt.queued_bytes_max", bytes.into(), to);
             }
             "global_max_connections" => {
                 set(option, "limits.connections", option.number()?.into(), to)
             }
             "persistent_client_expiration" => {
-                set(option, "limits.session_reconnect_timeout_max", expiration(option)?, to);
+                set(option, "mqtt.session_expiry_max", expiration(option)?, to);
             }
             key if is_among(key, OF_BRIDGE) || COVERED.iter().any(|it| key.starts_with(it)) => {}
             key => {
@@ -90,6 +92,11 @@ pub(super) fn set(option: &ConfOption, key: &'static str, value: Value, to: &mut
         Ok(_) => to.set(&option.place, key, value),
         Err(error) => option.leave_out(error.to_string(), to),
     }
+}
+
+/// In Mosquitto 0 means no limit, so it becomes the `largest` value of the setting.
+fn limit(option: &ConfOption, largest: i64) -> anyhow::Result<i64> {
+    option.number().map(|number| if number == 0 { largest } else { number })
 }
 
 fn seconds(count: impl std::fmt::Display) -> Value {
