@@ -50,6 +50,12 @@ use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::ConnectionPermit;
 use quorate_transport::tls::Identity;
 
+/// The path of the topic that an MQTT topic name refers to; `None` if that path is too long.
+#[must_use]
+pub fn path_of_name(name: &str) -> Option<quorate_domain::topic::path::TopicPath> {
+    names::path_of(name)
+}
+
 /// A port for MQTT, before anything is accepted on it.
 pub struct MqttListener(TcpPort);
 

@@ -57,6 +57,7 @@ pub(super) mod remove_remote;
 pub(super) mod remove_spent_topics;
 pub(super) mod remove_topics;
 pub(super) mod remove_view;
+pub(super) mod replace_hashes;
 pub(super) mod select;
 pub(super) mod set_anonymous;
 pub(super) mod set_by_path;
@@ -138,6 +139,7 @@ macro_rules! table {
             55 = set_capacity::SetCapacity(configuration),
             100 = queue_messages::QueueMessages(sessions, context),
             105 = remove_spent_topics::RemoveSpentTopics(topics, sessions, context, effects),
+            115 = replace_hashes::ReplaceHashes(configuration),
         }
     };
 }

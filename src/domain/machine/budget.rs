@@ -80,6 +80,7 @@ impl Claim {
             | Command::Unlisten(_)
             | Command::BootstrapCluster(_)
             | Command::SetPassword(_)
+            | Command::ReplaceHashes(_)
             | Command::SetAnonymous(_)
             | Command::BeginLineage(_)
             | Command::AddMember(_)

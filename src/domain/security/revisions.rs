@@ -1,10 +1,11 @@
 //! The changes of the security store, and the store after each of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::Vector;
 
-use super::script::{Script, ScriptError, ScriptLine, quoted};
+use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
 use super::store::SecurityStore;
 use crate::id::Index;
 use crate::limits;
@@ -177,6 +178,32 @@ impl VersionedStore {
     pub(crate) fn change_unversioned(&mut self, change: impl FnOnce(&mut SecurityStore)) {
         change(&mut self.store);
         self.base = self.store.clone();
+    }
+
+    /// Replaces hashes, by principal and former hash, in all versions. The history then keeps no weak hash, and its revisions
+    /// still lead to the store.
+    pub(crate) fn replace_hashes(&mut self, hashes: &BTreeMap<(&str, &str), &str>) {
+        for store in [&mut self.store, &mut self.base] {
+            for (&(name, former), &hash) in hashes {
+                if store.principal(name).is_some_and(|one| one.password == former) {
+                    store.set_password(name.to_owned(), Some(hash.to_owned()));
+                }
+            }
+        }
+        for revision in self.revisions.iter_mut().filter(|one| one.script.contains("hash")) {
+            let Ok(mut script) = Script::parse(&revision.script) else { continue };
+            for line in &mut script.statements {
+                if let Statement::AddPrincipal { name, password: Password::Hash(hash), .. }
+                | Statement::SetPassword { name, password: Password::Hash(hash) } =
+                    &mut line.statement
+                    && let Some(new) =
+                        hashes.get(&(name.as_str(), hash.as_str())).map(|new| (*new).to_owned())
+                {
+                    *hash = new;
+                }
+            }
+            revision.script = script.to_string().into();
+        }
     }
 
     fn is_over(&self) -> bool {

@@ -3,6 +3,7 @@
 mod addresses;
 mod diffusion;
 mod imports;
+mod mosquitto;
 mod signals;
 mod variables;
 

@@ -31,7 +31,7 @@
 //! | `remove token "HASH"`, `remove tokens of "N"` | |
 //!
 //! A password may be written as `hash "$argon2id$…"` instead, as scripts do that the cluster prints. The word `topic`
-//! is accepted for `path`.
+//! is accepted for `path`. From feature level 7 on, a hash may also be one of Mosquitto's, `$6$…` or `$7$…`.
 
 mod lexer;
 mod parse;
@@ -42,6 +42,9 @@ use std::fmt;
 use super::permission::{GlobalPermissions, PathPermissions};
 use crate::topic::path::TopicPath;
 pub use lexer::quoted;
+
+/// The start of the cluster's own password hashes.
+pub(crate) const ARGON2ID: &str = "$argon2id$";
 
 /// A parsed script.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -94,7 +97,7 @@ pub enum Statement {
 pub enum Password {
     /// As a person wrote it; it never gets into the log.
     Plain(String),
-    /// An argon2id PHC string.
+    /// An argon2id PHC string, or a hash that was imported from Mosquitto.
     Hash(String),
 }
 

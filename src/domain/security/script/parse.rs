@@ -293,7 +293,7 @@ impl<'a> Reader<'a> {
             self.words(&["hash"])?;
             let (column, hash) = self.text("a PHC string")?;
             let limit = limits::PASSWORD_HASH_BYTES_MAX;
-            if !hash.starts_with("$argon2id$") {
+            if ![super::ARGON2ID, "$6$", "$7$"].iter().any(|start| hash.starts_with(*start)) {
                 // It may be a password.
                 return Err((
                     column,

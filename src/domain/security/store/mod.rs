@@ -82,7 +82,7 @@ pub(super) struct Role {
 /// Somebody who can show a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
-    /// An argon2id PHC string.
+    /// An argon2id PHC string, or a hash that was imported from Mosquitto.
     pub password: String,
     /// Beside those of every session with a principal.
     pub roles: Vec<String>,

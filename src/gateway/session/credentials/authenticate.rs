@@ -316,7 +316,10 @@ impl Attempt<'_> {
         };
         let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
         match self.check(Some(hash), password).await {
-            Verdict::Right => Ok(Some(self.rules.known(self.principal))),
+            Verdict::Right => {
+                super::rehash::after_login(self.context, self.principal, hash, password);
+                Ok(Some(self.rules.known(self.principal)))
+            }
             verdict => Err(self.refusal_of(verdict, None)),
         }
     }

@@ -4,8 +4,10 @@ pub mod authenticate;
 pub(crate) mod barrier;
 pub(crate) mod control_handler;
 mod denial;
+pub mod imported_hash;
 pub(crate) mod password;
 pub(crate) mod refusal_audit;
+mod rehash;
 pub mod rights_cache;
 pub mod secret;
 

@@ -3,4 +3,5 @@
 mod bootstrap_cluster;
 mod node_lost;
 mod node_started;
+mod replace_hashes;
 mod set_password;

@@ -3,6 +3,7 @@
 
 mod device;
 mod encryption;
+mod imported_hashes;
 mod limits;
 mod promises;
 mod peers;
