@@ -60,7 +60,9 @@ impl WebCertificate {
         clock: Clock,
     ) -> Result<Option<Self>, TlsError> {
         let web = &settings.web;
-        if web.plain {
+        // The port for MQTT over TLS shows the same certificate.
+        let is_for_mqtt = web.certificate.is_some() && settings.mqtt.tls_listen.is_some();
+        if web.plain && !is_for_mqtt {
             return Ok(None);
         }
         let (source, identity) = match (&web.certificate, &web.key, &settings.tls) {

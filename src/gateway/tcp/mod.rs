@@ -1,23 +1,29 @@
 //! What the fronts on TCP share: a port, its TLS, and the limits of connections, which count as on the port for clients.
 
+mod refused_handshakes;
 mod tls;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
+pub(crate) use self::refused_handshakes::RefusedHandshakes;
+pub use self::tls::PortTls;
 use crate::context::GatewayContext;
 use quorate_runtime::supervisor::Placement;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::Identity;
-use quorate_transport::{ConnectionPermit, Endpoint, TlsError};
+use quorate_transport::{ConnectionPermit, Endpoint, QueuedConnection};
 
 /// What a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +33,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// client that is refused at once begins again at once, and takes the time of all others. HTTP/2 has other requests on the
 /// connection, which continues: those that come in this time wait for its end, except behind a proxy.
 pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-/// Connections over the limits that are kept open for that time; further ones are closed at once.
+/// How long a connection waits while its address has too many unauthenticated ones. Clients give up by then.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections over the limits that are kept open for [`REFUSED_PAUSE`]; further ones are closed at once.
 const REFUSED_MAX: usize = 256;
 
 /// Connections that wait to be accepted: thousands arrive at once when another node fails. The kernel lowers this to
@@ -47,9 +55,6 @@ pub enum ListenError {
         /// What the operating system says.
         source: io::Error,
     },
-    /// The certificate cannot be used.
-    #[error("the certificate is not usable")]
-    Tls(#[from] TlsError),
 }
 
 /// A port, before anything is accepted on it.
@@ -57,7 +62,7 @@ pub struct TcpPort {
     pub listener: TcpListener,
     /// The address that it is bound to.
     pub local: SocketAddr,
-    pub tls: Option<TlsAcceptor>,
+    pub tls: Option<PortTls>,
 }
 
 impl TcpPort {
@@ -67,7 +72,7 @@ impl TcpPort {
         identity: Option<&Identity>,
         protocols: &[&[u8]],
     ) -> Result<Self, ListenError> {
-        let tls = identity.map(|identity| tls::acceptor(identity, protocols)).transpose()?;
+        let tls = identity.map(|identity| PortTls::new(identity, protocols));
         let refused = |source| ListenError::Bind { address, source };
         let listener = listen(address).map_err(refused)?;
         let local = listener.local_addr().map_err(refused)?;
@@ -105,16 +110,33 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 ) {
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
+    let mut queued = FuturesUnordered::new();
+    let start = |stream: TcpStream, remote: SocketAddr, permit: ConnectionPermit| {
+        let Ok(stream) = stream.into_std() else { return };
+        let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
+        context.supervisor.spawn_placed(name, 0, serve);
+    };
     loop {
         let accepted = tokio::select! {
             () = stop.stopped() => return,
             accepted = listener.accept() => accepted,
+            Some(admitted) = queued.next() => {
+                match admitted {
+                    Some((stream, remote, permit)) => start(stream, remote, permit),
+                    None => metrics::connection_refused(EDGE),
+                }
+                continue;
+            }
         };
         let Ok((stream, remote)) = accepted else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let Some(permit) = endpoint.permit(remote) else {
+        if let Some(permit) = endpoint.permit(remote) {
+            start(stream, remote, permit);
+        } else if let Some(connection) = endpoint.enqueue(remote) {
+            queued.push(wait_in_queue(stream, remote, connection));
+        } else {
             metrics::connection_refused(EDGE);
             if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
                 let gateway = Arc::clone(&context);
@@ -123,12 +145,18 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                     drop((stream, place));
                 });
             }
-            continue;
-        };
-        let Ok(stream) = stream.into_std() else { continue };
-        let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
-        context.supervisor.spawn_placed(name, 0, serve);
+        }
     }
+}
+
+/// Keeps a connection open and unread until it has its permit; `None` if that takes too long.
+async fn wait_in_queue(
+    stream: TcpStream,
+    remote: SocketAddr,
+    connection: QueuedConnection,
+) -> Option<(TcpStream, SocketAddr, ConnectionPermit)> {
+    let permit = tokio::time::timeout(QUEUE_TIMEOUT, connection.admitted()).await.ok()?;
+    Some((stream, remote, permit))
 }
 
 /// Registers an accepted socket with the worker of its connection, so that this one is woken for it.
@@ -142,22 +170,34 @@ pub fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
     Some(stream)
 }
 
-/// Runs the TLS handshake; `None` if it fails, or the gateway stops.
+/// Runs the TLS handshake with the client at `remote`, whose limits count for `network`; `None` if it fails, or the gateway
+/// stops.
 pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     context: &GatewayContext,
     acceptor: &TlsAcceptor,
     stream: S,
+    remote: SocketAddr,
+    network: Option<IpAddr>,
 ) -> Option<TlsStream<S>> {
-    let mut stop = context.supervisor.stop_signal();
-    let accepting = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)));
+    let (mut stop, mut has_greeted) = (context.supervisor.stop_signal(), false);
+    let handshake = async {
+        let greeted = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        has_greeted = true;
+        greeted.into_stream(Arc::clone(acceptor.config())).await
+    };
     let accepted = tokio::select! {
-        accepted = accepting => accepted.ok().and_then(Result::ok),
+        accepted = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)) => accepted,
         () = stop.stopped() => return None,
     };
-    if accepted.is_none() {
-        metrics::handshake_failed(EDGE);
-    }
-    accepted
+    let error = match accepted {
+        Ok(Ok(stream)) => return Some(stream),
+        Ok(Err(error)) => error,
+        Err(_) => io::Error::from(io::ErrorKind::TimedOut),
+    };
+    metrics::handshake_failed(EDGE);
+    let now = context.clock.now();
+    context.credentials.refused_handshakes.log(remote, network, &error, has_greeted, now);
+    None
 }
 
 #[cfg(test)]

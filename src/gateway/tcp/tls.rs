@@ -2,28 +2,48 @@
 
 use std::sync::Arc;
 
-use rustls::ServerConfig;
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::TlsAcceptor;
 
-use quorate_transport::TlsError;
+use quorate_runtime::config::settings::TlsVersion;
 use quorate_transport::tls::Identity;
 
-/// Accepts TLS 1.3. The identity is asked for the certificate at each handshake, so a renewed one is shown from
-/// the next on. `protocols` are those that a client may choose.
-///
-/// # Errors
-/// [`TlsError`]: the library does not know the version.
-pub(super) fn acceptor(identity: &Identity, protocols: &[&[u8]]) -> Result<TlsAcceptor, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])
-        .map_err(|source| TlsError::Versions { source })?;
-    let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(identity.clone()));
-    config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-    // As on the other ports: a resumed handshake saves little.
-    config.send_tls13_tickets = 0;
-    Ok(TlsAcceptor::from(Arc::new(config)))
+/// The header of a record, which the library counts towards its size.
+const RECORD_HEADER_BYTES: usize = 5;
+
+/// The certificate of a port, and the protocols that its clients may choose.
+#[derive(Debug)]
+pub struct PortTls {
+    identity: Identity,
+    protocols: Vec<Vec<u8>>,
+}
+
+impl PortTls {
+    pub(super) fn new(identity: &Identity, protocols: &[&[u8]]) -> Self {
+        let protocols = protocols.iter().map(|name| name.to_vec()).collect();
+        Self { identity: identity.clone(), protocols }
+    }
+
+    /// Accepts TLS from `version_min` on, and sends records with at most `record_bytes` of plaintext. The identity is asked
+    /// for the certificate at each handshake, so a renewed one is shown from the next on.
+    #[must_use]
+    pub fn acceptor(self, version_min: TlsVersion, record_bytes: Option<u32>) -> TlsAcceptor {
+        let mut versions: Vec<&'static SupportedProtocolVersion> = vec![&TLS13];
+        if version_min == TlsVersion::Tls12 {
+            versions.push(&TLS12);
+        }
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions)
+            .expect("the provider has cipher suites for both versions");
+        let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(self.identity));
+        config.alpn_protocols = self.protocols;
+        config.max_fragment_size = record_bytes.map(|bytes| bytes as usize + RECORD_HEADER_BYTES);
+        // As on the other ports: a resumed handshake saves little.
+        config.send_tls13_tickets = 0;
+        TlsAcceptor::from(Arc::new(config))
+    }
 }
 
 #[cfg(test)]
@@ -50,7 +70,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca.certificate.as_bytes()).unwrap()).unwrap();
         let shown = identity();
-        let acceptor = acceptor(&shown, &[H2, HTTP_1_1]).unwrap();
+        let acceptor = PortTls::new(&shown, &[H2, HTTP_1_1]).acceptor(TlsVersion::Tls12, None);
         let connect = async |protocols: &[&[u8]]| {
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let config = ClientConfig::builder_with_provider(provider);
