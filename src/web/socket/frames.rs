@@ -18,21 +18,17 @@ use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Bytes that the client of a new WebSocket may send before it has a session: its hello, and what may follow at once.
 const GREETING_BYTES_MAX: u64 = 128 * 1024;
-/// Frames of one client that carry nothing: pings and answers to them, empty messages, and small fragments.
+/// Frames of one client that carry nothing: pings and answers to them, and empty frames that follow each other.
 const EMPTY_FRAMES: Quota = Quota { count: 100, per_s: 100 };
-/// A fragment with fewer bytes carries nothing, unless it is the first or the last of its message. Some libraries send long
-/// messages in fragments of 125 bytes, whose heads are shorter.
-const FRAGMENT_BYTES_MIN: u64 = 64;
-/// A message that begins with fewer bytes carries nothing: it has no more than a line end.
-const MESSAGE_BYTES_MIN: u64 = 2;
 /// The longest content of a ping, of an answer to one, and of a close message.
 const CONTROL_BYTES_MAX: u64 = 125;
 
 /// In the first byte of a frame: it is the last of its message; its kind.
 const LAST: u8 = 0x80;
 const KIND: u8 = 0x0f;
-/// The kind of a further fragment, and the first of those that are no part of a message.
+/// The kinds of a further fragment and of a text, and the first of those that are no part of a message.
 const CONTINUATION: u8 = 0;
+const TEXT: u8 = 1;
 const CONTROL: u8 = 8;
 /// In the second byte: a mask of four bytes follows the length; the length, or how many bytes it has.
 const MASKED: u8 = 0x80;
@@ -53,6 +49,8 @@ struct Frames {
     head: Vec<u8>,
     /// What is still to come of the last frame.
     rest_bytes: u64,
+    /// The last frame of a message had content.
+    follows_content: bool,
 }
 
 impl Frames {
@@ -88,12 +86,15 @@ impl Frames {
         if self.message_bytes > self.message_bytes_max.unwrap_or(GREETING_BYTES_MAX) {
             return Err(TooLong);
         }
-        Ok(match (kind, is_last) {
-            // Some libraries end each message with an empty fragment, also a short one.
-            (CONTINUATION, true) => false,
-            (CONTINUATION, false) => length < FRAGMENT_BYTES_MIN,
-            _ => length < MESSAGE_BYTES_MIN,
-        })
+        if (kind, is_last, length) == (CONTINUATION, true, 0) {
+            // Some libraries end each message with an empty fragment.
+            return Ok(false);
+        }
+        // A text of one byte has no more than a line end. In MQTT one byte is content: mqtt.js sends each field of a packet
+        // as a separate message, and an empty field as an empty message.
+        let has_content = length > u64::from(kind == TEXT && is_last);
+        let follows_content = std::mem::replace(&mut self.follows_content, has_content);
+        Ok(!has_content && !follows_content)
     }
 }
 
@@ -195,7 +196,7 @@ mod tests {
 
     use super::*;
 
-    const TEXT: u8 = 1;
+    const BINARY: u8 = 2;
     const PING: u8 = LAST | 9;
     const PONG: u8 = LAST | 10;
 
@@ -248,11 +249,12 @@ mod tests {
             (PONG, 0, true),
             (LAST | TEXT, 1, true),
             (LAST | TEXT, 2, false),
-            (TEXT, 1, true),
-            (TEXT, 2, false),
+            (LAST | BINARY, 0, true),
+            (LAST | BINARY, 1, false),
+            (TEXT, 0, true),
+            (TEXT, 1, false),
             (CONTINUATION, 0, true),
-            (CONTINUATION, 63, true),
-            (CONTINUATION, 125, false),
+            (CONTINUATION, 1, false),
             (LAST | CONTINUATION, 0, false),
         ] {
             let found = with_session(1_000).take(&frame(first, bytes));
@@ -286,5 +288,8 @@ mod tests {
         // As some libraries send each message.
         let in_two = [frame(TEXT, 20), frame(LAST | CONTINUATION, 0)].concat();
         assert_eq!(time_of(&in_two).await, Duration::ZERO);
+        // As mqtt.js sends a PUBLISH without a payload.
+        let fields = [1, 1, 2, 1, 0].map(|bytes| frame(LAST | BINARY, bytes)).concat();
+        assert_eq!(time_of(&fields).await, Duration::ZERO);
     }
 }

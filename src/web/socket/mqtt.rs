@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::{ConnectInfo, Extension, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Request, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
@@ -25,11 +25,29 @@ use crate::client_stream::ClientConnection;
 use crate::problem::Problem;
 use quorate_protocol::ErrorCode;
 
-const SUBPROTOCOL: &str = "mqtt";
+pub(crate) const PATH: &str = "/mqtt";
+/// The standard's name, and the name that clients of MQTT 3.1 ask for.
+const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 /// The longest message that is written.
 const WRITE_BYTES: usize = 64 * 1024;
 /// The port closes connections that are idle for a minute, and a client's Keep Alive may be longer.
 const PING_INTERVAL: Duration = Duration::from_secs(25);
+
+/// Routes a request for MQTT at `/` to [`PATH`]. Many libraries connect there by default, where browsers get the console.
+pub(crate) fn redirect_from_root<B>(request: &mut Request<B>) {
+    if request.uri().path() == "/" && subprotocol_of(request.headers()).is_some() {
+        *request.uri_mut() = Uri::from_static(PATH);
+    }
+}
+
+/// The name of MQTT among the subprotocols that a request offers.
+fn subprotocol_of(headers: &HeaderMap) -> Option<&'static str> {
+    SUBPROTOCOLS.into_iter().find(|name| {
+        let lists = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter();
+        let lists = lists.filter_map(|list| list.to_str().ok());
+        lists.flat_map(|list| list.split(',')).any(|offered| offered.trim() == *name)
+    })
+}
 
 /// Turns a request into a WebSocket for MQTT. Its CONNECT has the credentials.
 pub(crate) async fn upgrade(
@@ -40,14 +58,13 @@ pub(crate) async fn upgrade(
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Response {
-    let (upgrade, upgraded) = match checked(upgrade, upgraded) {
-        Ok(both) => both,
+    let upgraded = match checked(upgrade, upgraded) {
+        Ok((_, upgraded)) => upgraded,
         Err(refusal) => return *refusal,
     };
-    if upgrade.protocols([SUBPROTOCOL]).selected_protocol().is_none() {
-        let text = format!("request the subprotocol {SUBPROTOCOL}");
-        return Problem::new(ErrorCode::Version, text).into_response();
-    }
+    let Some(subprotocol) = subprotocol_of(&headers) else {
+        return Problem::new(ErrorCode::Version, "request the subprotocol mqtt").into_response();
+    };
     let Some(front) = web.gateway.stream_front.get().cloned() else {
         return Problem::new(ErrorCode::Version, "this node does not serve MQTT").into_response();
     };
@@ -61,10 +78,17 @@ pub(crate) async fn upgrade(
         };
         let mut pings = tokio::time::interval_at(clock.now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let stream = Box::new(ByteStream { socket, unread: Bytes::new(), pings, packet_bytes_max });
+        let stream = Box::new(ByteStream {
+            socket,
+            unread: Bytes::new(),
+            pings,
+            packet_bytes_max,
+            is_answered: false,
+            has_ended: false,
+        });
         front.serve(stream, remote, &connection.permit()).await;
     });
-    switch_protocols(&headers, SUBPROTOCOL)
+    switch_protocols(&headers, subprotocol)
 }
 
 struct ByteStream {
@@ -73,6 +97,9 @@ struct ByteStream {
     unread: Bytes,
     pings: Interval,
     packet_bytes_max: usize,
+    /// CONNECT has been answered. Until then the client may send little, so nothing is read ahead.
+    is_answered: bool,
+    has_ended: bool,
 }
 
 impl AsyncRead for ByteStream {
@@ -87,19 +114,27 @@ impl AsyncRead for ByteStream {
                 let _next_read_fails = self.socket.start_send_unpin(Message::Ping(Bytes::new()));
             }
         }
-        while self.unread.is_empty() {
-            match ready!(self.socket.poll_next_unpin(context))
-                .transpose()
-                .map_err(io::Error::other)?
-            {
-                Some(Message::Binary(bytes)) => self.unread = bytes,
-                Some(Message::Ping(_) | Message::Pong(_)) => {}
-                // A text ends the connection \[MQTT-6.0.0-1\].
-                Some(_) | None => return Poll::Ready(Ok(())),
+        // Takes all messages that have arrived, because mqtt.js sends each field of a packet as a separate message.
+        let before = buffer.filled().len();
+        while buffer.remaining() > 0 && !self.has_ended {
+            let has_read = buffer.filled().len() > before;
+            if !self.unread.is_empty() {
+                let bytes = self.unread.len().min(buffer.remaining());
+                buffer.put_slice(&self.unread.split_to(bytes));
+                continue;
+            }
+            if has_read && !self.is_answered {
+                break;
+            }
+            match self.socket.poll_next_unpin(context) {
+                Poll::Pending if has_read => break,
+                Poll::Pending => return Poll::Pending,
+                Poll::Ready(Some(Ok(Message::Binary(bytes)))) => self.unread = bytes,
+                Poll::Ready(Some(Ok(Message::Ping(_) | Message::Pong(_)))) => {}
+                // A text ends the connection too \[MQTT-6.0.0-1\].
+                Poll::Ready(_) => self.has_ended = true,
             }
         }
-        let bytes = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(&self.unread.split_to(bytes));
         Poll::Ready(Ok(()))
     }
 }
@@ -111,6 +146,7 @@ impl AsyncWrite for ByteStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         // The first packet answers CONNECT; a client that it refuses is not read for long.
+        self.is_answered = true;
         let packet_bytes_max = self.packet_bytes_max;
         self.socket.get_mut().admit_messages(packet_bytes_max);
         ready!(self.socket.poll_ready_unpin(context)).map_err(io::Error::other)?;

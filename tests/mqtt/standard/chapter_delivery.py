@@ -58,6 +58,8 @@ class Receiving(Case):
         self.assertEqual(client.expect(p.PUBCOMP, 1).reason, 0)
 
     def test_a_client_above_the_servers_quota_is_disconnected(self) -> None:
+        self.use_own_nodes(1)
+        self.restart(0, mqtt_receive_maximum="64")
         client = self.client()
         most = client.connack.properties["receive_max"]
         client.send(*(p.publish(self.topic, qos=2, packet_id=number + 1) for number in range(most)))
@@ -67,6 +69,8 @@ class Receiving(Case):
 
     def test_qos_1_above_the_servers_quota_waits(self) -> None:
         """The bridge of Mosquitto 2.0 ignores that quota."""
+        self.use_own_nodes(1)
+        self.restart(0, mqtt_receive_maximum="64")
         client, numbers = self.client(), range(1, 1001)
         client.send(*(p.publish(self.topic, qos=1, packet_id=number) for number in numbers))
         self.assertEqual({client.expect(p.PUBACK, number).reason for number in numbers}, {0})

@@ -33,7 +33,8 @@ async fn packets_are_refused_by_their_announced_length() {
 
 #[tokio::test]
 async fn aliases_and_unreleased_messages_are_limited() {
-    let node = Node::start().await;
+    let mqtt = MqttSettings { receive_maximum: 64, ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
     let address = serve_mqtt(&node).await;
     let mut device = Device::connect(address, FIVE).await;
     device.subscribe("a", 0, &[]).await;
