@@ -88,6 +88,8 @@ impl MqttListener {
             "the MQTT listener is open"
         );
         let context = gateway.context();
+        let mqtt = &context.limits.mqtt;
+        let tls = tls.map(|tls| tls.acceptor(mqtt.tls_version_min, mqtt.tls_record_bytes));
         let (shared, front) = (Arc::clone(context), Arc::clone(front));
         let serve = move |stream, client| {
             serve_tcp(Arc::clone(&shared), Arc::clone(&front), tls.clone(), stream, client)
@@ -110,10 +112,13 @@ async fn serve_tcp(
     let port = if tls.is_some() { Port::Tls } else { Port::Plain };
     let stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
-        Some(acceptor) => match Box::pin(tcp::encrypt(&context, &acceptor, stream)).await {
-            Some(stream) => Box::new(stream),
-            None => return,
-        },
+        Some(acceptor) => {
+            let (remote, network) = (client.remote, client.permit.network());
+            match Box::pin(tcp::encrypt(&context, &acceptor, stream, remote, network)).await {
+                Some(stream) => Box::new(stream),
+                None => return,
+            }
+        }
     };
     metrics::connection_accepted(tcp::EDGE);
     serve(&context, &front, stream, Some(port), client.remote, &client.permit).await;
@@ -165,16 +170,10 @@ async fn connect(
     };
     tracing::debug!(%remote, code = %refusal.code, "no session was opened");
     metrics::session_refused(refusal.code.number());
-    context.credentials.count_refusal(
-        &refusal,
-        permit.network(),
-        || permit.guessed(),
-        || permit.penalize(),
-    );
     let violator = permit.network().filter(|_| refusal.code == ErrorCode::Malformed);
     let wait = violator.and_then(|it| front.flapping.violated(it, context.clock.now()));
     if let Some((pause, _)) = wait {
-        // As an unauthenticated connection it would count against its address a second time.
+        // As an unauthenticated connection it would delay the other clients of its address.
         permit.authenticated();
         let answer = socket.output.split();
         socket.linger(context.shutdown.pause(pause)).await;

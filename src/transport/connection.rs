@@ -354,23 +354,15 @@ impl Connection {
         }
     }
 
-    /// The other side broke the rules; this is counted against its address. After too many such faults
-    /// the address is refused for a while.
+    /// A peer broke the rules; this is counted against its address. After too many such faults
+    /// the address is refused for a while. Not for clients, which may share their address with many others.
     pub fn penalize(&self) {
         if let Some(permit) = &self.permit {
             permit.penalize();
         }
     }
 
-    /// The other side gave a wrong password. After some of them its address may open a new connection every few
-    /// seconds only.
-    pub fn guessed(&self) {
-        if let Some(permit) = &self.permit {
-            permit.guessed();
-        }
-    }
-
-    /// The address that faults are counted against: an IPv4 address or an IPv6 /64 network. `None` if
+    /// The address that limits apply to: an IPv4 address or an IPv6 /64 network. `None` if
     /// many clients share the address.
     #[must_use]
     pub fn network(&self) -> Option<IpAddr> {

@@ -5,6 +5,7 @@
 //! | `/v1/ws`: a session, in the [JSON protocol](quorate_protocol::json) or the native one | `socket/` |
 //! | `/v1/topics`, `/v1/updates`, `/v1/tickets`, `/v1/login`, `/v1/logout`, `/openapi.json` | `rest/` |
 //! | `/v1/events`: a selection as server-sent events | `events/` |
+//! | `/mqtt`, and `/` with its subprotocol: MQTT over WebSocket | `socket/mqtt.rs` |
 //! | `/v1/nodes`: where the nodes are, for everybody | here |
 //! | `/`, `/console/`, `/client/`: files | `assets.rs` |
 //!
@@ -153,7 +154,7 @@ impl WebListener {
 fn router(context: &Arc<WebContext>) -> Router {
     let guarded = Router::new()
         .route("/v1/ws", get(socket::upgrade))
-        .route("/mqtt", get(socket::mqtt::upgrade))
+        .route(socket::mqtt::PATH, get(socket::mqtt::upgrade))
         .route("/v1/nodes", get(nodes))
         .merge(events::routes())
         .merge(rest::routes())
@@ -188,14 +189,18 @@ async fn open_session(
     hello: Hello,
     encoding: Encoding,
 ) -> Result<Opened, OpenRefused> {
-    let _permit = gateway.permits.handshakes.take(client.network).ok_or_else(|| {
-        OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
-    })?;
-    let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
-    let deadline = gateway.clock.now() + gateway.limits.handshake_timeout;
+    let opening = async {
+        let timeout = gateway.limits.handshake_timeout;
+        let permit = gateway.permits.handshakes.take_in_turn(client.network, timeout).await;
+        let _permit = permit.ok_or_else(|| {
+            OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
+        })?;
+        let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
+        open::open(gateway, client, &hello, front, gateway.clock.now() + timeout).await
+    };
     let mut stop = gateway.supervisor.stop_signal();
     tokio::select! {
-        opened = open::open(gateway, client, &hello, front, deadline) => opened,
+        opened = opening => opened,
         () = stop.stopped() => Err(OpenRefused::new(ErrorCode::Draining, "the node is stopping")),
     }
 }

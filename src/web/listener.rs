@@ -2,7 +2,7 @@
 //!
 //! | limit | constant or place |
 //! |---|---|
-//! | connections of the node and of one address, faults of an address | as on the port for clients: `Endpoint::permit` |
+//! | connections of the node and of one address | as on the port for clients: `Endpoint::permit` |
 //! | TLS handshake | `gateway/tcp/mod.rs` |
 //! | head of a request: time and bytes | `GatewayLimits::head_timeout`, [`HEAD_BYTES_MAX`] |
 //! | requests at once on one connection of HTTP/2 | [`STREAMS_MAX`] |
@@ -36,7 +36,7 @@ use crate::WebContext;
 use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
-use crate::unread;
+use crate::{socket, unread};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::tcp::{self, EDGE, ListenError, TcpClient, TcpPort};
@@ -134,6 +134,8 @@ struct Client {
 pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router: Router) {
     let TcpPort { listener, tls, .. } = listener.port;
     let (gateway, endpoint) = (Arc::clone(&context.gateway), context.endpoint.clone());
+    // The port carries MQTT too, over WebSocket.
+    let tls = tls.map(|tls| tls.acceptor(gateway.limits.mqtt.tls_version_min, None));
     let server = Arc::new(Server { context, router, tls });
     let serve = |stream, TcpClient { remote, permit, placement }| {
         let connection = Arc::new(ClientConnection::new(permit).placed(placement));
@@ -150,7 +152,8 @@ async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client)
         metrics::connection_accepted(EDGE);
         return Box::pin(server.http1(stream, client)).await;
     };
-    let Some(stream) = tcp::encrypt(&server.context.gateway, acceptor, stream).await else {
+    let (gateway, network) = (&server.context.gateway, client.connection.permit().network());
+    let Some(stream) = tcp::encrypt(gateway, acceptor, stream, client.remote, network).await else {
         return;
     };
     metrics::connection_accepted(EDGE);
@@ -206,6 +209,7 @@ impl Server {
             client.connection.begin_request(false);
             let has_host = has_one_host(&request);
             name_host(&mut request);
+            socket::mqtt::redirect_from_root(&mut request);
             let extensions = request.extensions_mut();
             extensions.insert(ConnectInfo(client.remote));
             extensions.insert(Arc::clone(&client.connection));

@@ -13,7 +13,7 @@ use quorate::protocol::handshake::{Hello, Refused, SessionlessRead, StartFrom, W
 use quorate::protocol::read::{Answer, Fetch, Level, Query, Read};
 use quorate::protocol::server_message::{Acknowledged, Acknowledgement};
 use quorate::protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION, kind};
-use quorate::transport::{CloseCode, Closed, ConnectError, Connection, FrameReceiver, FrameSender};
+use quorate::transport::{CloseCode, Closed, Connection, FrameReceiver, FrameSender};
 
 use crate::harness::{Counter, Node, PATIENCE, path, soon};
 
@@ -335,10 +335,9 @@ async fn clients_that_say_nothing_keep_nobody_out() {
             let connecting = (0..8).map(|_| node.connect_from(&endpoint));
             silent.extend(futures::future::join_all(connecting).await);
         }
-        // One more has no place, and is told so.
-        let refused = node.connect_from(&endpoint).await;
-        let Err(ConnectError::Handshake { source, .. }) = refused else { panic!("{refused:?}") };
-        assert_eq!(source, Closed::Refused);
+        // One more has no place, and is neither accepted nor refused.
+        let delayed = node.connect_from(&endpoint);
+        assert!(tokio::time::timeout(Duration::from_millis(500), delayed).await.is_err());
     }
     node.client().await.close().await;
     for connection in silent {

@@ -246,9 +246,6 @@ impl NativeConnection {
 
     /// Informs the client and the log of the end.
     async fn finish(&mut self, end: End, sender: &mut FrameSender) {
-        if matches!(end, End::Violation(..)) {
-            self.connection.penalize();
-        }
         let Some(Closing { code, retry_ms, text }) = self.session.end(end) else {
             // Without a reason only the control stream has ended.
             let how = self.connection.close_reason().map_or("stream_ended", |end| end.label());

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use crate::context::GatewayContext;
 use crate::native::connection;
 use crate::native::handshake;
-use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_runtime::supervisor::{Placement, StopSignal};
 use quorate_runtime::telemetry::metrics;
@@ -100,18 +99,6 @@ pub async fn serve_connection(
         Err(refusal) => {
             tracing::debug!(number, %remote, code = %refusal.code, "no session was opened");
             metrics::session_refused(refusal.code.number());
-            // A client that gave up has closed the connection; a silent one has not.
-            let gave_up =
-                refusal.code == ErrorCode::HelloTimeout && connection.close_reason().is_some();
-            if !gave_up {
-                let (guessed, penalize) = (|| connection.guessed(), || connection.penalize());
-                context.credentials.count_refusal(
-                    &refusal,
-                    connection.network(),
-                    guessed,
-                    penalize,
-                );
-            }
             // The client has the refusal, and closes; one that does not is closed.
             client_closes(&context, &connection).await;
             connection.close(CloseCode(u32::from(refusal.code.number())), "refused");

@@ -6,17 +6,22 @@
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use quorate_runtime::entropy::HashMap;
+use quorate_transport::NetworkQueues;
 
 /// A network may take one more permit while it holds fewer than the free ones divided by this.
 const SHARE: usize = 8;
+/// Clients of one network that wait for a permit.
+const QUEUED_PER_NETWORK_MAX: usize = 4_096;
 
 /// The permits.
 #[derive(Debug)]
 pub struct NetworkPermits {
     max: usize,
     taken: Mutex<Taken>,
+    queues: NetworkQueues,
 }
 
 #[derive(Debug, Default)]
@@ -36,7 +41,8 @@ pub struct NetworkPermit {
 impl NetworkPermits {
     /// `max` permits, all free.
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, taken: Mutex::default() })
+        let queues = NetworkQueues::new(QUEUED_PER_NETWORK_MAX);
+        Arc::new(Self { max, taken: Mutex::default(), queues })
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
@@ -58,6 +64,22 @@ impl NetworkPermits {
         }
         drop(taken);
         Some(NetworkPermit { network_permits: Arc::clone(self), network })
+    }
+
+    /// As [`take`](Self::take), for clients whose libraries do not repeat a refused request. Waits behind the earlier
+    /// clients of the network, for `patience` at most. Cancel-safe.
+    pub async fn take_in_turn(
+        self: &Arc<Self>,
+        network: Option<IpAddr>,
+        patience: Duration,
+    ) -> Option<NetworkPermit> {
+        if !self.queues.has_waiting(network)
+            && let Some(permit) = self.take(network)
+        {
+            return Some(permit);
+        }
+        let place = self.queues.join(network)?;
+        Box::pin(tokio::time::timeout(patience, place.take(|| self.take(network)))).await.ok()
     }
 }
 
@@ -93,6 +115,20 @@ mod tests {
         drop((taken, other));
         assert_eq!(network_permits.taken().total, 0);
         assert!(network_permits.taken().by_network.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowd_at_one_address_is_served_in_turn() {
+        let (network_permits, network) = (NetworkPermits::new(16), Some([10, 0, 0, 1].into()));
+        let patience = Duration::from_secs(30);
+        let clients = (0..200).map(async |_| {
+            let permit = network_permits.take_in_turn(network, patience).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            permit.is_some()
+        });
+        assert_eq!(futures::future::join_all(clients).await, [true; 200]);
+        let _held: Vec<_> = std::iter::from_fn(|| network_permits.take(network)).collect();
+        assert!(network_permits.take_in_turn(network, patience).await.is_none());
     }
 
     #[test]

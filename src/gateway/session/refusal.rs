@@ -23,9 +23,6 @@ pub struct OpenRefused {
     pub text: String,
     /// When the client may try again, in milliseconds; none: not without a change.
     pub retry_ms: Option<u32>,
-    /// The client may have guessed a password. Everything else that it can show is too long to be guessed, and may have been
-    /// valid before.
-    pub is_guess: bool,
 }
 
 /// The outcome of a command as a client receives it.
@@ -48,14 +45,13 @@ impl OpenRefused {
             | ErrorCode::TooManySessions => SUSPENDED_RETRY_MS,
             _ => RETRY_MS,
         });
-        Self { code, text: text.to_string(), retry_ms, is_guess: false }
+        Self { code, text: text.to_string(), retry_ms }
     }
 
     /// The refusal of a wrong password.
     #[must_use]
     pub(crate) fn wrong_password(principal: &str) -> Self {
-        let text = format!("for {principal:?}");
-        Self { is_guess: true, ..Self::new(ErrorCode::BadCredentials, text) }
+        Self::new(ErrorCode::BadCredentials, format!("for {principal:?}"))
     }
 
     /// A refusal that says when to try again, in milliseconds.

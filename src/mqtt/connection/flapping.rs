@@ -1,5 +1,5 @@
-//! Addresses whose MQTT clients reconnect in a loop: they vanish with a will, or violate the protocol. Each time costs several
-//! commands. These clients wait; they are not refused, since other devices may share the address.
+//! Addresses whose MQTT clients violate the protocol and reconnect in a loop. Each time costs several commands. Only the
+//! offending connections wait, since other devices may share the address.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -10,10 +10,6 @@ use tokio::time::Instant;
 
 use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
 
-/// Connections of one address that have a will, and end without a goodbye within [`FLAP_PAUSE`].
-const FLAPS: Quota = Quota { count: 64, per_s: 8 };
-/// The longest wait of a new connection.
-const FLAP_PAUSE: Duration = Duration::from_secs(1);
 /// Violations of the protocol by one address that are answered without a wait.
 const VIOLATIONS: Quota = Quota { count: 16, per_s: 1 };
 /// The longest wait for the answer to a further one.
@@ -25,7 +21,6 @@ const LOGGED_REFUSALS: Quota = Quota { count: 32, per_s: 1 };
 
 #[derive(Debug)]
 pub(crate) struct Flapping {
-    flaps: Mutex<AddressRateLimiters>,
     violations: Mutex<AddressRateLimiters>,
     violators: Semaphore,
     refusals: Mutex<AddressRateLimiters>,
@@ -34,7 +29,6 @@ pub(crate) struct Flapping {
 impl Default for Flapping {
     fn default() -> Self {
         Self {
-            flaps: Mutex::new(AddressRateLimiters::new(FLAPS)),
             violations: Mutex::new(AddressRateLimiters::new(VIOLATIONS)),
             violators: Semaphore::new(VIOLATORS_MAX),
             refusals: Mutex::new(AddressRateLimiters::new(LOGGED_REFUSALS)),
@@ -43,19 +37,6 @@ impl Default for Flapping {
 }
 
 impl Flapping {
-    /// A connection with a will, which was accepted at `since`, has ended without a goodbye.
-    pub(crate) fn lost(&self, address: IpAddr, since: Instant, now: Instant) {
-        if now < since + FLAP_PAUSE {
-            let mut flaps = self.flaps.lock().unwrap_or_else(PoisonError::into_inner);
-            flaps.record_at_most(address, FLAP_PAUSE, now);
-        }
-    }
-
-    /// How long a new connection with a will waits.
-    pub(crate) fn pause(&self, address: IpAddr, now: Instant) -> Option<Duration> {
-        self.flaps.lock().unwrap_or_else(PoisonError::into_inner).waits(address, now)
-    }
-
     /// Whether a refusal may be logged; if so, it is counted.
     pub(crate) fn may_log_refusal(&self, address: IpAddr, now: Instant) -> bool {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner).admit(address, now)
@@ -78,20 +59,6 @@ impl Flapping {
 mod tests {
     use super::*;
     use quorate_runtime::clock::Clock;
-
-    #[test]
-    fn only_many_short_connections_delay_their_address() {
-        let (flapping, since) = (Flapping::default(), Clock::system().now());
-        let now = since + Duration::from_secs(60);
-        let [few, many, long] = [1, 2, 3].map(|host| IpAddr::from([10, 0, 0, host]));
-        for (address, since, count) in [(few, now, 64), (many, now, 999), (long, since, 999)] {
-            (0..count).for_each(|_| flapping.lost(address, since, now));
-        }
-        assert_eq!(
-            [few, many, long].map(|it| flapping.pause(it, now)),
-            [None, Some(FLAP_PAUSE), None]
-        );
-    }
 
     #[test]
     fn an_address_with_many_refusals_is_logged_once_a_second() {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use self::phase::{Input, Phase};
 use self::timers::{Conditions, Timers};
 use super::codec::{ClientPacket, Reason};
-use super::conversation::{Cause, Conversation, Exit};
+use super::conversation::{Conversation, Exit};
 use super::handshake::{Accepted, PACKET_BYTES_MAX};
 use super::incoming::publish_rate;
 use super::outgoing::{Chunks, Pause};
@@ -74,7 +74,6 @@ impl Connection {
 
     /// Serves the client until its connection ends.
     pub(super) async fn run(&mut self, mut inbox: Box<Inbox>, permit: &ConnectionPermit) {
-        let since = self.context.clock.now();
         self.session.begin(&mut self.responses);
         let (exit, end) = loop {
             // A socket that is always ready would keep the worker for many turns.
@@ -119,13 +118,6 @@ impl Connection {
         };
         // The commands for the log name the epoch.
         drop(inbox);
-        match (exit.cause, permit.network()) {
-            (Cause::Violation, _) => permit.penalize(),
-            (Cause::Lost, Some(address)) if self.conversation.has_will() => {
-                self.front.flapping.lost(address, since, self.context.clock.now());
-            }
-            _ => {}
-        }
         Box::pin(self.finish(exit, end, permit.network())).await;
     }
 

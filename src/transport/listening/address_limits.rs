@@ -1,9 +1,10 @@
-//! Per-address limits of an endpoint: the number of unauthenticated connections, and a penalty score for
-//! clients that break the rules. Pure.
+//! Per-address limits of an endpoint: its unauthenticated connections, and a penalty score. Pure.
+//!
+//! Only peers get a penalty score. Thousands of clients may share an address with a faulty one, so their faults never
+//! count against it.
 //!
 //! Faults count only after the address has been validated, so that an attacker cannot get another
-//! address blocked by forging it. Each handshake costs the node some hundred microseconds, which delay
-//! its other clients. An address with too many faults is refused at its first packet, and gets new
+//! address blocked by forging it. An address with too many faults is refused at its first packet, and gets new
 //! connections only at the rate at which its score decays.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -16,11 +17,6 @@ use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
 
 /// Penalty score at which an address is refused, and its decay per second.
 pub(crate) const PENALTY: Quota = Quota { count: 64, per_s: 8 };
-/// Points of wrong passwords at which an address is refused, and their decay per second.
-pub(crate) const GUESSES: Quota = Quota { count: 8 * GUESS_POINTS, per_s: 1 };
-/// Points of one wrong password: the address may try 8, and then one more in so many seconds. A limit of the
-/// checks alone is not enough, as a connection costs more than the check of its password.
-pub(crate) const GUESS_POINTS: u32 = 10;
 /// Limit of refusals that are answered in a second; other attempts get no answer, as each one would cost
 /// as much as the refusal saves.
 const REFUSALS_LOGGED_PER_S: u32 = 256;
@@ -32,7 +28,27 @@ const CROWD: usize = 1_024;
 /// Limit of unauthenticated connections of one address while there is a crowd.
 const CROWDED_PER_ADDRESS_MAX: usize = 8;
 
+/// TCP connections that count as one QUIC connection.
+const QUIC_WEIGHT: usize = 4;
+
 const SECOND: Duration = Duration::from_secs(1);
+
+/// What carries a connection. The limits are given in QUIC connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Carrier {
+    Quic,
+    /// It counts as a quarter, because the node buffers a quarter as much for it before its login.
+    Tcp,
+}
+
+impl Carrier {
+    fn weight(self) -> usize {
+        match self {
+            Self::Quic => QUIC_WEIGHT,
+            Self::Tcp => 1,
+        }
+    }
+}
 
 /// Whether an address may connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,12 +65,11 @@ pub(super) enum AddressState {
 #[derive(Debug)]
 pub(super) struct AddressLimits {
     per_address_max: usize,
-    /// Unauthenticated connections by address; none is zero.
+    /// The weight of the unauthenticated connections by address; none is zero.
     open: HashMap<IpAddr, usize>,
     /// Their sum.
     open_total: usize,
     faults: AddressRateLimiters,
-    guesses: AddressRateLimiters,
     /// Start of the current second, and the number of refusals answered in it.
     refusals_logged: Option<(Instant, u32)>,
 }
@@ -67,7 +82,6 @@ impl AddressLimits {
             open: HashMap::default(),
             open_total: 0,
             faults: AddressRateLimiters::new(PENALTY),
-            guesses: AddressRateLimiters::new(GUESSES),
             refusals_logged: None,
         }
     }
@@ -75,30 +89,20 @@ impl AddressLimits {
     /// The current state of an address.
     pub(super) fn address_state(&self, network: IpAddr, now: Instant) -> AddressState {
         let faults = self.faults.used(network, now);
-        let open = self.open.get(&network).copied().unwrap_or(0);
-        let open_max = match self.open_total < CROWD {
+        let open = self.open.get(&network).copied().unwrap_or(0) / QUIC_WEIGHT;
+        let open_max = match self.open_total / QUIC_WEIGHT < CROWD {
             true => self.per_address_max,
             false => self.per_address_max.min(CROWDED_PER_ADDRESS_MAX),
         };
         // Where there were faults, unauthenticated connections count as faults too: otherwise any number
         // of simultaneous ones would pass for each point of decay.
-        if faults > 0.0 && faults + open as f64 > f64::from(PENALTY.count) - 1.0
-            || self.guesses_passwords(network, open, now)
-        {
+        if faults > 0.0 && faults + open as f64 > f64::from(PENALTY.count) - 1.0 {
             AddressState::Blocked
         } else if open >= open_max {
             AddressState::AtLimit
         } else {
             AddressState::Allowed
         }
-    }
-
-    /// Whether so many wrong passwords came from an address that it has to wait. Its unauthenticated connections
-    /// count as wrong passwords only after some real ones: many clients of one host may connect at once.
-    fn guesses_passwords(&self, network: IpAddr, open: usize, now: Instant) -> bool {
-        let (points, most) = (f64::from(GUESS_POINTS), f64::from(GUESSES.count));
-        let guesses = self.guesses.used(network, now);
-        guesses > most / 2.0 && guesses + open as f64 * points > most - points
     }
 
     /// Whether a refusal is answered.
@@ -110,28 +114,23 @@ impl AddressLimits {
     }
 
     /// A connection of this address was opened.
-    pub(super) fn opened(&mut self, network: IpAddr) {
-        *self.open.entry(network).or_default() += 1;
-        self.open_total += 1;
+    pub(super) fn opened(&mut self, network: IpAddr, carrier: Carrier) {
+        *self.open.entry(network).or_default() += carrier.weight();
+        self.open_total += carrier.weight();
     }
 
     /// A connection of this address was authenticated, or closed.
-    pub(super) fn mark_authenticated(&mut self, network: IpAddr) {
+    pub(super) fn mark_authenticated(&mut self, network: IpAddr, carrier: Carrier) {
         if let Some(open) = self.open.get_mut(&network) {
-            *open = open.saturating_sub(1);
-            self.open_total = self.open_total.saturating_sub(1);
+            *open = open.saturating_sub(carrier.weight());
+            self.open_total = self.open_total.saturating_sub(carrier.weight());
             if *open == 0 {
                 self.open.remove(&network);
             }
         }
     }
 
-    /// A client at this address gave a wrong password.
-    pub(super) fn guessed(&mut self, network: IpAddr, now: Instant) {
-        (0..GUESS_POINTS).for_each(|_| self.guesses.record_up_to_burst(network, now));
-    }
-
-    /// A client at this address broke the rules.
+    /// A peer at this address broke the rules.
     pub(super) fn penalize(&mut self, network: IpAddr, now: Instant) {
         self.faults.record_up_to_burst(network, now);
     }
@@ -168,14 +167,14 @@ mod tests {
         let now = Clock::system().now();
         let (here, there) = (network("10.0.0.1"), network("10.0.0.2"));
         let mut address_limits = AddressLimits::new(2);
-        address_limits.opened(here);
+        address_limits.opened(here, Carrier::Quic);
         assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
-        address_limits.opened(here);
+        address_limits.opened(here, Carrier::Quic);
         assert_eq!(address_limits.address_state(here, now), AddressState::AtLimit);
         assert_eq!(address_limits.address_state(there, now), AddressState::Allowed);
-        address_limits.mark_authenticated(here);
+        address_limits.mark_authenticated(here, Carrier::Quic);
         assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
-        address_limits.mark_authenticated(here);
+        address_limits.mark_authenticated(here, Carrier::Quic);
         assert!(address_limits.open.is_empty());
     }
 
@@ -188,7 +187,7 @@ mod tests {
             let is_let_in =
                 address_limits.address_state(address(number), now) == AddressState::Allowed;
             if is_let_in {
-                address_limits.opened(address(number));
+                address_limits.opened(address(number), Carrier::Quic);
             }
             is_let_in
         };
@@ -198,10 +197,10 @@ mod tests {
         assert!(come(100));
         for number in 0..100 {
             while address_limits.open.contains_key(&address(number)) {
-                address_limits.mark_authenticated(address(number));
+                address_limits.mark_authenticated(address(number), Carrier::Quic);
             }
         }
-        assert_eq!(address_limits.open_total, 1);
+        assert_eq!(address_limits.open_total, QUIC_WEIGHT);
     }
 
     #[test]
@@ -219,9 +218,9 @@ mod tests {
         assert_eq!(address_limits.address_state(here, later(10)), AddressState::Blocked);
         // The score has decayed by one, and one more may try.
         assert_eq!(address_limits.address_state(here, later(130)), AddressState::Allowed);
-        address_limits.opened(here);
+        address_limits.opened(here, Carrier::Quic);
         assert_eq!(address_limits.address_state(here, later(130)), AddressState::Blocked);
-        address_limits.mark_authenticated(here);
+        address_limits.mark_authenticated(here, Carrier::Quic);
         assert_eq!(address_limits.address_state(here, later(130)), AddressState::Allowed);
         address_limits.penalize(here, later(130));
         assert_eq!(address_limits.address_state(here, later(130)), AddressState::Blocked);
@@ -231,35 +230,6 @@ mod tests {
         }
         let all_ms = u64::from(PENALTY.count) * 1_000 / u64::from(PENALTY.per_s);
         assert_eq!(address_limits.faults.used(here, later(all_ms)), 0.0);
-    }
-
-    #[test]
-    fn who_guesses_passwords_connects_slowly() {
-        let now = Clock::system().now();
-        let (here, there) = (network("10.0.0.1"), network("10.0.0.2"));
-        let mut address_limits = AddressLimits::new(128);
-        // A host with many clients, one of which has a wrong password.
-        address_limits.guessed(here, now);
-        (0..100).for_each(|_| address_limits.opened(here));
-        assert_eq!(address_limits.address_state(here, now), AddressState::Allowed);
-        (0..100).for_each(|_| address_limits.mark_authenticated(here));
-        let mut guess = |ms| {
-            let at = now + Duration::from_millis(ms);
-            let is_let_in = address_limits.address_state(here, at) == AddressState::Allowed;
-            if is_let_in {
-                address_limits.guessed(here, at);
-            }
-            is_let_in
-        };
-        assert_eq!((0..100).filter(|_| guess(1)).count(), 7);
-        // One in ten seconds, however often it is tried.
-        assert_eq!((2..60_000).filter(|ms| guess(*ms)).count(), 5);
-        let at = now + Duration::from_millis(60_010);
-        assert_eq!(address_limits.address_state(there, at), AddressState::Allowed);
-        // Those that come at once are one guess.
-        assert_eq!(address_limits.address_state(here, at), AddressState::Allowed);
-        address_limits.opened(here);
-        assert_eq!(address_limits.address_state(here, at), AddressState::Blocked);
     }
 
     #[test]

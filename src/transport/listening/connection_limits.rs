@@ -6,9 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnet::IpNet;
 
-use super::address_limits::{AddressLimits, AddressState, network_of};
+use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
+use super::network_queues::{NetworkQueues, QueuePlace};
 use crate::profile::PACKET_BYTES_MAX;
 use quorate_runtime::clock::Clock;
+
+/// TCP connections of one address that wait until it has fewer unauthenticated ones. Nothing is read from them meanwhile.
+const QUEUED_PER_ADDRESS_MAX: usize = 4_096;
 
 /// Limits of an endpoint's incoming connections.
 #[derive(Debug, Clone)]
@@ -18,7 +22,8 @@ pub struct EndpointLimits {
     /// Number of handshakes under way from which on an address must be validated (QUIC retry). Must be
     /// less than the layer above accepts at once, or forged addresses alone could fill it.
     pub unvalidated_max: usize,
-    /// Limit of unauthenticated connections of one IPv4 address or IPv6 /64 network. Must be more than
+    /// Limit of unauthenticated connections of one IPv4 address or IPv6 /64 network; four over TCP count as one.
+    /// Further clients wait. Must be more than
     /// `unvalidated_max`, or forged addresses could lock out a real one; less than the layer above
     /// accepts at once, or one address could fill it.
     pub unauthenticated_per_address_max: usize,
@@ -48,6 +53,7 @@ pub(crate) struct ConnectionLimits {
     pub(super) connections: AtomicUsize,
     pub(super) half_open: AtomicUsize,
     address_limits: Mutex<AddressLimits>,
+    queues: NetworkQueues,
     pub(super) clock: Clock,
 }
 
@@ -63,6 +69,7 @@ impl ConnectionLimits {
             connections: AtomicUsize::new(0),
             half_open: AtomicUsize::new(0),
             address_limits: Mutex::new(AddressLimits::new(limits.unauthenticated_per_address_max)),
+            queues: NetworkQueues::new(QUEUED_PER_ADDRESS_MAX),
             limits,
             clock: Clock::system(),
         }
@@ -86,31 +93,65 @@ impl ConnectionLimits {
         })
     }
 
-    /// A client of this network gave a wrong password; `None`: a shared address.
-    pub(super) fn guessed(&self, network: Option<IpAddr>) {
-        if let Some(network) = network {
-            self.address_limits().guessed(network, self.clock.now());
-        }
+    /// A permit for a QUIC connection from this address, if the limit of the endpoint allows one.
+    pub(super) fn permit(self: &Arc<Self>, address: SocketAddr) -> Option<ConnectionPermit> {
+        let mut permit = self.reserve(address, Carrier::Quic)?;
+        self.half_open.fetch_add(1, Ordering::Relaxed);
+        permit.half_open = true;
+        permit.count_as(true);
+        Some(permit)
     }
 
-    /// A permit for a connection from this address, if the limit allows one.
-    pub(super) fn permit(self: &Arc<Self>, address: SocketAddr) -> Option<ConnectionPermit> {
-        let network = self.network(address);
-        let max = self.limits.connections_max;
-        let taken = self.connections.fetch_add(1, Ordering::Relaxed);
-        self.half_open.fetch_add(1, Ordering::Relaxed);
-        if let Some(network) = network {
-            self.address_limits().opened(network);
+    /// A permit for a TCP connection, if all limits allow one and no earlier connection of its address waits.
+    pub(super) fn tcp_permit(self: &Arc<Self>, address: SocketAddr) -> Option<ConnectionPermit> {
+        if self.queues.has_waiting(self.network(address)) {
+            return None;
         }
-        let connection_limits = Arc::clone(self);
+        self.reserve(address, Carrier::Tcp).filter(ConnectionPermit::try_count)
+    }
+
+    /// A place for a TCP connection in the queue of its address.
+    pub(super) fn enqueue(self: &Arc<Self>, address: SocketAddr) -> Option<QueuedConnection> {
+        let open = self.connections.load(Ordering::Relaxed);
+        // The queues take at most half of the connections that are left, so that other addresses find room.
+        if self.queues.waiting() >= self.limits.connections_max.saturating_sub(open) {
+            return None;
+        }
+        let permit = self.reserve(address, Carrier::Tcp)?;
+        Some(QueuedConnection { place: self.queues.join(permit.network)?, permit })
+    }
+
+    /// One of the endpoint's connections, which does not count for its address yet.
+    fn reserve(
+        self: &Arc<Self>,
+        address: SocketAddr,
+        carrier: Carrier,
+    ) -> Option<ConnectionPermit> {
+        let taken = self.connections.fetch_add(1, Ordering::Relaxed);
         let permit = ConnectionPermit {
-            connection_limits,
-            half_open: true,
-            network,
-            is_unauthenticated: AtomicBool::new(true),
+            connection_limits: Arc::clone(self),
+            half_open: false,
+            network: self.network(address),
+            carrier,
+            is_unauthenticated: AtomicBool::new(false),
         };
         // Over the limit, dropping the permit returns it.
-        (taken < max).then_some(permit)
+        (taken < self.limits.connections_max).then_some(permit)
+    }
+}
+
+/// A TCP connection that waits until its address may have another unauthenticated one.
+#[derive(Debug)]
+pub struct QueuedConnection {
+    place: QueuePlace,
+    permit: ConnectionPermit,
+}
+
+impl QueuedConnection {
+    /// Waits for the connection's turn.
+    pub async fn admitted(self) -> ConnectionPermit {
+        self.place.take(|| self.permit.try_count().then_some(())).await;
+        self.permit
     }
 }
 
@@ -121,6 +162,7 @@ pub struct ConnectionPermit {
     half_open: bool,
     /// `None`: a shared address.
     network: Option<IpAddr>,
+    carrier: Carrier,
     is_unauthenticated: AtomicBool,
 }
 
@@ -136,6 +178,19 @@ impl ConnectionPermit {
         self.count_as(true);
     }
 
+    /// Begins to count a new connection for its address; false if the address may not have another one now.
+    fn try_count(&self) -> bool {
+        let Some(network) = self.network else { return true };
+        let now = self.connection_limits.clock.now();
+        let mut address_limits = self.connection_limits.address_limits();
+        let is_allowed = address_limits.address_state(network, now) == AddressState::Allowed;
+        if is_allowed {
+            address_limits.opened(network, self.carrier);
+            self.is_unauthenticated.store(true, Ordering::Relaxed);
+        }
+        is_allowed
+    }
+
     fn count_as(&self, is_unauthenticated: bool) {
         let Some(network) = self.network else { return };
         if self.is_unauthenticated.load(Ordering::Relaxed) == is_unauthenticated {
@@ -146,25 +201,20 @@ impl ConnectionPermit {
         if self.is_unauthenticated.swap(is_unauthenticated, Ordering::Relaxed) != is_unauthenticated
         {
             match is_unauthenticated {
-                true => address_limits.opened(network),
-                false => address_limits.mark_authenticated(network),
+                true => address_limits.opened(network, self.carrier),
+                false => address_limits.mark_authenticated(network, self.carrier),
             }
         }
     }
 
-    /// The network that faults are counted against.
+    /// The network that limits apply to.
     #[must_use]
     pub fn network(&self) -> Option<IpAddr> {
         self.network
     }
 
-    /// The other side gave a wrong password.
-    pub fn guessed(&self) {
-        self.connection_limits.guessed(self.network);
-    }
-
-    /// The other side broke the rules.
-    pub fn penalize(&self) {
+    /// A peer broke the rules.
+    pub(crate) fn penalize(&self) {
         if let Some(network) = self.network {
             self.connection_limits
                 .address_limits()
@@ -189,6 +239,8 @@ impl Drop for ConnectionPermit {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -208,5 +260,33 @@ mod tests {
         }
         drop(open);
         assert_eq!(limits.address_state(address), AddressState::Allowed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tcp_connections_over_the_limit_of_their_address_wait_and_are_not_overtaken() {
+        let limits = Arc::new(ConnectionLimits::default());
+        let (here, there) = ("10.0.0.1:1".parse().unwrap(), "10.0.0.2:1".parse().unwrap());
+        let open: Vec<_> = std::iter::from_fn(|| limits.tcp_permit(here)).collect();
+        assert_eq!(open.len(), 512);
+        let mut admitted = Box::pin(limits.enqueue(here).unwrap().admitted());
+        assert!(tokio::time::timeout(Duration::from_secs(9), &mut admitted).await.is_err());
+        assert!(limits.tcp_permit(there).is_some());
+        open[0].authenticated();
+        assert!(limits.tcp_permit(here).is_none());
+        let last = admitted.await;
+        assert_eq!(limits.address_state(here), AddressState::AtLimit);
+        drop((open, last));
+        assert_eq!(limits.connections.load(Ordering::Relaxed), 0);
+        assert!(limits.tcp_permit(here).is_some());
+    }
+
+    #[test]
+    fn queued_connections_leave_room_for_other_addresses() {
+        let limits = Arc::new(ConnectionLimits::default());
+        let address = |host: u8| SocketAddr::from(([10, 0, 0, host], 1));
+        let queue = |host| std::iter::from_fn(|| limits.enqueue(address(host))).collect::<Vec<_>>();
+        let queued = [1, 2, 3, 4].map(queue);
+        assert_eq!(queued.each_ref().map(Vec::len), [4_096, 4_096, 1_808, 0]);
+        assert!(limits.tcp_permit(address(5)).is_some());
     }
 }

@@ -6,6 +6,7 @@
 //! | `packet_queue.rs` | the queue in which they wait, fair between networks |
 //! | `connection_limits.rs` | the number of connections |
 //! | `address_limits.rs` | unauthenticated connections and faults of one address |
+//! | `network_queues.rs` | the queues in which the clients of one address wait at a limit |
 //! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
 
 mod address_limits;
@@ -13,6 +14,7 @@ mod connection_ids;
 mod connection_limits;
 mod datagrams;
 mod initial_packets;
+mod network_queues;
 mod packet_queue;
 mod server_tls;
 mod shared_port;
@@ -31,8 +33,9 @@ use self::address_limits::AddressState;
 pub(super) use self::address_limits::PENALTY;
 use self::connection_ids::ConnectionIds;
 pub(super) use self::connection_limits::ConnectionLimits;
-pub use self::connection_limits::{ConnectionPermit, EndpointLimits};
+pub use self::connection_limits::{ConnectionPermit, EndpointLimits, QueuedConnection};
 use self::initial_packets::InitialPacketLimiter;
+pub use self::network_queues::{NetworkQueues, QueuePlace};
 pub use self::server_tls::ServerTls;
 use self::shared_port::SOCKETS_MAX;
 pub(super) use self::shared_port::SharedPort;
@@ -182,10 +185,14 @@ impl Endpoint {
             };
             let Some(permit) = permit else {
                 metrics::connection_refused(self.role.label());
-                if self
-                    .connection_limits
-                    .address_limits()
-                    .may_log_refusal(self.connection_limits.clock.now())
+                // A client that gets no answer sends its first packet again, so it is only delayed.
+                let is_delayed =
+                    address_state == AddressState::AtLimit && self.role == EndpointRole::Client;
+                if !is_delayed
+                    && self
+                        .connection_limits
+                        .address_limits()
+                        .may_log_refusal(self.connection_limits.clock.now())
                 {
                     incoming.refuse();
                 } else {
@@ -201,27 +208,22 @@ impl Endpoint {
     }
 
     /// A permit for a client's connection over TCP, which counts towards the limits of this endpoint like its
-    /// own connections. `None`: the node or the address has as many as it may, or the address is blocked.
+    /// own connections. `None`: the node or the address has as many as it may; see [`enqueue`](Self::enqueue).
     #[must_use]
     pub fn permit(&self, remote: SocketAddr) -> Option<ConnectionPermit> {
-        let mut permit = match self.connection_limits.address_state(remote) {
-            AddressState::Allowed => self.connection_limits.permit(remote)?,
-            AddressState::AtLimit | AddressState::Blocked => return None,
-        };
-        // TCP has validated the address.
-        permit.handshake_done();
-        Some(permit)
+        self.connection_limits.tcp_permit(remote)
+    }
+
+    /// Lets a connection over TCP wait for its permit. `None`: the node is full, or too many connections wait.
+    #[must_use]
+    pub fn enqueue(&self, remote: SocketAddr) -> Option<QueuedConnection> {
+        self.connection_limits.enqueue(remote)
     }
 
     /// The network of a client that limits apply to, as [`Connection::network`].
     #[must_use]
     pub fn network(&self, remote: SocketAddr) -> Option<IpAddr> {
         self.connection_limits.network(remote)
-    }
-
-    /// As [`Connection::guessed`], for a password whose check may outlast the connection that it came by.
-    pub fn guessed(&self, network: Option<IpAddr>) {
-        self.connection_limits.guessed(network);
     }
 
     /// Accepts no more connections; open ones are not affected.
@@ -315,8 +317,9 @@ impl Accepting {
                 Ok(connection.in_slot(permit))
             }
             Ok(Err(source)) => {
-                // A client that gets as far as certificates has a validated address.
-                if matches!(source, Closed::Tls { alert, .. } if CERTIFICATE_ALERTS.contains(&alert))
+                // A peer that gets as far as certificates has a validated address.
+                if role == EndpointRole::Peer
+                    && matches!(source, Closed::Tls { alert, .. } if CERTIFICATE_ALERTS.contains(&alert))
                 {
                     permit.penalize();
                 }

@@ -5,6 +5,9 @@ use crate::tls::ANY_NODE;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 
+/// How long a test makes sure that a client is neither accepted nor refused.
+const NO_ANSWER: Duration = Duration::from_millis(300);
+
 #[tokio::test]
 async fn a_full_endpoint_refuses_and_takes_again_when_there_is_room() {
     let certificates = TestCertificates::new();
@@ -69,19 +72,19 @@ async fn unauthenticated_clients_of_one_address_do_not_block_another() {
         kept.push((dialed, soon(taken.recv()).await.unwrap()));
     }
     // Its address is validated, and has as many connections as allowed.
-    let refused = connect(dialer.clone(), tls.clone()).await;
-    let Err(ConnectError::Handshake { source, .. }) = refused else { panic!("{refused:?}") };
-    assert_eq!(source, Closed::Refused);
+    let mut delayed = Box::pin(connect(dialer.clone(), tls.clone()));
+    assert!(tokio::time::timeout(NO_ANSWER, &mut delayed).await.is_err());
     let elsewhere =
         Endpoint::dial_only("127.0.0.2:0".parse().unwrap(), EndpointRole::Client).unwrap();
     let _other = connect(elsewhere, tls.clone()).await.unwrap();
     // An authenticated connection makes room for the next, and so does a closed one.
     kept[0].1.authenticated();
-    let _next = connect(dialer.clone(), tls.clone()).await.unwrap();
-    assert!(connect(dialer.clone(), tls.clone()).await.is_err());
+    let _next = delayed.await.unwrap();
+    let mut delayed = Box::pin(connect(dialer.clone(), tls.clone()));
+    assert!(tokio::time::timeout(NO_ANSWER, &mut delayed).await.is_err());
     kept.truncate(1);
-    let _last = connect(dialer.clone(), tls.clone()).await.unwrap();
-    // A well-behaved client is turned away for the faults of others at its address.
+    let _last = delayed.await.unwrap();
+    // The faults of a peer block its address.
     for _ in 0..listening::PENALTY.count {
         kept[0].1.penalize();
     }
@@ -120,13 +123,11 @@ async fn clients_behind_a_proxy_do_not_count_against_its_address() {
     let accepted = async { server.accept().await.unwrap().complete().await.unwrap() };
     let (first, _accepted) = soon(async { tokio::join!(connect(&beside), accepted) }).await;
     assert!(first.is_ok());
-    let refused = soon(async {
-        tokio::select! {
-            refused = connect(&beside) => refused,
-            _ = server.accept() => panic!("a second one of an address that may have one"),
-        }
-    });
-    assert!(refused.await.is_err());
+    tokio::select! {
+        answered = connect(&beside) => panic!("{answered:?}"),
+        _ = server.accept() => panic!("a second one of an address that may have one"),
+        () = tokio::time::sleep(NO_ANSWER) => {}
+    }
 }
 
 #[tokio::test]

@@ -97,17 +97,6 @@ impl ClientConnection {
         }
     }
 
-    /// The client gave a wrong password.
-    pub(super) fn guessed(&self) {
-        self.permit.guessed();
-    }
-
-    /// The client broke the rules, which counts against its address.
-    pub(super) fn penalize(&self) {
-        self.refuse();
-        self.permit.penalize();
-    }
-
     /// The client broke a limit or a rule, and nothing more is read of it for [`REFUSED_PAUSE`]: otherwise it would begin
     /// again at once. Meanwhile the connection counts towards the limits of its address, also if its client has a session:
     /// a principal could have thousands of such connections.

@@ -3,18 +3,14 @@
 pub(super) mod log_in_cookie;
 pub(super) mod tickets;
 
-use std::net::IpAddr;
-
 use axum::http::{HeaderMap, HeaderValue, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use self::log_in_cookie::LogInCookie;
 use crate::problem::Problem;
-use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
-use quorate_transport::Endpoint;
 
 /// The credentials that a request names; none if it names none.
 ///
@@ -34,13 +30,6 @@ pub(super) fn credentials_of(
             let token = cookie.tokens(headers).next();
             Ok(token.map(|token| Credentials::Token(token.text.to_owned())))
         }
-    }
-}
-
-/// Counts a wrong password of a request against the address that it came from, which then gets new connections slowly.
-pub(super) fn count_guess(endpoint: &Endpoint, network: Option<IpAddr>, refusal: &OpenRefused) {
-    if refusal.is_guess {
-        endpoint.guessed(network);
     }
 }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
-use crate::credentials::count_guess;
 use crate::credentials::tickets::StreamTicket;
 use crate::events::record::RECORDS;
 use crate::events::text::EventText;
@@ -105,7 +104,6 @@ pub(super) async fn run(
         Ok(opened) => Box::pin(serve(&context, asked, opened, begun, parts)).await,
         Err(refusal) => {
             metrics::session_refused(refusal.code.number());
-            count_guess(&context.endpoint, asked.client.network, &refusal);
             Err((begun, refusal.into()))
         }
     };

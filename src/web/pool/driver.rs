@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::credentials::count_guess;
 use crate::pool::Admitted;
 use crate::pool::accounts::{Accounts, ValueRoom};
 use crate::pool::commands::Commands;
@@ -29,7 +28,6 @@ use quorate_protocol::handshake::Credentials;
 use quorate_protocol::read::{Answer as ReadAnswer, Fetch, Level, Query, Read, ReadReply, Row};
 use quorate_protocol::server_message::{Acknowledged, Reply};
 use quorate_runtime::telemetry::metrics;
-use quorate_transport::Endpoint;
 
 /// A session ends when it has had no request for so long.
 const IDLE_TIME: Duration = Duration::from_secs(60);
@@ -38,8 +36,6 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Start {
     pub(super) context: Arc<GatewayContext>,
-    /// Limits the connections of addresses that guess passwords.
-    pub(super) endpoint: Endpoint,
     pub(super) client: ClientAddress,
     pub(super) credentials: Credentials,
     pub(super) accounts: Arc<Accounts>,
@@ -139,7 +135,7 @@ struct Driver {
 
 /// Opens a session and carries out what comes, until nothing has come for a while.
 pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
-    let Start { context, endpoint, client, credentials, accounts, admitted } = start;
+    let Start { context, client, credentials, accounts, admitted } = start;
     let network = client.network;
     let hello = http_hello("web", credentials, HEARTBEAT_MAX);
     let failure = match Box::pin(open_session(&context, client, hello, NATIVE)).await {
@@ -171,7 +167,6 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
         }
         Err(refusal) => {
             metrics::session_refused(refusal.code.number());
-            count_guess(&endpoint, network, &refusal);
             Failure::Refused(refusal.into())
         }
     };

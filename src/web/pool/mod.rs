@@ -149,7 +149,6 @@ impl SessionPool {
         drop(pool);
         let start = Start {
             context: Arc::clone(context),
-            endpoint: web.endpoint.clone(),
             client: client.clone(),
             credentials: credentials.clone(),
             accounts: Arc::clone(&self.accounts),

@@ -259,7 +259,7 @@ impl SocketConnection {
     /// Informs the client and the log of the end.
     async fn finish(mut self, end: End) {
         if matches!(end, End::Violation(..)) {
-            self.socket.connection().penalize();
+            self.socket.connection().refuse();
         }
         let Some(Closing { code, retry_ms, text }) = self.session.end(end) else {
             metrics::connection_lost("stream_ended");

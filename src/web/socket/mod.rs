@@ -188,9 +188,8 @@ async fn open(
             tracing::debug!(number, %remote, code = %refusal.code, "no session was opened");
             metrics::session_refused(refusal.code.number());
             let connection = socket.connection();
-            if refusal.code != ErrorCode::HelloTimeout || !connection.has_ended() {
-                let (guessed, penalize) = (|| connection.guessed(), || connection.penalize());
-                context.credentials.count_refusal(&refusal, client.network, guessed, penalize);
+            if is_fault(&refusal) && !connection.has_ended() {
+                connection.refuse();
             }
             // A client that reads nothing is not waited for.
             tokio::select! {
@@ -199,6 +198,12 @@ async fn open(
             }
         }
     }
+}
+
+/// Whether a client has broken the protocol, so that its connection pauses before it ends.
+fn is_fault(refusal: &OpenRefused) -> bool {
+    use ErrorCode::{FrameTooLong, Malformed, UnexpectedMessage, UnknownKind};
+    matches!(refusal.code, FrameTooLong | Malformed | UnexpectedMessage | UnknownKind)
 }
 
 async fn refuse(web: &WebContext, socket: LineSocket, refusal: OpenRefused) {

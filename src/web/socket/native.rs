@@ -45,7 +45,7 @@ pub(super) async fn serve(
         // Only a socket that still works has broken the rules.
         let is_refused = matches!(closed, Closed::WebSocket { .. }) && !connection.has_ended();
         if is_refused {
-            connection.penalize();
+            connection.refuse();
         }
         is_refused
     }));

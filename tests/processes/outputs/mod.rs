@@ -32,7 +32,7 @@ async fn serves_and_stops(mut node: Running, dir: &std::path::Path) {
     for _ in 0..3 {
         is_refused(&node, dir).await;
     }
-    // After wrong passwords, those of the same address are checked slowly.
+    // Passwords are checked at a low priority.
     let long = Duration::from_secs(60);
     let client =
         node.client(Patience { connect: long, attempt: long, ..Patience::default() }).await;

@@ -370,16 +370,11 @@ async fn a_page_of_a_listed_origin_does_not_get_the_rights_of_the_console() {
 async fn a_wrong_password_counts_though_its_client_is_gone() {
     let node = Node::start().await;
     let web = Web::of(&node).await;
-    let wrong = "Authorization: Basic YWRtaW46d3Jvbmc=";
     soon(async {
-        loop {
-            let mut stream = web.send("POST /v1/tickets", &[wrong], "").await;
-            // Long enough for the check, and too short for its answer.
-            let _early = tokio::time::timeout(Duration::from_millis(100), stream.read_u8()).await;
-            drop(stream);
-            let mut stream = web.send("GET /v1/nodes", &[], "").await;
-            if stream.read_u8().await.is_err() {
-                // The node accepts no more connections of this address.
+        for number in 0.. {
+            // Long enough for the check, and too short for the answer to a wrong password.
+            let guess = web.guess("POST /v1/tickets", "admin", number);
+            if tokio::time::timeout(Duration::from_millis(150), guess).await == Ok(429) {
                 break;
             }
         }

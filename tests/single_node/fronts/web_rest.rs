@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use quorate::client::{Allowance, ScriptOptions, SessionControl};
 use quorate::domain::node::address::WebAddress;
 use quorate::gateway::WebListener;
@@ -30,6 +32,15 @@ pub(super) struct Answer {
 }
 
 impl Web {
+    /// The status of the answer to the wrong password with this number.
+    pub(super) async fn guess(self, request: &str, principal: &str, number: u32) -> u16 {
+        let credentials = BASE64.encode(format!("{principal}:guess {number}"));
+        let header = format!("Authorization: Basic {credentials}");
+        let log_in = format!(r#"{{"principal":"{principal}","password":"guess {number}"}}"#);
+        let body = if request == "POST /v1/login" { log_in.as_str() } else { "" };
+        self.ask_with(request, &[&header], body).await.status
+    }
+
     pub(super) async fn of(node: &Node) -> Self {
         Self::with_origins(node, &[]).await
     }
@@ -434,25 +445,20 @@ async fn a_log_in_gets_no_cookie_if_its_principal_is_changed_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_guesses_passwords_connects_slowly() {
-    let wrong = "Authorization: Basic YWRtaW46d3Jvbmc=";
-    let log_in = r#"{"principal":"admin","password":"wrong"}"#;
-    for (request, body) in
-        [("GET /v1/topics/a", ""), ("GET /v1/events?select=a", ""), ("POST /v1/login", log_in)]
+async fn guesses_are_limited_for_their_principal_and_spare_the_others() {
+    let node = Node::start().await;
+    let web = Web::of(&node).await;
+    for (principal, request) in
+        [("ann", "GET /v1/topics/a"), ("bob", "GET /v1/events?select=a"), ("eve", "POST /v1/login")]
     {
-        let node = Node::start().await;
-        let web = Web::of(&node).await;
-        let mut answers = 0;
-        loop {
-            let mut stream = web.send(request, &[wrong], body).await;
-            // The node closes a connection that it does not accept.
-            if !matches!(soon(stream.read_u8()).await, Ok(b'H')) {
-                break;
-            }
-            answers += 1;
-            assert!(answers < 20, "{request}");
-        }
-        assert!(answers > 4, "{request}: {answers}");
+        let guesses = (0..12).map(|number| web.guess(request, principal, number));
+        let statuses = futures::future::join_all(guesses).await;
+        let count = |status| statuses.iter().filter(|found| **found == status).count();
+        assert!(
+            count(401) >= 8 && count(429) >= 1 && count(401) + count(429) == 12,
+            "{statuses:?}"
+        );
+        assert_eq!(web.ask("GET /v1/topics/a", "").await.status, 404);
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::context::GatewayContext;
 use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
 use crate::session::credentials::password::Verdict;
+use crate::session::credentials::password_gate::Login;
 use crate::session::credentials::secret::{Secret, hexadecimal};
 use crate::session::credentials::{barrier, control_handler};
 use crate::session::open::ClientAddress;
@@ -162,7 +163,7 @@ async fn reconsider(
     tokio::time::sleep_until(answer_at).await;
     Err(match caught_up {
         Ok(()) => denial.refusal,
-        Err(unconfirmed) => OpenRefused { is_guess: denial.refusal.is_guess, ..unconfirmed },
+        Err(unconfirmed) => unconfirmed,
     })
 }
 
@@ -315,7 +316,7 @@ impl Attempt<'_> {
             };
         };
         let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
-        match self.check(Some(hash), password).await {
+        match self.check(Some(hash), password).await? {
             Verdict::Right => {
                 super::rehash::after_login(self.context, self.principal, hash, password);
                 Ok(Some(self.rules.known(self.principal)))
@@ -326,10 +327,8 @@ impl Attempt<'_> {
 
     /// The credentials as a client that is a handler receives them.
     fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
-        let passwords = &self.context.credentials.passwords;
-        if self.password.is_some()
-            && let Some(wait) = self.client.network.and_then(|from| passwords.throttle.waits(from))
-        {
+        let gate = &self.context.credentials.gate;
+        if let Some(wait) = self.password.and_then(|password| gate.waits(self.login(password))) {
             return Err(too_often(wait));
         }
         Ok(ShownCredentials {
@@ -365,24 +364,26 @@ impl Attempt<'_> {
             let refusal = OpenRefused::new(ErrorCode::AnonymousRefused, text);
             return self.denial(Shown::Nothing, refusal, by).into();
         };
-        let verdict = self.check(None, password).await;
-        let has_handlers =
-            self.rules.store.handlers().iter().any(|handler| *handler != SYSTEM_HANDLER);
-        if verdict != Verdict::Wrong && has_handlers {
-            // They have tried it, however many came at once.
-            self.context.credentials.passwords.throttle.count_wrong(self.client.network);
+        match self.check(None, password).await {
+            Ok(verdict) => self.refusal_of(verdict, by),
+            Err(refusal) => {
+                if self.rules.served.iter().any(|handler| handler != SYSTEM_HANDLER) {
+                    // They have tried it, however many came at once.
+                    self.context.credentials.gate.count(self.login(password));
+                }
+                refusal.into()
+            }
         }
-        self.refusal_of(verdict, by)
     }
 
-    /// Checks the password against a stored one; none: it is wrong.
-    async fn check(&self, stored: Option<&str>, password: &str) -> Verdict {
-        let Self { context, client, .. } = self;
-        context
-            .credentials
-            .passwords
-            .check(&context.supervisor, client.network, stored, password)
-            .await
+    /// Checks the password against a stored one; none: it is wrong. Fails after too many guesses.
+    async fn check(&self, stored: Option<&str>, password: &str) -> Result<Verdict, OpenRefused> {
+        let (gate, supervisor) = (&self.context.credentials.gate, &self.context.supervisor);
+        gate.check(supervisor, self.login(password), stored).await.map_err(too_often)
+    }
+
+    fn login<'a>(&'a self, password: &'a str) -> Login<'a> {
+        Login { network: self.client.network, principal: self.principal, password }
     }
 
     /// The answer to a password that was not found right.
@@ -391,7 +392,6 @@ impl Attempt<'_> {
             Verdict::Busy => {
                 OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check").into()
             }
-            Verdict::TooOften(wait) => too_often(wait).into(),
             Verdict::Wrong | Verdict::Right => {
                 let principal: String = self.principal.chars().take(64).collect();
                 self.denial(Shown::Password, OpenRefused::wrong_password(&principal), by).into()
@@ -419,6 +419,6 @@ impl Attempt<'_> {
 
 fn too_often(wait: Duration) -> OpenRefused {
     metrics::authentication_failed("unchecked");
-    let text = "too many wrong passwords came from this address";
+    let text = "too many wrong passwords for this principal came from this address";
     OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
 }

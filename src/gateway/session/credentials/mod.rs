@@ -5,11 +5,12 @@ pub(crate) mod barrier;
 pub(crate) mod control_handler;
 mod denial;
 pub mod imported_hash;
+mod guesses;
 pub(crate) mod password;
+pub(crate) mod password_gate;
 pub(crate) mod refusal_audit;
 mod rehash;
 pub mod rights_cache;
 pub mod secret;
 
 pub use secret::NoEntropy;
-mod password_throttle;

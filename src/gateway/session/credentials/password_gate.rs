@@ -1,0 +1,265 @@
+//! The way of a client's password to its check: the limit on guesses, and fair queues.
+//!
+//! A check takes the time of all logins, so passwords that are known to be right or wrong get none. The others wait in the
+//! queue of their network, and the networks take turns. Networks that have recently sent wrong passwords share one turn,
+//! so that guesses from many addresses delay the logins of other networks by one check only.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ring::hmac;
+use tokio::time::Instant;
+
+use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
+use crate::session::credentials::password::{Passwords, Verdict};
+use crate::session::credentials::secret::NoEntropy;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::supervisor::Supervisor;
+use quorate_transport::NetworkQueues;
+
+/// Passwords of one network that wait for their check: more than it may have handshakes in progress.
+const NETWORK_CHECKS_MAX: usize = 256;
+/// A password of this length cannot be guessed. Devices that share a user name may each show a signed token as their
+/// password, and all of these may have expired.
+const UNGUESSABLE_BYTES: usize = 64;
+/// Wrong passwords of one network that are remembered; one is forgotten each minute.
+const REMEMBERED: Quota = Quota { count: 10, per_s: 1 };
+/// After how many of them a network shares its turn with others that guess.
+const GUESSING: f64 = 1.5;
+
+/// The password that a client shows for a principal.
+#[derive(Clone, Copy)]
+pub(super) struct Login<'a> {
+    /// `None`: an address that many clients share, whose guesses are not limited.
+    pub(super) network: Option<IpAddr>,
+    pub(super) principal: &'a str,
+    pub(super) password: &'a str,
+}
+
+/// The gate before the checker.
+#[derive(Debug)]
+pub(crate) struct PasswordGate {
+    passwords: Arc<Passwords>,
+    key: hmac::Key,
+    clock: Clock,
+    started: Instant,
+    guesses: Mutex<Guesses>,
+    /// With the time of [`Self::in_minutes`].
+    wrong: Mutex<AddressRateLimiters>,
+    queues: NetworkQueues,
+    /// The turn of the networks that guess.
+    shared_turn: tokio::sync::Mutex<()>,
+}
+
+impl PasswordGate {
+    /// # Errors
+    /// [`NoEntropy`].
+    pub(crate) fn new(passwords: Arc<Passwords>, clock: Clock) -> Result<Self, NoEntropy> {
+        let mut key = [0; 32];
+        quorate_runtime::entropy::fill(&mut key).map_err(|_| NoEntropy)?;
+        Ok(Self {
+            passwords,
+            key: hmac::Key::new(hmac::HMAC_SHA256, &key),
+            clock,
+            started: clock.now(),
+            guesses: Mutex::default(),
+            wrong: Mutex::new(AddressRateLimiters::new(REMEMBERED)),
+            queues: NetworkQueues::new(NETWORK_CHECKS_MAX),
+            shared_turn: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    /// Checks a password against the principal's stored hash; without one it is wrong, and takes as long. The check keeps
+    /// its turn if the caller is dropped.
+    ///
+    /// # Errors
+    /// The password was not checked because of too many guesses: the time until the next one.
+    pub(super) async fn check(
+        self: &Arc<Self>,
+        supervisor: &Supervisor,
+        login: Login<'_>,
+        stored: Option<&str>,
+    ) -> Result<Verdict, Duration> {
+        let Login { network, principal, password } = login;
+        let parts = [principal, password, stored.unwrap_or_default()];
+        let guess = Guess { guesser: self.guesser(login), password: self.tag(network, &parts) };
+        let tried = lock(&self.guesses).admit(guess, self.clock.now())?;
+        if tried == Tried::Wrong {
+            return Ok(Verdict::Wrong);
+        }
+        if stored.is_some_and(|stored| self.passwords.is_proven(stored, password)) {
+            lock(&self.guesses).was_right(guess, self.clock.now());
+            return Ok(Verdict::Right);
+        }
+        let (gate, threads) = (Arc::clone(self), supervisor.clone());
+        let (stored, password) = (stored.map(str::to_owned), password.to_owned());
+        let check = async move {
+            gate.check_in_turn(&threads, network, guess, stored.as_deref(), &password).await
+        };
+        // An error: the node stops.
+        Ok(supervisor.complete("password in its queue", check).await.unwrap_or(Verdict::Busy))
+    }
+
+    /// How long no authentication handler may be asked about this login.
+    pub(super) fn waits(&self, login: Login<'_>) -> Option<Duration> {
+        let guesser = self.guesser(login)?;
+        lock(&self.guesses).waits(guesser, self.clock.now())
+    }
+
+    /// Counts a password that a handler has tried, although the limit was reached meanwhile.
+    pub(super) fn count(&self, login: Login<'_>) {
+        if let Some(guesser) = self.guesser(login) {
+            lock(&self.guesses).count(guesser, self.clock.now());
+        }
+    }
+
+    async fn check_in_turn(
+        &self,
+        supervisor: &Supervisor,
+        network: Option<IpAddr>,
+        guess: Guess,
+        stored: Option<&str>,
+        password: &str,
+    ) -> Verdict {
+        let Some(place) = self.queues.join(network) else { return Verdict::Busy };
+        let _turn = place.turn().await;
+        // Another client may have shown the same password meanwhile.
+        if lock(&self.guesses).is_wrong(guess) {
+            return Verdict::Wrong;
+        }
+        let is_proven = stored.is_some_and(|stored| self.passwords.is_proven(stored, password));
+        let _shared_turn = match !is_proven && self.is_guessing(network) {
+            true => Some(self.shared_turn.lock().await),
+            false => None,
+        };
+        let verdict = self.passwords.check(supervisor, stored, password).await;
+        match verdict {
+            Verdict::Right => lock(&self.guesses).was_right(guess, self.clock.now()),
+            Verdict::Wrong => {
+                lock(&self.guesses).was_wrong(guess);
+                if let Some(network) = network {
+                    lock(&self.wrong).record_up_to_burst(network, self.in_minutes());
+                }
+            }
+            Verdict::Busy => {}
+        }
+        verdict
+    }
+
+    fn is_guessing(&self, network: Option<IpAddr>) -> bool {
+        network.is_some_and(|it| lock(&self.wrong).used(it, self.in_minutes()) > GUESSING)
+    }
+
+    fn guesser(&self, login: Login<'_>) -> Option<Tag> {
+        let is_limited = login.network.is_some() && login.password.len() < UNGUESSABLE_BYTES;
+        is_limited.then(|| self.tag(login.network, &[login.principal]))
+    }
+
+    fn tag(&self, network: Option<IpAddr>, parts: &[&str]) -> Tag {
+        let mut context = hmac::Context::with_key(&self.key);
+        let network = network.map(|it| it.to_string()).unwrap_or_default();
+        for part in std::iter::once(network.as_str()).chain(parts.iter().copied()) {
+            // The lengths keep the parts apart.
+            context.update(&(part.len() as u64).to_le_bytes());
+            context.update(part.as_bytes());
+        }
+        let signed = context.sign();
+        *signed.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+    }
+
+    /// A clock that advances a second each minute.
+    fn in_minutes(&self) -> Instant {
+        self.started + self.clock.since(self.started) / 60
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use argon2::password_hash::{PasswordHasher, SaltString};
+    use argon2::{Algorithm, Argon2, Params, Version};
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+
+    use super::*;
+    use crate::session::credentials::guesses::GUESSES_MAX;
+
+    /// A hash that is quick to check.
+    fn hash(password: &str) -> String {
+        let salt = SaltString::encode_b64(&[3; 16]).unwrap();
+        let parameters = Params::new(8, 1, 1, None).unwrap();
+        let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, parameters);
+        argon2.hash_password(password.as_bytes(), &salt).unwrap().to_string()
+    }
+
+    fn start() -> (Supervisor, Arc<PasswordGate>) {
+        let passwords = Arc::new(Passwords::new().unwrap());
+        (Supervisor::new("test"), Arc::new(PasswordGate::new(passwords, Clock::system()).unwrap()))
+    }
+
+    fn login<'a>(host: u8, principal: &'a str, password: &'a str) -> Login<'a> {
+        Login { network: Some([10, 0, 0, host].into()), principal, password }
+    }
+
+    #[tokio::test]
+    async fn guesses_are_limited_for_one_principal_at_one_address() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let check = |login| gate.check(&supervisor, login, Some(&stored));
+        assert_eq!(check(login(1, "lamp", "right")).await, Ok(Verdict::Right));
+        let guesses: Vec<_> = (0..20).map(|number| format!("guess {number}")).collect();
+        let logins = guesses.iter().map(String::as_str).chain(["right"]);
+        // All are counted before the first is checked.
+        let verdicts = join_all(logins.map(|it| check(login(1, "lamp", it)))).await;
+        let (checked, refused) = verdicts.split_at(GUESSES_MAX as usize);
+        assert!(checked.iter().all(|it| *it == Ok(Verdict::Wrong)), "{verdicts:?}");
+        assert!(refused.iter().all(Result::is_err), "{verdicts:?}");
+        assert_eq!(check(login(1, "pump", "right")).await, Ok(Verdict::Right));
+        assert_eq!(check(login(2, "lamp", "right")).await, Ok(Verdict::Right));
+    }
+
+    #[tokio::test]
+    async fn an_old_password_is_checked_once_and_keeps_nobody_out() {
+        let ((supervisor, gate), stored) = (start(), hash("new"));
+        let (old, new) = (login(1, "lamp", "old"), login(1, "lamp", "new"));
+        assert_eq!(gate.check(&supervisor, old, Some(&stored)).await, Ok(Verdict::Wrong));
+        assert_eq!(gate.check(&supervisor, new, Some(&stored)).await, Ok(Verdict::Right));
+        for _ in 0..100 {
+            let at_once = |login| gate.check(&supervisor, login, Some(&stored)).now_or_never();
+            assert_eq!([old, new].map(at_once), [Verdict::Wrong, Verdict::Right].map(Ok).map(Some));
+        }
+        // The administrator restores the old password.
+        assert_eq!(gate.check(&supervisor, old, Some(&hash("old"))).await, Ok(Verdict::Right));
+    }
+
+    #[tokio::test]
+    async fn expired_tokens_as_passwords_are_no_guesses() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        for number in 0..20 {
+            let token = format!("{number:064}");
+            let verdict = gate.check(&supervisor, login(1, "fleet", &token), Some(&stored)).await;
+            assert_eq!(verdict, Ok(Verdict::Wrong));
+        }
+        assert_eq!(gate.waits(login(1, "fleet", "right")), None);
+    }
+
+    #[tokio::test]
+    async fn networks_that_guess_share_one_turn() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let check = |login| gate.check(&supervisor, login, Some(&stored));
+        for password in ["a", "b", "c", "d"] {
+            assert_eq!(check(login(1, "lamp", password)).await, Ok(Verdict::Wrong));
+        }
+        let of_another_network = gate.shared_turn.lock().await;
+        // Its caller leaves, and it still waits.
+        assert_eq!(check(login(1, "lamp", "e")).now_or_never(), None);
+        assert_eq!(check(login(2, "lamp", "right")).await, Ok(Verdict::Right));
+        assert_eq!(gate.queues.waiting(), 1);
+        drop(of_another_network);
+        assert_eq!(check(login(1, "lamp", "f")).await, Ok(Verdict::Wrong));
+    }
+}

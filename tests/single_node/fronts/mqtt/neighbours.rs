@@ -1,0 +1,70 @@
+//! Devices that share an address: neither their number nor a faulty one keeps the others out.
+
+use futures::future::join_all;
+use quorate::client::ScriptOptions;
+use quorate::gateway::GatewayLimits;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::device::{Device, FIVE, Login, packet, serve_mqtt, text};
+use crate::harness::{Node, PATIENCE, soon};
+
+const BAD_CREDENTIALS: u8 = 0x86;
+
+#[tokio::test]
+async fn an_old_password_keeps_out_neither_its_principal_nor_another() {
+    let node = Node::start().await;
+    let (address, client) = (serve_mqtt(&node).await, node.client().await);
+    let script = "add principal \"lamp\" \"new\"\nadd principal \"pump\" \"secret\"";
+    soon(client.change_security(script, ScriptOptions::default())).await.unwrap();
+    for (user, password) in [("lamp", "old"), ("revoked", "secret")] {
+        for _ in 0..3 {
+            let login = Login { user, password, ..FIVE };
+            for (_, code) in join_all((0..10).map(|_| Device::try_connect(address, login))).await {
+                assert_eq!(code, BAD_CREDENTIALS, "{user}");
+            }
+        }
+    }
+    // The node has checked neither of them before.
+    Device::connect(address, Login { user: "lamp", password: "new", ..FIVE }).await;
+    Device::connect(address, Login { user: "pump", ..FIVE }).await;
+}
+
+#[tokio::test]
+async fn violations_of_other_devices_keep_no_client_out() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let violations = (0..200).map(async |_| {
+        let mut faulty = TcpStream::connect(address).await.unwrap();
+        faulty.write_all(b"\0\0").await.unwrap();
+        faulty.shutdown().await.unwrap();
+        assert_eq!(soon(faulty.read(&mut [0])).await.unwrap(), 0);
+    });
+    join_all(violations).await;
+    join_all((0..20).map(|_| Device::connect(address, FIVE))).await;
+    node.connect().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_devices_than_an_address_may_have_unauthenticated_connect_at_once() {
+    const DEVICES: usize = 600;
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    let limits = GatewayLimits { handshake_timeout: PATIENCE, ..GatewayLimits::default() };
+    let node = Node::start_with(limits).await;
+    let (address, mut streams) = (serve_mqtt(&node).await, Vec::new());
+    for _ in 0..DEVICES {
+        streams.push(TcpStream::connect(address).await.unwrap());
+    }
+    let (name, credentials) = (text("MQTT"), [text(""), text("admin"), text("secret")].concat());
+    let connect = packet(0x10, &[&name, &[4, 0xc2, 0, 0], &credentials]);
+    for stream in &mut streams {
+        stream.write_all(&connect).await.unwrap();
+    }
+    for (number, stream) in streams.iter_mut().enumerate() {
+        let mut answer = [0; 4];
+        soon(stream.read_exact(&mut answer)).await.unwrap();
+        assert_eq!(answer, [0x20, 2, 0, 0], "device {number}");
+    }
+}
