@@ -30,8 +30,8 @@
 //! | client: handshake, then connection | per connection | its connection |
 //! | event writer | per session with events | its connection |
 //! | bulk stream, read, request to another client | as many as the limits allow | its work, or its connection |
-//! | password | per password that is checked, as many as the limits allow | its work |
 //! | password rehash | one, while imported hashes wait to be replaced | its work, or the gateway |
+//! | password in its queue, password | per password that is checked, as many as the limits allow | its work |
 //! | detach | per session whose end is to be recorded | its work, or the gateway |
 //! | missing topics | per selection that may need a handler, as many as the limits allow | its work, or the gateway |
 

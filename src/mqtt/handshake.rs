@@ -43,6 +43,8 @@ const CONNECT_BYTES_MAX: usize = 2 * WILL_BYTES_MAX;
 const CONNACK_BYTES_MIN: usize = 5;
 /// Between two attempts to take over a client identifier, which changes its session once a second at most.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(250);
+/// How long a CONNECT waits while too many others are being processed.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two reports of its position to a session that outlasts its connection and gets no messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,7 +68,7 @@ pub(super) struct Accepted {
 /// Reads CONNECT and opens a session. The output of the socket has the CONNACK of a refusal, if there is one.
 ///
 /// # Errors
-/// [`OpenRefused`], by which the client's address may be penalized.
+/// [`OpenRefused`].
 pub(super) async fn open(
     context: &Arc<GatewayContext>,
     front: &MqttFront,
@@ -134,10 +136,6 @@ pub(super) async fn open(
             &refusal.text,
         );
         return Err(refusal);
-    }
-    let address = client.network.filter(|_| connect.will.is_some());
-    if let Some(pause) = address.and_then(|it| front.flapping.pause(it, context.clock.now())) {
-        tokio::time::sleep(pause).await;
     }
     // Whether this will is dropped depends on rights that are known only after the login.
     let state = connect.will.take_if(|will| names::is_bridge_state(&will.name)).map(Box::new);
@@ -284,11 +282,14 @@ async fn open_session(
     hello: &Hello,
     identity: Identity<'_>,
     check: Precondition<'_>,
-    deadline: Instant,
+    mut deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
     let front = Front { encoding: RECORDS, message_bytes_max: PACKET_BYTES_MAX };
     loop {
-        let permit = context.permits.handshakes.take(client.network).ok_or_else(|| {
+        let since = context.clock.now();
+        let permit = context.permits.handshakes.take_in_turn(client.network, TURN_TIMEOUT).await;
+        deadline += context.clock.since(since);
+        let permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
         match by_client_id::open(context, client, hello, identity, check, front, deadline).await {

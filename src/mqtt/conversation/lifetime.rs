@@ -81,10 +81,6 @@ impl Conversation {
         self.in_turn(purpose);
     }
 
-    pub(crate) fn has_will(&self) -> bool {
-        self.lifetime.has_will
-    }
-
     /// The time after the connection in which the client loses neither its session nor its delayed will; unlimited if the
     /// session ends with the connection.
     pub(crate) fn time_to_resume(&self, view: &Machine) -> Duration {

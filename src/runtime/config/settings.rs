@@ -149,6 +149,10 @@ settings! { written;
         listen: Option<SocketAddr> = None, shown "off";
         /// The TCP address for MQTT over TLS, which uses the certificate for browsers. The usual port is 8883.
         tls_listen: Option<SocketAddr> = None, shown "off";
+        /// The oldest TLS version that `mqtt.tls_listen` and the web port accept: "1.2" or "1.3".
+        tls_version_min: TlsVersion = TlsVersion::Tls12;
+        /// The most plaintext bytes in a TLS record that `mqtt.tls_listen` sends, for devices with small buffers.
+        tls_record_bytes: Option<u32> = None, shown "16384", from Some(512) => Some(16_384);
         /// The address at which clients reach this node's `mqtt.listen`. Other nodes redirect their clients to it when
         /// they stop.
         advertise: Option<NodeAddress> = None, shown "none";
@@ -161,7 +165,7 @@ settings! { written;
         /// acknowledged.
         hide_refusals: bool = false;
         /// How many unacknowledged QoS 1 and QoS 2 messages an MQTT 5 client may have.
-        receive_maximum: u32 = 64, from 1 => u16::MAX as u32;
+        receive_maximum: u32 = 65_535, from 1 => u16::MAX as u32;
         /// How many messages per second the clients of one principal may publish on this node. Further messages are
         /// delayed.
         publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
@@ -383,6 +387,16 @@ pub enum MissingTopic {
     Create,
     /// It is refused.
     Refuse,
+}
+
+/// A version of TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    Tls12,
+    /// TLS 1.3.
+    Tls13,
 }
 
 /// Files with certificates.

@@ -54,6 +54,8 @@ key = "web.key"
 [mqtt]
 listen = "127.0.0.1:1883"
 tls_listen = "0.0.0.0:8883"
+tls_version_min = "1.3"
+tls_record_bytes = 1024
 advertise = "n1.example:1883"
 tls_advertise = "n1.example:8883"
 retained_rate_max = 5000

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use toml::{Table, Value};
 
 use super::quantity::{bytes_text, duration_text, parse_bytes, parse_duration};
-use super::settings::{LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen};
+use super::settings::{LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen, TlsVersion};
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::name::NodeName;
 use quorate_model::topic::path::TopicPath;
@@ -139,6 +139,14 @@ texts! {
     }.to_owned(), "pass, create or refuse", "choose one";
     TopicType: |text| text.parse().ok(), Self::to_string,
         "json, string, binary, int64 or double", "choose one";
+    TlsVersion: |text| match text {
+        "1.2" => Some(Self::Tls12),
+        "1.3" => Some(Self::Tls13),
+        _ => None,
+    }, |version| match version {
+        Self::Tls12 => "1.2",
+        Self::Tls13 => "1.3",
+    }.to_owned(), "\"1.2\" or \"1.3\"", "choose one, and write it in quotes";
     LogFormat: |text| match text {
         "human" => Some(Self::Human),
         "json" => Some(Self::Json),

@@ -208,6 +208,8 @@ events! {
     MQTT_REFUSED = "Q-412";
     /// Messages for an MQTT session were not queued, because its queue is full or no node has them any more.
     MQTT_NOT_QUEUED = "Q-413";
+    /// A TLS handshake on the MQTT port or the web port has failed.
+    TLS_HANDSHAKE_FAILED = "Q-415";
     /// A security script that was applied or checked has a rule whose path looks like a wildcard.
     RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.

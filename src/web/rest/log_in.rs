@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use crate::WebContext;
+use crate::credentials::credentials_of;
 use crate::credentials::tickets::TICKET_TIME;
-use crate::credentials::{count_guess, credentials_of};
 use crate::pool::Taken;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
@@ -169,14 +169,16 @@ async fn check(
     what: Taken,
 ) -> Result<Authenticated, Problem> {
     let gateway = &context.gateway;
-    let permit = gateway.permits.handshakes.take(client.network).ok_or_else(|| {
+    let patience = gateway.limits.handshake_timeout;
+    let permit = gateway.permits.handshakes.take_in_turn(client.network, patience).await;
+    let permit = permit.ok_or_else(|| {
         Problem::new(ErrorCode::Overloaded, "too many logins and handshakes are in progress")
     })?;
     let (web, from, credentials) = (Arc::clone(context), client.clone(), credentials.clone());
     let checking = async move {
         let shown = Box::pin(authenticate(&web.gateway, &from, &credentials)).await;
         drop(permit);
-        shown.inspect_err(|refusal| count_guess(&web.endpoint, from.network, refusal))
+        shown
     };
     let checked = gateway.supervisor.complete("web log-in", checking).await;
     let shown = checked.map_err(|_| Problem::of(ErrorCode::Draining))??;

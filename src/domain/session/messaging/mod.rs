@@ -3,9 +3,9 @@
 //! The messages of a session are the values in the log after the position of its receipts. The queue has copies of them, for
 //! the time after a purge.
 
+mod by_name;
 pub mod progress;
 pub mod queue;
-mod by_name;
 pub mod receipts;
 pub mod remainders;
 pub(crate) mod shares;

@@ -1,42 +1,32 @@
 //! Checks passwords against argon2id strings and imported hashes, without blocking the node.
 //!
-//! A check costs some 20 ms and 19 MiB by design. So one check runs at a time, few wait, the rate of wrong
-//! passwords from one address is limited, and a password that was correct is not checked again: a keyed
-//! hash of it is kept in memory, whose key is drawn at start and never leaves the process. The memory of a
-//! check is reused: allocated each time, it remained in every thread's heap (350 MiB more after six hundred
-//! checks).
+//! A check costs some 20 ms and 19 MiB by design. So one check runs at a time, a limited number wait, and a password
+//! that was correct is not checked again: a keyed hash of it is kept in memory, whose key is drawn at start and never
+//! leaves the process. The memory of a check is reused: allocated each time, it remained in every thread's heap (350 MiB
+//! more after six hundred checks).
 //!
-//! Addresses that have just sent wrong passwords wait in a queue of their kind, whose checks may take a tenth of the
-//! time: whoever guesses from many addresses at once keeps nobody else from logging in.
+//! The passwords of clients that log in come through `password_gate.rs`, which limits guesses.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use argon2::password_hash::{self, Output, PasswordHash, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use ring::hmac;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use crate::session::credentials::imported_hash::ImportedHash;
-use crate::session::credentials::password_throttle::PasswordThrottle;
 use crate::session::credentials::rehash::Rehashes;
 use crate::session::credentials::secret::NoEntropy;
 use quorate_domain::limits::PASSWORD_BYTES_MAX;
-use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 
 /// Checks that run at once.
 const RUNNING_MAX: usize = 1;
 /// Checks that run or wait; one more is refused as overload.
-const WAITING_MAX: usize = 128;
-/// Checks for addresses that guess which run or wait; one more is refused as overload.
-const GUESSES_WAITING_MAX: usize = 16;
-/// The pause after each of these checks, in multiples of the time that it took.
-const GUESS_PAUSE: u32 = 9;
-/// Proven passwords that are remembered.
-const PROVEN_MAX: usize = 4_096;
+const WAITING_MAX: usize = 1_024;
+/// Proven passwords that are remembered: more than there can be principals.
+const PROVEN_MAX: usize = 16_384;
 /// Bytes of a salt, as the form of stored passwords allows.
 const SALT_BYTES_MAX: usize = 64;
 /// Checked in place of the password of a principal that does not exist, so that it takes as long.
@@ -47,23 +37,12 @@ const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA\
 #[derive(Debug)]
 pub(crate) struct Passwords {
     key: hmac::Key,
-    clock: Clock,
     running: Semaphore,
     waiting: Semaphore,
-    guesses: Semaphore,
-    guesses_waiting: Semaphore,
     proven: Mutex<HashSet<[u8; 32]>>,
-    pub(super) throttle: PasswordThrottle,
     /// What the check that runs works in.
     memory: Arc<Mutex<Vec<Block>>>,
     pub(super) rehashes: Rehashes,
-}
-
-/// The right to check a password now.
-struct Turn<'a> {
-    /// Of an address that guesses.
-    guess: Option<(SemaphorePermit<'a>, SemaphorePermit<'a>)>,
-    running: (SemaphorePermit<'a>, SemaphorePermit<'a>),
 }
 
 /// The result of a check.
@@ -75,8 +54,6 @@ pub(crate) enum Verdict {
     Wrong,
     /// Too many checks wait.
     Busy,
-    /// It was not checked: too many wrong ones came from its address. Time until the next check.
-    TooOften(Duration),
 }
 
 /// Memory that a check may take, in KiB: the own hashes need 19 MiB.
@@ -102,32 +79,26 @@ impl Passwords {
     ///
     /// # Errors
     /// [`NoEntropy`].
-    pub(crate) fn new(clock: Clock) -> Result<Self, NoEntropy> {
+    pub(crate) fn new() -> Result<Self, NoEntropy> {
         let mut key = [0; 32];
         quorate_runtime::entropy::fill(&mut key).map_err(|_| NoEntropy)?;
         Ok(Self {
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
-            clock,
             running: Semaphore::new(RUNNING_MAX),
             waiting: Semaphore::new(WAITING_MAX),
-            guesses: Semaphore::new(1),
-            guesses_waiting: Semaphore::new(GUESSES_WAITING_MAX),
             proven: Mutex::new(HashSet::new()),
-            throttle: PasswordThrottle::new(clock),
             memory: Arc::default(),
             rehashes: Rehashes::default(),
         })
     }
 
     /// Checks a password against the principal's argon2id string; none: there is no such principal.
-    /// `from`: the address that it is held against if it is wrong.
     ///
     /// If the caller is dropped, the check is completed all the same, unless the node stops: its thread cannot be stopped,
     /// and the next check has to wait for it.
     pub(crate) async fn check(
         self: &Arc<Self>,
         supervisor: &Supervisor,
-        from: Option<IpAddr>,
         hash: Option<&str>,
         password: &str,
     ) -> Verdict {
@@ -145,84 +116,60 @@ impl Passwords {
             tokio::select! {
                 biased;
                 () = stop.stopped() => Verdict::Busy,
-                verdict = passwords.check_in_turn(&threads, from, hash, password, tag) => verdict,
+                verdict = passwords.check_in_turn(&threads, hash, password, tag) => verdict,
             }
         };
         // An error: the node stops.
         supervisor.complete("password", check).await.unwrap_or(Verdict::Busy)
     }
 
+    /// Whether the password was found right for this hash before.
+    pub(super) fn is_proven(&self, hash: &str, password: &str) -> bool {
+        let tag = self.tag(hash, password);
+        self.lock().contains(&tag)
+    }
+
     async fn check_in_turn(
         &self,
         supervisor: &Supervisor,
-        from: Option<IpAddr>,
         hash: Option<String>,
         password: String,
         tag: [u8; 32],
     ) -> Verdict {
-        let Some(turn) = self.turn(from).await else { return Verdict::Busy };
+        let Ok(_place) = self.waiting.try_acquire() else { return Verdict::Busy };
+        let Ok(_turn) = self.running.acquire().await else { return Verdict::Busy };
         if hash.is_some() && self.lock().contains(&tag) {
             // Another session has shown it meanwhile.
             return Verdict::Right;
         }
-        if let Some(wait) = from.and_then(|from| self.throttle.waits(from)) {
-            return Verdict::TooOften(wait);
-        }
         let (is_known, stored) = (hash.is_some(), hash.unwrap_or_else(|| NOBODY.to_owned()));
-        let verdict = match self.compute(supervisor, turn, stored, password).await {
-            Some(true) if is_known => Verdict::Right,
-            Some(_) => Verdict::Wrong,
-            None => Verdict::Busy,
-        };
-        match verdict {
-            Verdict::Right => {
+        match self.compute(supervisor, stored, password).await {
+            Some(true) if is_known => {
                 let mut proven = self.lock();
                 if proven.len() >= PROVEN_MAX {
                     proven.clear();
                 }
                 proven.insert(tag);
+                Verdict::Right
             }
-            Verdict::Wrong => self.throttle.count_wrong(from),
-            Verdict::Busy | Verdict::TooOften(_) => {}
+            Some(_) => Verdict::Wrong,
+            None => Verdict::Busy,
         }
-        verdict
-    }
-
-    /// Waits for the own turn; none: too many wait.
-    async fn turn(&self, from: Option<IpAddr>) -> Option<Turn<'_>> {
-        let is_guess = from.is_some_and(|from| self.throttle.is_guessing(from));
-        let guess = match is_guess {
-            true => {
-                let place = self.guesses_waiting.try_acquire().ok()?;
-                Some((place, self.guesses.acquire().await.ok()?))
-            }
-            false => None,
-        };
-        let place = self.waiting.try_acquire().ok()?;
-        Some(Turn { guess, running: (place, self.running.acquire().await.ok()?) })
     }
 
     /// Whether a password is right; none: the check did not take place.
     async fn compute(
         &self,
         supervisor: &Supervisor,
-        turn: Turn<'_>,
         stored: String,
         password: String,
     ) -> Option<bool> {
-        let began = self.clock.now();
         let memory = Arc::clone(&self.memory);
         let check = move || {
             let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
             is_right(&stored, &password, &mut memory).unwrap_or(false)
         };
-        let is_right = supervisor.blocking_low_priority("password check", check).await.ok();
-        let Turn { guess, running } = turn;
-        drop(running);
-        if guess.is_some() {
-            tokio::time::sleep(self.clock.since(began) * GUESS_PAUSE).await;
-        }
-        is_right
+        supervisor.blocking_low_priority("password check", check).await.ok()
     }
 
     /// The hash of a new password, as it is stored.
@@ -343,12 +290,11 @@ fn is_right(stored: &str, password: &str, memory: &mut Vec<Block>) -> password_h
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
 
     use argon2::password_hash::PasswordHasher;
 
     use super::*;
-    use crate::session::credentials::password_throttle::{WAIT_MAX, WRONG};
 
     fn hash(password: &str) -> String {
         let salt = SaltString::encode_b64(&[3; 16]).unwrap();
@@ -356,7 +302,7 @@ mod tests {
     }
 
     fn checker() -> Arc<Passwords> {
-        Arc::new(Passwords::new(Clock::system()).unwrap())
+        Arc::new(Passwords::new().unwrap())
     }
 
     #[tokio::test]
@@ -366,91 +312,18 @@ mod tests {
         let stored = hash("open sesame");
         assert!(stored.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{stored}");
         for _ in 0..2 {
-            let verdict = passwords.check(&supervisor, None, Some(&stored), "open sesame").await;
+            let verdict = passwords.check(&supervisor, Some(&stored), "open sesame").await;
             assert_eq!(verdict, Verdict::Right);
         }
         assert_eq!(passwords.lock().len(), 1);
         for wrong in ["", "open sesame ", &"x".repeat(5_000)] {
-            let verdict = passwords.check(&supervisor, None, Some(&stored), wrong).await;
+            let verdict = passwords.check(&supervisor, Some(&stored), wrong).await;
             assert_eq!(verdict, Verdict::Wrong);
         }
-        assert_eq!(passwords.check(&supervisor, None, None, "open sesame").await, Verdict::Wrong);
+        assert_eq!(passwords.check(&supervisor, None, "open sesame").await, Verdict::Wrong);
         assert_eq!(passwords.lock().len(), 1);
         // The memory of a check is kept: 19 MiB, and not once more for each.
         assert_eq!(passwords.memory.lock().unwrap().len(), 19_456);
-    }
-
-    #[tokio::test]
-    async fn wrong_passwords_of_one_address_are_looked_at_slowly() {
-        let supervisor = Supervisor::new("test");
-        let passwords = checker();
-        let stored = hash("open sesame");
-        let [here, there] = ["10.0.0.1", "10.0.0.2"].map(|text| text.parse().ok());
-        let right = "open sesame";
-        assert_eq!(passwords.check(&supervisor, there, Some(&stored), right).await, Verdict::Right);
-        passwords.lock().clear();
-        let mut wrong = 0;
-        let wait = loop {
-            let guess = format!("guess {wrong}");
-            match passwords.check(&supervisor, here, Some(&stored), &guess).await {
-                Verdict::Wrong => wrong += 1,
-                Verdict::TooOften(wait) => break wait,
-                other => panic!("{other:?}"),
-            }
-            // The limit recovers meanwhile, as a check takes time.
-            assert!(wrong < 100 * WRONG.count, "none was refused");
-        };
-        assert!(wrong >= WRONG.count && wait <= Duration::from_secs(1), "{wrong} {wait:?}");
-        // Then the right one is not checked either, but it is for other addresses, and one that was correct
-        // before needs no check.
-        let verdict = passwords.check(&supervisor, here, Some(&stored), right).await;
-        assert!(matches!(verdict, Verdict::TooOften(_)), "{verdict:?}");
-        assert_eq!(passwords.check(&supervisor, there, Some(&stored), right).await, Verdict::Right);
-        assert_eq!(passwords.check(&supervisor, here, Some(&stored), right).await, Verdict::Right);
-    }
-
-    #[tokio::test]
-    async fn those_who_guess_from_many_addresses_keep_nobody_else_waiting() {
-        let (supervisor, passwords) = (Supervisor::new("test"), checker());
-        let stored = hash("open sesame");
-        let address = |number: u32| Some(IpAddr::from(std::net::Ipv4Addr::from_bits(number)));
-        for from in 1..=100 {
-            (0..WRONG.count).for_each(|_| passwords.throttle.count_wrong(address(from)));
-        }
-        let (checked, busy) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let guesses = (1..=100).map(async |from| {
-            match passwords.check(&supervisor, address(from), Some(&stored), "guess").await {
-                Verdict::Busy => busy.fetch_add(1, Ordering::Relaxed),
-                _ => checked.fetch_add(1, Ordering::Relaxed),
-            }
-        });
-        let other = async {
-            // Behind those that came first.
-            tokio::task::yield_now().await;
-            let verdict = passwords.check(&supervisor, address(0), Some(&stored), "open sesame");
-            assert_eq!(verdict.await, Verdict::Right);
-            assert!(checked.load(Ordering::Relaxed) <= 2);
-        };
-        tokio::join!(futures::future::join_all(guesses), other);
-        assert_eq!(busy.into_inner(), 100 - GUESSES_WAITING_MAX);
-    }
-
-    #[tokio::test]
-    async fn a_check_is_completed_and_counts_though_its_caller_is_gone() {
-        let (supervisor, passwords) = (Supervisor::new("test"), checker());
-        let (stored, from) = (hash("open sesame"), [10, 0, 0, 1].into());
-        for _ in 0..2 {
-            let check = passwords.check(&supervisor, Some(from), Some(&stored), "guess");
-            tokio::select! {
-                biased;
-                verdict = check => unreachable!("{verdict:?} before it has begun"),
-                () = std::future::ready(()) => {}
-            }
-        }
-        while supervisor.running() > 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        assert!(passwords.throttle.is_guessing(from));
     }
 
     #[tokio::test(start_paused = true)]
@@ -458,20 +331,11 @@ mod tests {
         let (supervisor, passwords) = (Supervisor::new("test"), checker());
         let _running = passwords.running.acquire().await.unwrap();
         let stops = async {
-            let check = passwords.check(&supervisor, None, None, "x");
+            let check = passwords.check(&supervisor, None, "x");
             tokio::join!(check, supervisor.stop(Duration::from_secs(3_600)))
         };
         let (verdict, left) = tokio::time::timeout(Duration::from_secs(1), stops).await.unwrap();
         assert_eq!((verdict, left), (Verdict::Busy, Vec::new()));
-    }
-
-    #[test]
-    fn an_address_waits_for_a_minute_at_most() {
-        let passwords = checker();
-        let from: IpAddr = [10, 0, 0, 1].into();
-        (0..1_000).for_each(|_| passwords.throttle.count_wrong(Some(from)));
-        let wait = passwords.throttle.waits(from).unwrap();
-        assert!(wait > Duration::from_secs(50) && wait <= WAIT_MAX, "{wait:?}");
     }
 
     #[test]
@@ -503,7 +367,7 @@ mod tests {
         let supervisor = Supervisor::new("test");
         let passwords = checker();
         let _all = passwords.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
-        assert_eq!(passwords.check(&supervisor, None, None, "x").await, Verdict::Busy);
+        assert_eq!(passwords.check(&supervisor, None, "x").await, Verdict::Busy);
         assert_eq!(passwords.hash(&supervisor, "x").await, Err(NotHashed::Busy));
         assert_eq!(passwords.hash(&supervisor, "").await, Err(NotHashed::Illegal));
     }

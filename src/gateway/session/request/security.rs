@@ -219,11 +219,10 @@ async fn prepare(
             Statement::VerifyPassword { name, password } => {
                 let stored = store.principal(name).map(|principal| principal.password.as_str());
                 let supervisor = &context.supervisor;
-                match context.credentials.passwords.check(supervisor, None, stored, password).await
-                {
+                match context.credentials.passwords.check(supervisor, stored, password).await {
                     Verdict::Right => {}
                     Verdict::Wrong => return Err(problem(Problem::WrongPassword(name.clone()))),
-                    Verdict::Busy | Verdict::TooOften(_) => return Err(busy(&NotHashed::Busy)),
+                    Verdict::Busy => return Err(busy(&NotHashed::Busy)),
                 }
             }
             _ => {}

@@ -5,10 +5,12 @@ mod device;
 mod encryption;
 mod imported_hashes;
 mod limits;
-mod promises;
+mod neighbours;
 mod peers;
+mod promises;
 mod restart;
 mod sessions;
+mod web_socket;
 mod wills;
 
 use std::time::Duration;
