@@ -50,7 +50,8 @@ pub async fn release_in_rounds() {
     }
 }
 
-#[cfg(all(test, feature = "server"))]
+#[cfg(test)]
+#[cfg(feature = "server")]
 mod tests {
     use std::collections::HashMap;
     use std::sync::Mutex;

@@ -126,8 +126,10 @@ struct Judge<'a> {
     /// Places in `readers`.
     by_roles: BTreeMap<&'a [String], usize>,
     /// The rights of each set of roles, and whether they permit reading the last value that was asked about.
-    readers: Vec<(Arc<Rights>, Option<(Position, bool)>)>,
+    readers: Vec<Reader>,
 }
+
+type Reader = (Arc<Rights>, Option<(Position, bool)>);
 
 impl Judge<'_> {
     /// None: its session has ended.

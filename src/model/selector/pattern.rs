@@ -286,6 +286,7 @@ fn compiled_bytes(form: &Hir) -> usize {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use regex::RegexBuilder;
 
     use super::*;
 
