@@ -83,7 +83,7 @@ pub async fn open(
         let text = format!("{} needs an upgrade of every node of the cluster", identity.protocol);
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
-    let mut admitted = admit(context, client, hello).await?;
+    let mut admitted = Box::pin(admit(context, client, hello)).await?;
     precondition::check(context, &admitted, check, deadline).await?;
     if hello.reconnect_timeout_ms > Some(0) {
         let start = || BranchIndex::start(&context.replication, &context.supervisor);

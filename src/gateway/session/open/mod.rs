@@ -96,12 +96,13 @@ pub async fn open(
     deadline: Instant,
 ) -> Result<Opened, OpenRefused> {
     check_node(context)?;
+    // The steps are boxed, so that the futures of the fronts stay small.
     let claimed = match &hello.resume {
-        Some(resume) => take_over(context, resume, deadline).await,
+        Some(resume) => Box::pin(take_over(context, resume, deadline)).await,
         None => {
-            let admitted = admit(context, &client, hello).await?;
+            let admitted = Box::pin(admit(context, &client, hello)).await?;
             let timeout_max = context.limits.configured.session_reconnect_timeout_max;
-            open_new(context, &client, hello, admitted, timeout_max, deadline).await
+            Box::pin(open_new(context, &client, hello, admitted, timeout_max, deadline)).await
         }
     };
     let claimed = claimed?;
