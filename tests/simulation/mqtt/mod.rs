@@ -45,7 +45,7 @@ fn faults_of(journal: &Journal) -> Vec<String> {
 fn is_purged(world: &World, place: usize, device: u8) -> bool {
     let Some(running) = world.machines[place].running() else { return false };
     let view = running.replication.view();
-    let session = view.sessions().of_client(&format!("d{device}"));
+    let session = view.sessions().of_client(&format!("d{device}"), "admin");
     let after = session.and_then(|it| view.sessions().messaging(it.id())?.queued_after());
     after.is_some_and(|after| !running.replication.remembers(after))
 }

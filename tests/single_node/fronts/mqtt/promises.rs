@@ -205,6 +205,6 @@ async fn a_session_of_version_3_lasts_for_a_week() {
     let login = Login { client_id: "pump", is_clean: false, ..THREE };
     Device::connect(serve_mqtt(&node).await, login).await.leave().await;
     let view = node.replication.view();
-    let session = view.sessions().of_client("pump").unwrap();
+    let session = view.sessions().of_client("pump", "admin").unwrap();
     assert_eq!(session.reconnect_timeout_ms(), 7 * 24 * 3_600_000);
 }
