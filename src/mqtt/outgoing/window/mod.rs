@@ -243,7 +243,16 @@ impl Window {
     /// The packet of a ticket has been appended.
     pub(super) fn sent(&mut self, Ticket { qos, packet_id, is_repeated }: Ticket, source: Source) {
         let step = match qos {
-            Qos::AtMostOnce => return,
+            Qos::AtMostOnce => {
+                // It is finished at once, so that no other connection repeats it.
+                if let Source::Retained(message, _) = source
+                    && let Some(tracker) = self.ledger.as_mut().and_then(|it| it.tracker.as_mut())
+                {
+                    tracker.sent(&message);
+                    tracker.acknowledged(Bound::Retained(message));
+                }
+                return;
+            }
             Qos::AtLeastOnce => Step::Acknowledged,
             Qos::ExactlyOnce => Step::Received,
         };

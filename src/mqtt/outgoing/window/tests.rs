@@ -176,3 +176,12 @@ fn only_retained_messages_that_were_not_acknowledged_come_again() {
     assert_eq!(finished(&third), [true, true, true, false]);
     assert_eq!(third.finished_path(Index(50)), Some(&retained("c").path));
 }
+
+#[test]
+fn a_retained_message_with_qos_0_does_not_come_again_behind_an_open_one() {
+    let mut first = tracking(&Receipts::default());
+    send_retained(&mut first, "a");
+    first.sent(Ticket::AT_MOST_ONCE, Source::Retained(retained("b"), Index(1)));
+    let second = tracking(&first.take_receipts(Index(50)).unwrap());
+    assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [false, true, false]);
+}
