@@ -43,6 +43,19 @@ fn queued(machine: &Machine) -> Vec<u32> {
     messages.map(|it| it.position.ordinal).collect()
 }
 
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn the_items_of_the_queue_keep_their_bytes() {
+    let mut fixture = Fixture::newest();
+    add(&mut fixture, vec![message(1, "a")]);
+    let snapshot: String = fixture.machine.to_records().map(|record| hex(&record)).collect();
+    let golden = include_str!("../../../fixtures/snapshots/v9-queue-items.hex").trim();
+    assert!(golden.starts_with("29") && snapshot.contains(golden), "{snapshot}");
+}
+
 #[test]
 fn a_late_copy_of_a_command_brings_no_removed_message_back() {
     let mut fixture = Fixture::newest();
@@ -107,6 +120,9 @@ fn progress_needs_the_newest_level_and_outlasts_a_snapshot() {
     assert_eq!(open, [2, 5]);
 
     let record = || Command::RecordReceipts(RecordReceipts(receipts.clone()));
+    let (golden, bytes) =
+        (include_str!("../../../fixtures/commands/v2.txt"), hex(&record().encode()));
+    assert!(golden.lines().any(|line| line == bytes), "{bytes}");
     let refused = Fixture::of_level(FeatureLevel::MESSAGING).send(ONE, record()).0;
     assert_eq!(refused, Outcome::Rejected(Rejection::Undecodable));
     let mut fixture = Fixture::newest();
