@@ -1,10 +1,13 @@
 //! The command `QueueMessages`, and receipts with progress.
 
 use bytes::Bytes;
-use quorate::domain::command::{Command, QueueMessages, RecordReceipts, SetCapacity};
+use quorate::domain::command::{
+    Command, QueueMessages, RecordReceipts, SetCapacity, SetMemberRole,
+};
 use quorate::domain::id::{Index, Position};
 use quorate::domain::machine::Machine;
 use quorate::domain::node::feature_level::FeatureLevel;
+use quorate::domain::node::members::MemberRole;
 use quorate::domain::outcome::{Outcome, Rejection};
 use quorate::domain::session::messaging::progress::{Progress, RetainedMessage};
 use quorate::domain::session::messaging::queue::QueuedMessage;
@@ -77,6 +80,8 @@ fn a_late_copy_of_a_command_brings_no_removed_message_back() {
 fn the_queue_counts_as_state_and_takes_a_quarter_of_its_limit_at_most() {
     let mut fixture = Fixture::newest();
     let node = fixture.machine.configuration().members().iter().next().unwrap().0;
+    let voter = SetMemberRole { node, role: Some(MemberRole::Voter), asked_by: None };
+    assert_eq!(fixture.cluster(Command::SetMemberRole(voter)).0, Outcome::Done);
     let (each, before) = (message(1, "a").bytes(), fixture.machine.state_bytes());
     fixture.cluster(Command::SetCapacity(SetCapacity { node, state_bytes: 4 * 3 * each }));
     add(&mut fixture, (1..=5).map(|ordinal| message(ordinal, "a")).collect());
