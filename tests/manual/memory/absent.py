@@ -25,6 +25,8 @@ FILLER_BYTES = 250_000
 DEVICES_AT_ONCE = 16
 # Messages that are published before their acknowledgements are read.
 IN_FLIGHT = 100
+# The answer of a busy node to CONNECT, after which a device tries again.
+UNAVAILABLE = 3
 
 
 class Device(Mqtt5):
@@ -33,12 +35,18 @@ class Device(Mqtt5):
     version, no_properties = 4, b""
 
     def __init__(self, nodes: Nodes, node: int, number: int) -> None:
-        Tcp.__init__(self, nodes, node, MQTT)
         head = sized("MQTT") + struct.pack(">BBH", self.version, 0xC0, 0)
-        self.send(0x10, head + sized(f"device-{number}") + sized("admin") + sized(PASSWORD))
-        self.is_present, code = self.receive(2)
-        if code:
-            raise ConnectionError(f"CONNECT is refused with {code:#x}")
+        until = time.monotonic() + PATIENCE_S
+        while True:
+            Tcp.__init__(self, nodes, node, MQTT)
+            self.send(0x10, head + sized(f"device-{number}") + sized("admin") + sized(PASSWORD))
+            self.is_present, code = self.receive(2)
+            if code == 0:
+                return
+            self.close()
+            if code != UNAVAILABLE or time.monotonic() >= until:
+                raise ConnectionError(f"CONNECT is refused with {code:#x}")
+            time.sleep(1)
 
     def leave(self) -> None:
         self.send(0xE0, b"")
