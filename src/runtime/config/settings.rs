@@ -176,13 +176,13 @@ settings! { written;
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
         /// How many filters that start with a wildcard one principal may have across all its sessions.
         leading_wildcards_max: u32 = 1_024, from 0 => u32::MAX;
-        /// The longest time for which the session of a disconnected MQTT client is kept.
+        /// The longest time for which the session of a disconnected MQTT client is kept. If only
+        /// `limits.session_reconnect_timeout_max` is set, that limit applies.
         session_expiry_max: Duration = written
             .read("limits.session_reconnect_timeout_max")
             .ok()
             .flatten()
             .map_or(SESSION_EXPIRY, |limit: Duration| limit.min(RECONNECT_TIMEOUT_MAX)),
-            shown "7d, or limits.session_reconnect_timeout_max if that is set",
             from Duration::ZERO => Duration::from_secs(3_650 * 24 * 3600);
         /// How many unacknowledged messages of one session are kept after the log has been purged.
         queued_messages_max: u32 = 1_000, from 0 => 1_000_000;
