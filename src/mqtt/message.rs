@@ -10,7 +10,8 @@
 //! | Correlation Data | `mqtt-correlation-data`, in base64 |
 //! | User Property | itself; all of them as JSON in `mqtt-user-properties` if a name is empty, repeated or one of these |
 //!
-//! `mqtt-sender` names the session of the publisher, if that has a matching subscription with No Local.
+//! `mqtt-sender` names the session of the publisher, if that has a matching subscription with No Local, and of a
+//! will whose session outlasts its connection.
 //! [`quorate_domain::topic::message`] has the headers on which the state machine acts.
 
 use std::borrow::Cow;

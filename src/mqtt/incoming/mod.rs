@@ -219,7 +219,9 @@ impl Incoming {
 
     /// The commands of a will.
     pub(super) fn will(&mut self, will: &Publish, view: &Machine) -> Plan {
-        let planned = self.planner(view).will(will);
+        // A session that outlasts its connection may have a subscription with No Local when its will is published.
+        let sender = self.is_lasting.then_some(self.session);
+        let planned = self.planner(view).will(will, sender);
         self.actions_of(planned)
     }
 

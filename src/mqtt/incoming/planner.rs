@@ -74,7 +74,11 @@ impl Planner<'_> {
     }
 
     /// Refuses all that the log would refuse in this state, except for a lack of memory.
-    pub(super) fn will(&self, will: &Publish) -> Result<Planned, Refusal> {
+    pub(super) fn will(
+        &self,
+        will: &Publish,
+        sender: Option<SessionId>,
+    ) -> Result<Planned, Refusal> {
         let (path, topics) = (path_for(will)?, self.view.topics());
         self.check_permission(&path)?;
         if topics.remotes().holds(&path)
@@ -88,7 +92,9 @@ impl Planner<'_> {
         }
         let delay_ms = u64::from(will.properties.number(id::WILL_DELAY).unwrap_or(0)) * 1_000;
         let planned = self.plan(will, path, |path, value, topic| {
-            let options = options_of(will, &value, topic, None, None)?;
+            // The handshake has accepted the properties without a sender.
+            let options = options_of(will, &value, topic, None, sender)
+                .or_else(|_| options_of(will, &value, topic, None, None))?;
             let removes_topic = topic == TopicAction::Remove;
             let will = Will { path, value, delay_ms, options, removes_topic };
             Ok(Command::SetWill(SetWill { will: Some(will) }))

@@ -29,7 +29,7 @@ pub(crate) fn check(
     let Some(will) = &connect.will else { return Ok(()) };
     let (publisher, adding) = (Publisher::Candidate { principal, rights }, BTreeMap::new());
     let planner = Planner { context, view, publisher, adding: &adding, is_clearing: false };
-    planner.will(will).map(drop).map_err(|Refusal { code, text }| {
+    planner.will(will, None).map(drop).map_err(|Refusal { code, text }| {
         if is_final {
             let line = format!("the will of CONNECT: {text}");
             log.write(context, front, RefusedClient::Authenticated(connect), &line);

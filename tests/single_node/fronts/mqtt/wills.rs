@@ -111,6 +111,36 @@ async fn a_will_is_published_although_its_topic_has_become_json() {
 }
 
 #[tokio::test]
+async fn no_local_withholds_the_will_of_the_session_itself() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("state", 0, &[]).await;
+    let properties: &[u8] = &[0x11, 0, 0, 1, 0];
+    let lasting = Login { client_id: "pump", is_clean: false, properties, ..FIVE };
+    let will = [&[0][..], &text("state"), &text("gone")].concat();
+    let login = [text("admin"), text("secret")].concat();
+    // The will has QoS 1, so that it would be kept for the session.
+    let head = [&text("MQTT")[..], &[5, 0xcc, 0, 0, 5], properties].concat();
+    let subscribe = packet(0x82, &[&[0, 9, 0], &text("state"), &[0x04 | 1]]);
+    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    let connect = packet(0x10, &[&head, &text("pump"), &will, &login]);
+    stream.write_all(&[connect, subscribe].concat()).await.unwrap();
+    for expected in [0x20, 0x90] {
+        let mut start = [0; 2];
+        soon(stream.read_exact(&mut start)).await.unwrap();
+        assert_eq!(start[0], expected);
+        soon(stream.read_exact(&mut vec![0; start[1].into()])).await.unwrap();
+    }
+    drop(stream);
+    assert_eq!(watcher.receive().await.line, "state gone 0");
+    let mut sender = Device::connect(address, FIVE).await;
+    assert_eq!(sender.publish("state", "next", false).await, 0);
+    let mut device = Device::connect(address, lasting).await;
+    assert_eq!(device.receive().await.line, "state next 1");
+}
+
+#[tokio::test]
 async fn a_refused_will_takes_nothing_from_the_connected_device() {
     let node = Node::start().await;
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
