@@ -101,7 +101,7 @@ impl Conversation {
                 self.for_filter(Action::Decided(Ok(())), FilterPurpose::Unchanged(options.qos));
                 continue;
             }
-            changed.insert(filter.clone());
+            let is_repeated = !changed.insert(filter.clone());
             let selector = selector_for(self.incoming.context(), &view, session, &filter);
             let is_outdated =
                 selector.as_ref().is_ok_and(|it| self.is_outdated(&view, &filter, it));
@@ -111,7 +111,9 @@ impl Conversation {
             let is_shared = names::is_shared(&filter);
             let is_known = !is_outdated && self.outgoing.subscriptions.has(&filter);
             options.retain_handling = match options.retain_handling {
-                RetainHandling::IfNew if !is_known && !is_shared => RetainHandling::Always,
+                RetainHandling::IfNew if !is_known && !is_repeated && !is_shared => {
+                    RetainHandling::Always
+                }
                 RetainHandling::Always if !is_shared => RetainHandling::Always,
                 _ => RetainHandling::Never,
             };

@@ -97,3 +97,19 @@ async fn a_filter_beyond_a_limit_is_refused_with_the_name_of_the_setting() {
         assert!(String::from_utf8_lossy(&answer).contains(setting), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn a_filter_is_new_only_once_in_a_packet() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let [mut sender, mut device] =
+        [Device::connect(address, FIVE).await, Device::connect(address, FIVE).await];
+    assert_eq!(sender.publish("a", "old", true).await, 0);
+    // Retain Handling 1.
+    let filters = [text("a"), vec![0x10]].concat().repeat(2);
+    device.send(&packet(0x82, &[&[0, 9, 0], &filters])).await;
+    assert_eq!(device.next().await, Some((0x90, vec![0, 9, 0, 0, 0])));
+    assert_eq!(device.receive().await.line, "a old 0 retained");
+    assert_eq!(sender.publish("a", "new", false).await, 0);
+    assert_eq!(device.receive().await.line, "a new 0");
+}
