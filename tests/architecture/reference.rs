@@ -56,7 +56,7 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("queued messages per session", &["mqtt.queued_messages_max"]),
     ("filters of each client", &["mqtt.filters_max"]),
     ("shared subscriptions", &["mqtt.shared_subscriptions_max"]),
-    ("shared subscriptions that match the same name", &["mqtt.shared_overlap_max"]),
+    ("shared groups that match the same name", &["mqtt.shared_overlap_max"]),
     ("messages published per second, per node", &[]),
     ("retained messages sent per second, per node", &["mqtt.retained_rate_max"]),
 ];

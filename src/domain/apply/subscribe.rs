@@ -43,7 +43,7 @@ pub struct SubscriptionLimits {
     pub of_session: u32,
     /// Shared subscriptions of its principal. The cluster may have four times as many.
     pub shared: u32,
-    /// The same for shared subscriptions that can select the same value.
+    /// The same for groups that can select the same value. A group counts once for every eight members.
     pub overlapping: u32,
 }
 
@@ -244,7 +244,7 @@ impl Subscribe {
             self.limits.unwrap_or(SubscriptionLimits::FIXED);
         if is_shared(&next)
             && !is_shared(&former)
-            && sessions.exceeded_by_sharing(session, &selector, shared, overlapping).is_some()
+            && sessions.exceeded_by_sharing(session, name, &selector, shared, overlapping).is_some()
         {
             return Err(Rejection::TooMany);
         }

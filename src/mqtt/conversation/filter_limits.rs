@@ -46,6 +46,7 @@ pub(super) fn explain_member(
         let selector = Selector::parse(&selector).ok()?;
         let limit = match view.sessions().exceeded_by_sharing(
             session,
+            filter,
             &selector,
             shared,
             overlapping,
@@ -54,7 +55,7 @@ pub(super) fn explain_member(
                 format!("mqtt.shared_subscriptions_max = {shared} shared subscriptions")
             }
             SharingLimit::Overlap => format!(
-                "mqtt.shared_overlap_max = {overlapping} shared subscriptions that can match the same name"
+                "mqtt.shared_overlap_max = {overlapping} groups (of up to 8 members) that can match the same name"
             ),
         };
         Some(format!(

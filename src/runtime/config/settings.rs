@@ -175,7 +175,7 @@ settings! { written;
         /// How many topics the messages and wills of one principal may add to the cluster.
         topics_max: u32 = 1_000_000, from 0 => u32::MAX;
         /// How many filters that start with a wildcard one principal may have across all its sessions.
-        leading_wildcards_max: u32 = 1_024, from 0 => u32::MAX;
+        leading_wildcards_max: u32 = 20_000, from 0 => u32::MAX;
         /// The longest time for which the session of a disconnected MQTT client is kept. If only
         /// `limits.session_reconnect_timeout_max` is set, that limit applies.
         session_expiry_max: Duration = written
@@ -192,7 +192,8 @@ settings! { written;
         filters_max: u32 = 20_000, from 0 => 65_536;
         /// How many shared subscriptions one principal may have across all its sessions.
         shared_subscriptions_max: u32 = 20_000, from 0 => 1_000_000;
-        /// How many of a principal's shared subscriptions may match the same topic name.
+        /// How many groups of a principal's shared subscriptions may match the same topic name. A group counts once for every
+        /// eight members.
         shared_overlap_max: u32 = 512, from 1 => 50_000;
         /// What to do with a non-retained message whose topic does not exist.
         missing_topic: MissingTopic = MissingTopic::Pass;

@@ -65,16 +65,16 @@ impl MessagingTable {
     ) {
         if is_member(named.1) {
             self.shares.set(id, named, joins);
-            self.sharing.set(principal, &named.1.selector, joins);
+            self.sharing.set(principal, named.0, &named.1.selector, joins);
         }
     }
 
     /// Counts the shared subscriptions of a session for another principal.
     pub(super) fn change_principal(&mut self, id: SessionId, former: &str, next: &str) {
         let all = self.by_session.get(&id).into_iter().flat_map(|it| it.subscriptions());
-        for (_, member) in all.filter(|(_, it)| is_member(it)) {
-            self.sharing.set(former, &member.selector, false);
-            self.sharing.set(next, &member.selector, true);
+        for (name, member) in all.filter(|(_, it)| is_member(it)) {
+            self.sharing.set(former, name, &member.selector, false);
+            self.sharing.set(next, name, &member.selector, true);
         }
     }
 
@@ -181,11 +181,18 @@ impl SessionTable {
     pub fn exceeded_by_sharing(
         &self,
         id: SessionId,
+        name: &str,
         selector: &Selector,
         members_max: u32,
         overlap_max: u32,
     ) -> Option<SharingLimit> {
-        self.messaging.sharing.exceeded(self.principal(id), selector, members_max, overlap_max)
+        self.messaging.sharing.exceeded(
+            self.principal(id),
+            name,
+            selector,
+            members_max,
+            overlap_max,
+        )
     }
 
     /// Replaces what a session has. `name` is the only subscription whose membership of a group may differ.

@@ -1,6 +1,7 @@
-//! Counts the shared subscriptions of each principal and of the cluster, and how many of them can select the same value.
+//! Counts the shared subscriptions of each principal and of the cluster, and how many of their groups can select the same value.
 //!
-//! The work of dealing a value grows only with the second number, so that has the lower limit.
+//! The work of dealing a value grows with the second number, so that has the lower limit. A large group counts several times:
+//! its members are all looked at if none is connected.
 
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ use crate::selector::Selector;
 
 /// Selectors that differ only in later segments count as overlapping.
 const DEPTH: usize = 8;
+/// A group counts once for so many members, or fewer.
+const MEMBERS_PER_COUNT: u32 = 8;
 /// The limits of the cluster are so many times the limits of a principal.
 const CLUSTER_FACTOR: u32 = (SHARED_SUBSCRIPTIONS_MAX / PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX) as u32;
 
@@ -25,7 +28,7 @@ const WILDCARD: u32 = 1;
 pub enum SharingLimit {
     /// On their number.
     Members,
-    /// On the number that can select the same value.
+    /// On the number of groups that can select the same value.
     Overlap,
 }
 
@@ -39,6 +42,8 @@ pub(super) struct Sharing {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Trie {
     members: u32,
+    /// The members of each group, by the digest of its name.
+    groups: OrdMap<(u64, Place), u32>,
     nodes: OrdMap<Place, Node>,
     /// The children with a literal segment: their parent, their overlap and that segment.
     ranked: OrdSet<(Place, u32, u32)>,
@@ -46,19 +51,25 @@ struct Trie {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Node {
-    /// The members whose selectors have no further literal segment.
+    /// The groups whose selectors have no further literal segment.
     here: u32,
-    /// At least as many as there are members here and below that select any one path.
+    /// At least as many as there are groups here and below that select any one path.
     overlap: u32,
 }
 
 impl Sharing {
     /// Counts a member that joins or leaves.
-    pub(super) fn set(&mut self, principal: &str, selector: &Selector, is_member: bool) {
-        let place = place_of(selector);
-        self.all.set(place, is_member);
+    pub(super) fn set(
+        &mut self,
+        principal: &str,
+        name: &str,
+        selector: &Selector,
+        is_member: bool,
+    ) {
+        let group = (digest(name.as_bytes()), place_of(selector));
+        self.all.set(group, is_member);
         let own = self.by_principal.entry(principal.into()).or_default();
-        own.set(place, is_member);
+        own.set(group, is_member);
         if own.members == 0 {
             self.by_principal.remove(principal);
         }
@@ -68,15 +79,16 @@ impl Sharing {
     pub(super) fn exceeded(
         &self,
         principal: &str,
+        name: &str,
         selector: &Selector,
         members_max: u32,
         overlap_max: u32,
     ) -> Option<SharingLimit> {
         let own = self.by_principal.get(principal).cloned().unwrap_or_default();
-        let place = place_of(selector);
+        let group = (digest(name.as_bytes()), place_of(selector));
         [(own, 1), (self.all.clone(), CLUSTER_FACTOR)].into_iter().find_map(|(mut trie, factor)| {
             let before = trie.node([END; DEPTH]).overlap;
-            trie.set(place, true);
+            trie.set(group, true);
             if trie.members > members_max.saturating_mul(factor) {
                 return Some(SharingLimit::Members);
             }
@@ -100,9 +112,18 @@ impl Trie {
         self.nodes.get(&place).copied().unwrap_or_default()
     }
 
-    fn set(&mut self, mut place: Place, is_member: bool) {
+    fn set(&mut self, group: (u64, Place), is_member: bool) {
         let counted = |count: u32| if is_member { count + 1 } else { count.saturating_sub(1) };
         self.members = counted(self.members);
+        let former = self.groups.remove(&group).unwrap_or(0);
+        let next = counted(former);
+        if next > 0 {
+            self.groups.insert(group, next);
+        }
+        if former.div_ceil(MEMBERS_PER_COUNT) == next.div_ceil(MEMBERS_PER_COUNT) {
+            return;
+        }
+        let mut place = group.1;
         let mut before = self.node(place);
         let mut here = counted(before.here);
         loop {

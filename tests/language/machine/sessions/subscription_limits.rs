@@ -91,7 +91,23 @@ fn the_cluster_has_four_times_the_shared_subscriptions_of_a_principal() {
     let outcomes = [11, 12, 13, 14, 15].map(|id| {
         let open = OpenSession { principal: format!("p{id}"), ..opening(SessionId(id)) };
         fixture.cluster(Command::OpenSession(open));
-        fixture.send(SessionId(id), subscribe("g", ">a", true, limits)).0
+        fixture.send(SessionId(id), subscribe(&format!("g{id}"), ">a", true, limits)).0
     });
     assert_eq!(outcomes, [Outcome::Done, Outcome::Done, Outcome::Done, Outcome::Done, TOO_MANY]);
+}
+
+#[test]
+fn a_group_counts_once_for_every_eight_members() {
+    let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 2 };
+    let mut fixture = Fixture::newest();
+    let join = |fixture: &mut Fixture, id: u64| {
+        fixture.cluster(Command::OpenSession(opening(SessionId(id))));
+        fixture.send(SessionId(id), subscribe("g", ">a", true, limits)).0
+    };
+    for id in 100..116 {
+        assert_eq!(join(&mut fixture, id), Outcome::Done, "{id}");
+    }
+    assert_eq!(join(&mut fixture, 116), TOO_MANY);
+    fixture.send(SessionId(100), end("g"));
+    assert_eq!(join(&mut fixture, 117), Outcome::Done);
 }
