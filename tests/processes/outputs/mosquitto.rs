@@ -140,7 +140,7 @@ fn ports_certificates_and_limits_become_settings() {
     let broker = Broker::new().with(SITE, |text| {
         text.replace("listener 1883", "listener 1883 localhost\nmax_connections 10")
             + "max_inflight_messages 0\npersistent_client_expiration 2h\n\
-               listener 8883 ::\nmax_connections 500\ncertfile /certs/a b.pem\nkeyfile \"/certs/a.key\"\n\
+               listener 8883 ::\nmax_connections 500\ncertfile /certs/a b.pem\nkeyfile \"/certs/a.key\"\ntls_version tlsv1.3\n\
                listener 9001 127.0.0.1\nprotocol websockets\nmax_connections 20\n\
                listener 1884 127.0.0.1\n\
                connection cloud\naddress cloud.example\nremote_password secret\ntopic # out\n\
@@ -153,13 +153,14 @@ fn ports_certificates_and_limits_become_settings() {
         [mqtt]
         listen = "127.0.0.1:1883"
         tls_listen = "[::]:8883"
+        tls_version_min = "1.3"
         keep_alive_max = "120s"
         receive_maximum = 65535
         session_expiry_max = "7200s"
         queued_messages_max = 1000000
         queued_bytes_max = "4096B""#;
     assert_eq!(imported.settings, expected.parse().unwrap());
-    for note in ["15 the listener is left out", "16 connection is left out"] {
+    for note in ["16 the listener is left out", "17 connection is left out"] {
         assert!(imported.notes.contains(&format!("{SITE}:{note}")), "{:?}", imported.notes);
     }
 }
@@ -188,6 +189,15 @@ fn the_rules_of_an_open_local_listener_do_not_reach_the_public_port() {
     let expected = Broker::new().import();
     assert_eq!((imported.settings, imported.rules), (expected.settings, expected.rules));
     assert!(imported.notes.contains(&"mosquitto.conf:2 the listener is left out".to_owned()));
+}
+
+#[test]
+fn a_broker_without_listeners_stays_local_and_its_openness_is_listed() {
+    let imported = Broker::new().with(SITE, |_| "").import();
+    assert_eq!(imported.settings, "mqtt.listen = '127.0.0.1:1883'".parse().unwrap());
+    assert_eq!(imported.access("", "devices/door"), [true, true]);
+    let note = "mosquitto.conf:0 anonymous clients may read and write all topics";
+    assert!(imported.notes.contains(&note.to_owned()), "{:?}", imported.notes);
 }
 
 #[test]
@@ -260,6 +270,7 @@ fn errors_name_the_file_the_line_and_the_fix() {
         ("acl", "read alarm", "fire alarm", "acl:4:1", "write read, write, readwrite or deny"),
         ("acl", "read alarm", "read alarm # loud", "acl:4:1", "remove quotes and comments"),
         ("acl", "read alarm", "read\talarm/#", "acl:4:1", "replace the tab"),
+        ("acl", "user dashboard", "user\u{a0}dashboard", "acl:1:1", "the character \\u{a0}"),
         ("acl", "user dashboard", "User dashboard", "acl:1:1", "write `user NAME`"),
     ] {
         let broker = Broker::new().with(file, |text| text.replace(from, to));

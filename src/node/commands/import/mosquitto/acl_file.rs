@@ -49,6 +49,12 @@ impl AclFile {
                     continue;
                 }
                 _ => {
+                    if let Some(odd) = keyword.chars().find(|letter| !letter.is_ascii_graphic()) {
+                        return Err(line.place.refuse(format!(
+                            "the first word has the character {}; remove it, or replace it with a plain space",
+                            odd.escape_unicode()
+                        )));
+                    }
                     return Err(line.place.refuse(
                         "write `user NAME`, `topic ACCESS TOPIC` or `pattern ACCESS TOPIC`, or start the line with #",
                     ));

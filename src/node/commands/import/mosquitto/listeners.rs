@@ -30,7 +30,7 @@ const FOREIGN_DECIDERS: [&str; 5] =
 /// The options of a listener that are imported, or covered by another note.
 const FOLLOWED: &str = "acl_file allow_anonymous auth_plugin bind_address certfile keyfile listener \
     listener_allow_anonymous max_connections password_file plugin plugin_use port protocol require_certificate \
-    socket_domain";
+    socket_domain tls_version";
 
 /// Who may connect to a listener, and what they may do.
 #[derive(Debug, Clone, Copy)]
@@ -98,6 +98,10 @@ pub(super) fn translate<'a>(
     if policy.password_file.is_none() {
         let why = "there is no password_file, and Quorate checks every password; add a principal for each name";
         to.note(&origin, "clients that send a user name are refused", why);
+    }
+    if policy.allows_anonymous && policy.acl_file.is_none() {
+        let why = "Mosquitto allows them here, and there is no acl_file; check that no file is empty or missing";
+        to.note(&origin, "anonymous clients may read and write all topics", why);
     }
     Ok(Some(policy))
 }
@@ -227,6 +231,13 @@ impl<'a> Listener<'a> {
         for (option, key) in self.tls.into_iter().flatten().zip(["web.certificate", "web.key"]) {
             let path = absolute(installation.locate(option, to))?;
             to.set(&option.place, key, path.to_string_lossy().into_owned());
+        }
+        if let Some(option) = self.options.get("tls_version").filter(|_| self.tls.is_some()) {
+            match option.word() {
+                "tlsv1.3" => to.set(&option.place, "mqtt.tls_version_min", "1.3"),
+                "tlsv1.2" => {}
+                _ => option.leave_out("a node accepts TLS 1.2 and 1.3", to),
+            }
         }
         if *setting == "web.listen" {
             let why = "it also serves the console and the HTTP API; list the origins of web pages in web.origins";
