@@ -135,7 +135,8 @@ def install(case: Case, directory: Path, port: int) -> None:
     for name, text in case.included.items():
         (directory / "conf.d" / name).write_text(text.format(listener=listener))
     start = "include_dir conf.d\n" if case.included else listener
-    (directory / "mosquitto.conf").write_text(start + case.conf)
+    # Started by root, Mosquitto would otherwise change to a user that may not exist. Other users cannot change.
+    (directory / "mosquitto.conf").write_text(f"user root\n{start}{case.conf}")
     last = "".join(f"user {user}\ntopic read {LAST}/#\n" for user in case.users)
     acl = f"topic read {LAST}/#\n{case.acl or ''}{last}user {PROBE}\ntopic #\n"
     (directory / "acl").write_text(acl, encoding="utf-8")
@@ -143,9 +144,6 @@ def install(case: Case, directory: Path, port: int) -> None:
     for user, method in zip([PROBE, *case.users], itertools.cycle(["sha512-pbkdf2", "sha512"])):
         command = ["mosquitto_passwd", "-H", method, "-b", "passwd", user, password_of(user)]
         subprocess.run(command, cwd=directory, check=True, capture_output=True)
-    # Started by root, Mosquitto reads its files as another user.
-    directory.chmod(0o755)
-    (directory / "passwd").chmod(0o644)
 
 
 @contextmanager

@@ -197,7 +197,7 @@ fn malformed_files_are_refused_by_place() {
         6|Replication.xml:2:3|Servers|Peers|no connector
         6|Server.xml:4:3|<security>|<server-name/><security>|twice
         6|Connectors.xml:8:5|8080|0|1 to 65535
-        6|Connectors.xml:10:7|45000|soon|a duration
+        6|Connectors.xml:10:7|45000|soon|valid duration
         6|Security.store:5:5|READ_TOPIC ]|READ_ALL ]|not a permission
         6|Security.store:9:1|zoë|nobody|no principal
         6|SystemAuthentication.store:5:1|max|zoë|exists already

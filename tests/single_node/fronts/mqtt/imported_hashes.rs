@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use quorate::client::ScriptOptions;
+use quorate::gateway::GatewayLimits;
 
 use super::device::{Device, FIVE, Login, serve_mqtt};
-use crate::harness::{Node, soon};
+use crate::harness::{Node, PATIENCE, soon};
 
 const HASHES: &str = include_str!("../../../fixtures/mosquitto/hashes.txt");
 const OWN_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$";
@@ -17,7 +18,9 @@ fn add_principal(user: &str) -> String {
 
 #[tokio::test]
 async fn the_first_login_replaces_an_imported_hash_and_changes_nothing_else() {
-    let node = Node::start().await;
+    // Passwords are checked at a low priority, which takes long on a busy machine.
+    let limits = GatewayLimits { handshake_timeout: PATIENCE, ..GatewayLimits::default() };
+    let node = Node::start_with(limits).await;
     let (address, admin) = (serve_mqtt(&node).await, node.client().await);
     let users = ["sha512", "pbkdf2", "pbkdf2-long-salt", "argon2id"];
     let script = users.map(add_principal).concat();
