@@ -194,7 +194,7 @@ pub(super) async fn used_tickets(target: &Target, count: &AtomicU64) {
     let draw = format!("{}Connection: close\r\n\r\n", head(target, "POST /v1/tickets"));
     let drawn = send(target, &draw, b"", 0).await;
     let body = drawn.split("\r\n\r\n").nth(1).and_then(|body| serde_json::from_str(body).ok());
-    // An address that has shown too many wrong ones may not draw any.
+    // The principal may have drawn too many.
     let drawn: Value = body.unwrap_or_else(|| json!({ "ticket": "0".repeat(64) }));
     let ticket = drawn["ticket"].as_str().unwrap_or_default();
     let listen = format!(
