@@ -448,16 +448,17 @@ async fn a_log_in_gets_no_cookie_if_its_principal_is_changed_meanwhile() {
 async fn guesses_are_limited_for_their_principal_and_spare_the_others() {
     let node = Node::start().await;
     let web = Web::of(&node).await;
-    for (principal, request) in
-        [("ann", "GET /v1/topics/a"), ("bob", "GET /v1/events?select=a"), ("eve", "POST /v1/login")]
-    {
+    // An event stream reports a transient refusal as its only event, so that the browser tries again.
+    for (principal, request, unchecked) in [
+        ("ann", "GET /v1/topics/a", 429),
+        ("bob", "GET /v1/events?select=a", 200),
+        ("eve", "POST /v1/login", 429),
+    ] {
         let guesses = (0..12).map(|number| web.guess(request, principal, number));
         let statuses = futures::future::join_all(guesses).await;
-        let count = |status| statuses.iter().filter(|found| **found == status).count();
-        assert!(
-            count(401) >= 8 && count(429) >= 1 && count(401) + count(429) == 12,
-            "{statuses:?}"
-        );
+        let count = |status: u16| statuses.iter().filter(|found| **found == status).count();
+        let (wrong, unchecked) = (count(401), count(unchecked));
+        assert!(wrong >= 8 && unchecked >= 1 && wrong + unchecked == 12, "{request}: {statuses:?}");
         assert_eq!(web.ask("GET /v1/topics/a", "").await.status, 404);
     }
 }
