@@ -191,7 +191,7 @@ mod tests {
         let now = Clock::system().now();
         let mut queue = InitialPacketQueue::default();
         let ahead = |queue: &mut InitialPacketQueue, now| {
-            (0..100_000).filter(|_| queue.admits_handshake(now)).count()
+            (0..2 * HANDSHAKES.count).filter(|_| queue.admits_handshake(now)).count()
         };
         assert_eq!(ahead(&mut queue, now), HANDSHAKES.count as usize);
         let ms = |ms| now + Duration::from_millis(ms);
