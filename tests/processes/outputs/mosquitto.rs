@@ -155,7 +155,6 @@ fn ports_certificates_and_limits_become_settings() {
         tls_listen = "[::]:8883"
         tls_version_min = "1.3"
         keep_alive_max = "120s"
-        receive_maximum = 65535
         session_expiry_max = "7200s"
         queued_messages_max = 1000000
         queued_bytes_max = "4096B""#;

@@ -83,7 +83,10 @@ pub async fn open(
         let text = format!("{} needs an upgrade of every node of the cluster", identity.protocol);
         return Err(OpenRefused::new(ErrorCode::FeatureLevel, text));
     }
+    let since = context.clock.now();
     let mut admitted = Box::pin(admit(context, client, hello)).await?;
+    // After a restart, the passwords of many devices wait for their checks. A device whose turn came late is still served.
+    let deadline = deadline + context.clock.since(since);
     precondition::check(context, &admitted, check, deadline).await?;
     if hello.reconnect_timeout_ms > Some(0) {
         let start = || BranchIndex::start(&context.replication, &context.supervisor);

@@ -28,6 +28,10 @@ const LEFT_OUT: [(&str, &str); 8] = [
         "connection",
         "a node opens no bridges; let the other broker connect to it, or keep Mosquitto for this bridge",
     ),
+    (
+        "max_inflight_messages",
+        "a node slows a fast publisher down, whereas mqtt.receive_maximum would disconnect libraries that ignore it",
+    ),
     ("include_dir", "Mosquitto ignores it in an included file"),
     (
         "allow_duplicate_messages allow_zero_length_clientid auth_plugin_deny_special_chars auto_id_prefix \
@@ -52,9 +56,6 @@ pub(super) fn translate(options: &[ConfOption], to: &mut Translation) -> anyhow:
     for option in options {
         match option.key.as_str() {
             "max_keepalive" => set(option, "mqtt.keep_alive_max", seconds(option.number()?), to),
-            "max_inflight_messages" => {
-                set(option, "mqtt.receive_maximum", limit(option, 65_535)?.into(), to);
-            }
             "max_queued_messages" => {
                 set(option, "mqtt.queued_messages_max", limit(option, 1_000_000)?.into(), to);
             }
