@@ -90,9 +90,12 @@ class LoseConnection(Step):
     pass
 
 
-def sequence(seed: int, length: int) -> list[Step]:
-    """`length` random steps. Further steps then collect what the sessions and the retained messages still hold."""
-    dice = Dice(seed)
+def sequence(seed: int, length: int, changes_unacknowledged: bool) -> list[Step]:
+    """`length` random steps. Further steps then collect what the sessions and the retained messages still hold.
+
+    Only with `changes_unacknowledged` does a client subscribe or unsubscribe after it has stopped acknowledging.
+    """
+    dice = Dice(seed, changes_unacknowledged)
     steps = [dice.step() for _ in range(length)]
     for client in CLIENTS:
         if client not in dice.acknowledging:
@@ -103,8 +106,9 @@ def sequence(seed: int, length: int) -> list[Step]:
 class Dice(random.Random):
     """Knows enough about the clients to choose steps that are likely to have an effect."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, changes_unacknowledged: bool) -> None:
         super().__init__(seed)
+        self.changes_unacknowledged = changes_unacknowledged
         self.topics = self.sample(TOPICS, 4)
         self.filters = [name for name in FILTERS if name in self.topics or name not in TOPICS]
         self.versions = {client: self.choice((4, 5, 5)) for client in CLIENTS}
@@ -133,6 +137,8 @@ class Dice(random.Random):
             self.disconnect: 6,
             self.stop_acknowledging: 5,
         }
+        if client not in self.acknowledging and not self.changes_unacknowledged:
+            del weights[self.subscribe], weights[self.unsubscribe]
         return self.choices(list(weights), list(weights.values()))[0](client)
 
     def connect(self, client: str) -> Step:
