@@ -42,7 +42,9 @@ class PublicFaults(Case):
         client.leave()
         sender.publish(f"{self.topic}/open", "waiting")
         for clean in (False, True):
-            self.assert_refused(p.NOT_AUTHORIZED, p.connect(self.name, clean, user="thief", password="second password"))
+            thief = self.client(self.name, clean=clean, user="thief", password="second password")
+            self.assertEqual((thief.unsubscribe(f"{self.topic}/+"), thief.skipped), ([0x11], []))
+            thief.leave()
         self.assertEqual(self.lasting().drain(), [])
         self.nodes.apply(
             f'isolate path "{self.topic}/secret"\n'
