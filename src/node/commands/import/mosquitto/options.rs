@@ -9,7 +9,7 @@ use quorate_runtime::config::{NodeSettings, RunFlags};
 pub(super) const NO_COUNTERPART: &str = "Quorate has no such setting";
 
 /// Options without a setting, and why.
-const LEFT_OUT: [(&str, &str); 8] = [
+const LEFT_OUT: [(&str, &str); 9] = [
     (
         "autosave_interval autosave_on_changes persistence persistence_file persistence_location retained_persistence",
         "a node always stores its state, but the retained messages and sessions in mosquitto.db are not imported",
