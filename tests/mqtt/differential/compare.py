@@ -13,7 +13,9 @@ import signal
 import sys
 import time
 from collections import Counter
+from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,6 +39,7 @@ set_tcp_nodelay true
 connection_messages false
 """
 FAILURES_MAX = 5
+REPLAYED_PERCENT_MAX = 5
 
 
 @dataclass
@@ -103,11 +106,32 @@ def replay_one(comparison: Comparison, seed: int, shrinks: bool) -> bool:
     return not run.has_failed()
 
 
-def run_many(comparison: Comparison, seeds: range, threads: int) -> bool:
-    begin, counts, allowed = time.monotonic(), Counter[str](), Counter[str]()
+def final_runs(
+    comparison: Comparison, seeds: range, threads: int, replayed: list[int]
+) -> Generator[tuple[int, Run], None, None]:
+    """A seed whose failure may be due to overload is added to `replayed`, and runs alone after all others."""
     pool = ThreadPoolExecutor(threads)
     try:
         for seed, run in zip(seeds, pool.map(comparison.run_seed, seeds)):
+            if run.verdict.may_be_overload:
+                print(f"seed {seed} will be replayed alone\n{run.trace(only_failed_step=True)}", flush=True)
+                replayed.append(seed)
+            else:
+                yield seed, run
+            if 100 * len(replayed) > REPLAYED_PERCENT_MAX * len(seeds):
+                print(f"FAILED: more than {REPLAYED_PERCENT_MAX} % of the seeds need a replay")
+                return
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+    for seed in replayed:
+        yield seed, comparison.run_seed(seed)
+
+
+def run_many(comparison: Comparison, seeds: range, threads: int) -> bool:
+    begin, counts, allowed = time.monotonic(), Counter[str](), Counter[str]()
+    replayed: list[int] = []
+    with closing(final_runs(comparison, seeds, threads, replayed)) as runs:
+        for finished, (seed, run) in enumerate(runs, 1):
             counts["steps"] += len(run.found)
             counts["deliveries"] += sum(len(part) for outcome in run.found for part in outcome.deliveries.values())
             allowed.update(run.verdict.allowed)
@@ -120,15 +144,13 @@ def run_many(comparison: Comparison, seeds: range, threads: int) -> bool:
                 print(f"FAILED: the comparison of seed {seed} misses {', '.join(missed)}", flush=True)
             else:
                 counts["passed"] += 1
-            if seeds.index(seed) + 1 - counts["passed"] == FAILURES_MAX:
+            if finished - counts["passed"] == FAILURES_MAX:
                 print(f"Stopped after {FAILURES_MAX} failures.")
                 break
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
     print("allowed differences:", ", ".join(f"{name} {allowed[name]}" for name in ALLOWED))
     print(
         f"{counts['passed']} of {len(seeds)} sequences passed in {time.monotonic() - begin:.0f} s,",
-        f"with {counts['steps']} steps and {counts['deliveries']} deliveries",
+        f"with {counts['steps']} steps and {counts['deliveries']} deliveries; {len(replayed)} needed a replay alone",
     )
     return counts["passed"] == len(seeds) and counts["deliveries"] > 0
 

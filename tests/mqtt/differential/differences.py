@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from player import Delivery, Outcome
+from player import UNAVAILABLE, Delivery, Outcome
 from sequences import Connect, Step
 
 ALLOWED = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())["allowed"]
@@ -89,6 +89,9 @@ assert {rule.__name__ for rule in RULES} == {name for name, entry in ALLOWED.ite
 class Verdict:
     # The index of the first step after which the brokers differ in a way that is not allowed.
     failed_step: int | None = None
+    # A saturated machine can cause this failure. A new connection waits only briefly for the former one to record its
+    # acknowledgements and its DISCONNECT, and then messages are repeated or a will is published.
+    may_be_overload: bool = False
     # The name of an allowed difference, for each time that it was needed.
     allowed: list[str] = field(default_factory=list)
 
@@ -96,10 +99,15 @@ class Verdict:
 def judge(steps: list[Step], found: list[Outcome], expected: list[Outcome]) -> Verdict:
     verdict = Verdict()
     for index, (step, ours, theirs) in enumerate(zip(steps, found, expected)):
-        if ours.error or theirs.error or ours.answer != theirs.answer:
+        is_connect = isinstance(step, Connect)
+        if error := ours.error or theirs.error:
+            may_be_overload = UNAVAILABLE in error or (is_connect and error.startswith("TimeoutError"))
+            return replace(verdict, failed_step=index, may_be_overload=may_be_overload)
+        if ours.answer != theirs.answer:
             return replace(verdict, failed_step=index)
+        unequal = []
         for client in sorted(ours.deliveries.keys() | theirs.deliveries.keys()):
-            is_connecting = isinstance(step, Connect) and client == step.client
+            is_connecting = is_connect and client == step.client
             received = ours.deliveries.get(client, []), theirs.deliveries.get(client, [])
             pair = Pair(is_connecting, is_connecting and ours.is_takeover, *received)
             for rule in RULES:
@@ -107,5 +115,13 @@ def judge(steps: list[Step], found: list[Outcome], expected: list[Outcome]) -> V
                     verdict.allowed.append(rule.__name__)
                     pair = changed
             if pair.found != pair.expected:
-                return replace(verdict, failed_step=index)
+                unequal.append(pair)
+        if unequal:
+            return replace(verdict, failed_step=index, may_be_overload=is_connect and all(map(only_adds, unequal)))
     return verdict
+
+
+def only_adds(pair: Pair) -> bool:
+    """Whether all expected messages have arrived, in their order."""
+    rest = iter(pair.found)
+    return all(it in rest for it in pair.expected)

@@ -28,6 +28,7 @@ from sequences import (
 # Subscribes to everything, and is always connected. It shows when a will has been published.
 OBSERVER = "observer"
 NEW_SESSION = "CONNACK with Session Present 0"
+UNAVAILABLE = "CONNACK says that the server is unavailable"
 PATIENCE_S = 60
 SESSION_S = 3600
 BRANCHES = itertools.count()
@@ -158,6 +159,7 @@ class Player:
             properties = p.properties(step.version, **it.properties)
             options["will"] = flags, properties + p.text(self.placed(it.topic)) + p.text(it.payload)
         answer = client.connect(f"{self.branch}{step.client}", clean=step.clean, version=step.version, **options)
+        assert answer.reason != (0x88 if step.version == 5 else 3), UNAVAILABLE
         assert answer.reason == 0, answer
         if former:
             former.client.until_closed()
