@@ -39,8 +39,5 @@ pub use error::{AcceptError, BindError, Closed, ConnectError, ReceiveError, Send
 pub use frame_receiver::{Frame, FrameReceiver};
 pub use frame_sender::{ABANDONED, FrameSender, Priority, QUEUED_BYTES_MAX};
 #[cfg(feature = "server")]
-pub use listening::{
-    Accepting, ConnectionPermit, EndpointLimits, NetworkQueues, QueuePlace, QueuedConnection,
-    ResetKey,
-};
+pub use listening::{Accepting, ConnectionPermit, EndpointLimits, QueuedConnection, ResetKey};
 pub use steady_socket::ReceiveFault;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_runtime::entropy::HashMap;
-use quorate_transport::NetworkQueues;
+use quorate_runtime::rate_limit::NetworkQueues;
 
 /// A network may take one more permit while it holds fewer than the free ones divided by this.
 const SHARE: usize = 8;

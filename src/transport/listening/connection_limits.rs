@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ipnet::IpNet;
 
 use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
-use super::network_queues::{NetworkQueues, QueuePlace};
 use crate::profile::PACKET_BYTES_MAX;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
 
 /// TCP connections of one address that wait until it has fewer unauthenticated ones. Nothing is read from them meanwhile.
 const QUEUED_PER_ADDRESS_MAX: usize = 4_096;

@@ -6,7 +6,6 @@
 //! | `packet_queue.rs` | the queue in which they wait, fair between networks |
 //! | `connection_limits.rs` | the number of connections |
 //! | `address_limits.rs` | unauthenticated connections and faults of one address |
-//! | `network_queues.rs` | the queues in which the clients of one address wait at a limit |
 //! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
 
 mod address_limits;
@@ -14,7 +13,6 @@ mod connection_ids;
 mod connection_limits;
 mod datagrams;
 mod initial_packets;
-mod network_queues;
 mod packet_queue;
 mod server_tls;
 mod shared_port;
@@ -35,7 +33,6 @@ use self::connection_ids::ConnectionIds;
 pub(super) use self::connection_limits::ConnectionLimits;
 pub use self::connection_limits::{ConnectionPermit, EndpointLimits, QueuedConnection};
 use self::initial_packets::InitialPacketLimiter;
-pub use self::network_queues::{NetworkQueues, QueuePlace};
 pub use self::server_tls::ServerTls;
 use self::shared_port::SOCKETS_MAX;
 pub(super) use self::shared_port::SharedPort;

@@ -15,9 +15,8 @@ use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
 use crate::session::credentials::password::{Passwords, Verdict};
 use crate::session::credentials::secret::NoEntropy;
 use quorate_runtime::clock::Clock;
-use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
+use quorate_runtime::rate_limit::{AddressRateLimiters, NetworkQueues, Quota};
 use quorate_runtime::supervisor::Supervisor;
-use quorate_transport::NetworkQueues;
 
 /// Passwords of one network that wait for their check: more than it may have handshakes in progress.
 const NETWORK_CHECKS_MAX: usize = 256;

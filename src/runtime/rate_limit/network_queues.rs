@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex as FairMutex, OwnedMutexGuard};
 
-use quorate_runtime::entropy::HashMap;
+use crate::entropy::HashMap;
 
 /// The first pause between two attempts of a client. Each further one is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(2);

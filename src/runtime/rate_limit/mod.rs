@@ -4,12 +4,15 @@
 //! Implements GCRA, the generic cell rate algorithm (ITU-T I.371): a leaky bucket that is stored as the
 //! time at which it will be empty.
 
+mod network_queues;
+
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+pub use self::network_queues::{NetworkQueues, QueuePlace};
 use crate::entropy::HashMap;
 
 /// Addresses or other keys that are tracked. While all of these are in use, further ones are not limited.
