@@ -72,8 +72,6 @@ struct Stall {
     since: Instant,
     /// The last time at which a member was not connected.
     complete_since: Instant,
-    /// This node has made the other nodes look.
-    is_announced: bool,
 }
 
 impl Keeper {
@@ -139,7 +137,10 @@ impl Keeper {
         match result {
             Ok(()) => self.report(&overflow),
             Err(Interruption::Gone) => self.announce().await,
-            Err(Interruption::NotApplied) => self.reviewed = 0,
+            Err(Interruption::NotApplied) => {
+                self.reviewed = 0;
+                self.stall.take_if(|_| replication.is_leader());
+            }
         }
         Some(work)
     }
@@ -159,7 +160,7 @@ impl Keeper {
         let is_up =
             |node| self.context.replication.is_up(node, configuration.run(node).incarnation);
         let stall = behind.map(|after| {
-            let new = Stall { after, since: now, complete_since: now, is_announced: false };
+            let new = Stall { after, since: now, complete_since: now };
             let stall = self.stall.filter(|it| it.after == after).unwrap_or(new);
             match configuration.members().iter().all(|(node, _)| is_up(node)) {
                 true => stall,
@@ -169,12 +170,13 @@ impl Keeper {
         self.stall = stall;
     }
 
-    /// Writes an entry, after which the nodes that have the missing events find the queue behind too.
+    /// Writes an entry, after which the nodes that have the missing events find the queue behind too. If the log takes no
+    /// commands, these nodes cannot update the queue either, so the time until a skip begins again.
     async fn announce(&mut self) {
-        let Some(stall) = self.stall.as_mut().filter(|it| !it.is_announced) else { return };
         let nothing = Command::QueueMessages(QueueMessages::default());
-        stall.is_announced =
-            self.context.replication.propose(&nothing, COMMAND_TIMEOUT).await.is_ok();
+        if self.context.replication.propose(&nothing, COMMAND_TIMEOUT).await.is_err() {
+            self.stall = None;
+        }
     }
 
     fn report(&mut self, overflow: &Overflow) {
