@@ -2,67 +2,68 @@
 
 use std::collections::BTreeMap;
 
-/// A trie of filters, whose levels are the segments of paths.
+/// Levels of a filter that are indexed. Each takes far more memory here than in its session.
+const LEVELS_MAX: usize = 12;
+/// The numbers of the wildcards `#` and `+` among the levels.
+const ALL: usize = 0;
+const ANY: usize = 1;
+
+/// A trie of filters, whose levels are the segments of paths. Its nodes are numbered, and the root is 0.
 #[derive(Debug)]
 pub(super) struct FilterTrie<T> {
-    /// The first is the root.
-    nodes: Vec<Node<T>>,
+    /// The number of each literal level.
+    levels: BTreeMap<Box<str>, usize>,
+    /// By parent and level.
+    children: BTreeMap<(usize, usize), usize>,
+    /// By the node at which their filters end.
+    entries: BTreeMap<usize, Vec<T>>,
 }
 
-#[derive(Debug)]
-struct Node<T> {
-    /// Places in `nodes`, by segment or wildcard.
-    children: BTreeMap<Box<str>, usize>,
-    /// Of the filters that end here.
-    entries: Vec<T>,
-}
-
-impl<T> Node<T> {
-    fn new() -> Self {
-        Self { children: BTreeMap::new(), entries: Vec::new() }
-    }
+/// Whether a trie finds a filter only for the paths that it matches. It finds a deeper one for all that begin like it.
+pub(super) fn is_indexed_whole(filter: &str) -> bool {
+    filter.split('/').nth(LEVELS_MAX).is_none()
 }
 
 impl<T> FilterTrie<T> {
     pub(super) fn new() -> Self {
-        Self { nodes: vec![Node::new()] }
+        Self { levels: BTreeMap::new(), children: BTreeMap::new(), entries: BTreeMap::new() }
     }
 
     pub(super) fn insert(&mut self, filter: &str, entry: T) {
-        let mut place = 0;
-        for level in filter.split('/') {
-            let next = self.nodes.len();
-            let Some(node) = self.nodes.get_mut(place) else { return };
-            place = *node.children.entry(level.into()).or_insert(next);
-            if place == next {
-                self.nodes.push(Node::new());
-            }
-            if level == "#" {
+        let mut node = 0;
+        for (depth, level) in filter.split('/').enumerate() {
+            let (next_level, next_node) = (ANY + 1 + self.levels.len(), self.children.len() + 1);
+            let level = match level {
+                _ if depth == LEVELS_MAX => ALL,
+                "#" => ALL,
+                "+" => ANY,
+                literal => *self.levels.entry(literal.into()).or_insert(next_level),
+            };
+            node = *self.children.entry((node, level)).or_insert(next_node);
+            if level == ALL {
                 break;
             }
         }
-        if let Some(node) = self.nodes.get_mut(place) {
-            node.entries.push(entry);
-        }
+        self.entries.entry(node).or_insert_with(|| Vec::with_capacity(1)).push(entry);
     }
 
-    /// Visits the entries of each filter that matches a path. They may be none.
+    /// Visits the entries of each filter that matches a path.
     pub(super) fn visit(&self, path: &str, mut visit: impl FnMut(&[T])) {
-        if let Some(root) = self.nodes.first() {
-            self.visit_from(root, Some(path), &mut visit);
-        }
+        self.visit_from(0, Some(path), &mut visit);
     }
 
-    /// `rest` is the part of the path below the node. A path has at most 512 segments.
-    fn visit_from(&self, node: &Node<T>, rest: Option<&str>, visit: &mut impl FnMut(&[T])) {
-        let child = |level: &str| self.nodes.get(*node.children.get(level)?);
-        if let Some(all) = child("#") {
-            visit(&all.entries);
+    /// `rest` is the part of the path below the node.
+    fn visit_from(&self, node: usize, rest: Option<&str>, visit: &mut impl FnMut(&[T])) {
+        let child = |level: usize| self.children.get(&(node, level)).copied();
+        for end in child(ALL).into_iter().chain(rest.is_none().then_some(node)) {
+            if let Some(entries) = self.entries.get(&end) {
+                visit(entries);
+            }
         }
-        let Some(rest) = rest else { return visit(&node.entries) };
+        let Some(rest) = rest else { return };
         let (level, rest) = rest.split_once('/').map_or((rest, None), |(a, b)| (a, Some(b)));
-        let literal = child(level).filter(|_| level != "+" && level != "#");
-        for next in literal.into_iter().chain(child("+")) {
+        let literal = self.levels.get(level).copied().and_then(child);
+        for next in literal.into_iter().chain(child(ANY)) {
             self.visit_from(next, rest, visit);
         }
     }
@@ -85,5 +86,16 @@ mod tests {
             let expected = (0..filters.len()).filter(|it| names::matches(filters[*it], path));
             assert_eq!(found, expected.collect::<Vec<_>>(), "{path}");
         }
+    }
+
+    #[test]
+    fn a_deep_filter_takes_few_nodes_and_is_still_found() {
+        let (deep, mut trie, mut found) = (["a"; 500].join("/"), FilterTrie::new(), 0);
+        trie.insert(&deep, ());
+        for path in [deep.as_str(), "a/a"] {
+            trie.visit(path, |entries| found += entries.len());
+        }
+        assert_eq!((trie.children.len(), found), (LEVELS_MAX + 1, 1));
+        assert!(!is_indexed_whole(&deep) && is_indexed_whole(&["a"; LEVELS_MAX].join("/")));
     }
 }

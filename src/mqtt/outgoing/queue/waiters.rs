@@ -7,7 +7,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::filters::FilterTrie;
+use super::filters::{FilterTrie, is_indexed_whole};
 use super::room::Room;
 use crate::codec::Qos;
 use crate::message::Envelope;
@@ -121,7 +121,7 @@ impl Waiters {
                 let filter = Filter {
                     waiter,
                     name: Arc::clone(name),
-                    is_exact: true,
+                    is_exact: is_indexed_whole(text),
                     since: subscription.since,
                     until: if subscription.is_ended {
                         subscription.renewed
@@ -228,7 +228,7 @@ impl Waiters {
             }
         };
         filters.visit(message.path.as_str(), |matching| {
-            if !matching.is_empty() && (facts().qos != Qos::AtMostOnce || facts().is_retained) {
+            if facts().qos != Qos::AtMostOnce || facts().is_retained {
                 matching.iter().for_each(|filter| offer(filter.waiter, Some(filter)));
             }
         });
