@@ -28,7 +28,8 @@ pub struct Subscribe {
     pub name: String,
     /// Text of its selector, and its options; `None` ends it. An existing one keeps its selector.
     pub wanted: Option<(String, SubscriptionOptions)>,
-    /// One that ends is kept, with its selection, until a further command ends it under its [`ended_name`].
+    /// One that ends is kept, with its selection, until a further command ends it under its [`ended_name`]. From feature level 7
+    /// on, the former options of one that is replaced and not shared are kept likewise, under the index of this command.
     pub keeps_ended: bool,
     /// The most subscriptions without a literal prefix that the principal may have with a new one.
     pub unprefixed_max: Option<u32>,
@@ -249,11 +250,18 @@ impl Subscribe {
             return Err(Rejection::TooMany);
         }
         let selects = next.is_some();
+        let keeps_replaced =
+            selects && self.keeps_ended && context.feature_level >= FeatureLevel::BUDGETS;
+        let replaced = former.filter(|it| keeps_replaced && !it.options.is_shared && !it.is_ended);
         let after = sessions.messaging_after(session, |messaging| {
             if messaging.queued_after().is_none() {
                 // Nothing has waited for the client so far.
                 let position = Position { index, ordinal: 0 };
                 messaging.record(Receipts { position, ..messaging.receipts().clone() });
+            }
+            if let Some(replaced) = replaced {
+                let ended = Subscription { renewed: index, is_ended: true, ..replaced };
+                messaging.put(&ended_name(name, index), Some(ended));
             }
             messaging.put(name, next);
         })?;

@@ -30,8 +30,9 @@ pub(crate) enum Rest {
 /// What follows the result of an action for one filter, or for all.
 #[derive(Debug)]
 pub(crate) enum FilterPurpose {
-    /// One reason of SUBACK; with the action that makes a new shared subscription a member of its group.
-    Subscribe(String, FilterOptions, Option<Action>),
+    /// One reason of SUBACK; with the action that makes a new shared subscription a member of its group, and whether the session
+    /// keeps the former options.
+    Subscribe(String, FilterOptions, Option<Action>, bool),
     /// One reason of SUBACK, for a subscription that stays as it is.
     Unchanged(Qos),
     /// The reason at this place changes if that action is refused.
@@ -117,6 +118,7 @@ impl Conversation {
                 RetainHandling::Always if !is_shared => RetainHandling::Always,
                 _ => RetainHandling::Never,
             };
+            let keeps_former = is_known && self.outgoing.needs_former_options(&filter, options);
             let (action, join) = match selector {
                 Err(refusal) => (Action::Decided(Err(refusal)), None),
                 Ok(selector) => {
@@ -124,7 +126,7 @@ impl Conversation {
                         Action::of(Command::Subscribe(Subscribe {
                             name: filter.clone(),
                             wanted: Some((selector.clone(), stored(options, is_member))),
-                            keeps_ended: false,
+                            keeps_ended: keeps_former,
                             unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
                             limits: limits_of(self.incoming.context(), &view),
                         }))
@@ -132,7 +134,7 @@ impl Conversation {
                     (with(is_shared && is_known), (is_shared && !is_known).then(|| with(true)))
                 }
             };
-            self.for_filter(action, FilterPurpose::Subscribe(filter, options, join));
+            self.for_filter(action, FilterPurpose::Subscribe(filter, options, join, keeps_former));
         }
     }
 
@@ -198,7 +200,10 @@ impl Conversation {
         });
         let FilterAnswers { reasons, joins, .. } = &mut self.filters;
         match (purpose, result) {
-            (FilterPurpose::Subscribe(filter, options, join), Ok(())) => {
+            (FilterPurpose::Subscribe(filter, options, join, keeps_former), Ok(())) => {
+                if keeps_former {
+                    self.outgoing.subscriptions.keep_options(&filter, index);
+                }
                 self.outgoing.subscribe(Some(request), index, &filter, options);
                 joins.extend(join.map(|join| (join, FilterPurpose::Join(filter, reasons.len()))));
                 reasons.push(Reason(options.qos as u8));

@@ -47,8 +47,8 @@ use quorate_domain::command::{Command, Subscribe};
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::receipts::Receipts;
-use quorate_domain::session::messaging::{Messaging, given_name};
 use quorate_gateway::context::GatewayContext;
 
 /// The reason why no more is sent at present.
@@ -120,17 +120,16 @@ impl Outgoing {
         let mut all: Vec<_> = messaging.subscriptions().collect();
         all.sort_unstable_by_key(|(_, subscription)| subscription.renewed);
         for (filter, subscription) in all {
-            let renewed = subscription.renewed;
+            if subscription.is_ended {
+                self.subscriptions.restore_kept(filter, subscription);
+                continue;
+            }
             let mut options = subscriptions::restored(subscription.options.of_front);
             if !subscriptions::awaits_retained(messaging, subscription) {
                 options.retain_handling = RetainHandling::Never;
             }
-            let filter = given_name(filter);
             self.subscriptions.insert(filter, subscription.since, options);
-            match subscription.is_ended {
-                true => _ = self.subscriptions.keep(filter, renewed),
-                false => self.subscribe(None, renewed, filter, options),
-            }
+            self.subscribe(None, subscription.renewed, filter, options);
         }
     }
 
@@ -192,6 +191,18 @@ impl Outgoing {
             .subscription(filter)
             .filter(|it| it.options == subscriptions::stored(options, false))
             .is_some_and(|it| subscriptions::awaits_retained(messaging, it))
+    }
+
+    /// Whether the session has to keep the options of a subscription for its earlier messages, when it gets these.
+    pub(super) fn needs_former_options(&self, filter: &str, options: FilterOptions) -> bool {
+        let differs = |former: FilterOptions| {
+            let same = FilterOptions { retain_handling: options.retain_handling, ..former };
+            subscriptions::stored(same, false) != subscriptions::stored(options, false)
+        };
+        self.sender.window.keeps_progress()
+            && !names::is_shared(filter)
+            && self.subscriptions.may_keep()
+            && self.subscriptions.options(filter).is_some_and(differs)
     }
 
     /// Whether a subscription that ends now may have messages that another connection or member has to deliver.

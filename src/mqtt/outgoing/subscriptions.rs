@@ -10,12 +10,14 @@ use super::record::{Message, ValueRecord};
 use crate::codec::{FilterOptions, Qos, RetainHandling};
 use crate::names;
 use quorate_domain::id::Index;
-use quorate_domain::session::messaging::{self, Messaging, SubscriptionOptions, ended_name};
+use quorate_domain::session::messaging::{
+    self, Messaging, SubscriptionOptions, ended_name, given_name,
+};
 
 /// Copies of one message that the shared subscriptions of a client get with QoS 2; further ones have QoS 1. All stay
 /// recorded until the last is complete.
 const EXACT_COPIES_MAX: usize = 32;
-/// Ended subscriptions that are kept for their messages.
+/// Ended and replaced subscriptions that are kept for their messages.
 const KEPT_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +25,17 @@ struct Subscription {
     /// The command that has made it.
     since: Index,
     options: FilterOptions,
+}
+
+/// A subscription as it was until it ended or got other options.
+#[derive(Debug)]
+struct Kept {
+    /// The command that has ended or replaced it.
+    end: Index,
+    /// The index in the name under which the session has it.
+    named: Index,
+    filter: String,
+    one: Subscription,
 }
 
 /// By their filters. The session limits their number.
@@ -34,8 +47,8 @@ pub(crate) struct Subscriptions {
     shared: FilterMap<Subscription>,
     /// Shared ones that have ended, by the request that ended them. Nobody else gets what was dealt to them before.
     ending: Vec<(u64, String, Subscription)>,
-    /// Those that the session keeps until their messages are acknowledged \[MQTT-3.10.4-3\], by the index of their end.
-    kept: Vec<(Index, String, Subscription)>,
+    /// Those that the session keeps until their messages are acknowledged \[MQTT-3.10.4-3\], in the order of their ends.
+    kept: Vec<Kept>,
     /// How many have the option No Local.
     without_own: usize,
     /// How many have QoS 1 or 2.
@@ -178,15 +191,35 @@ impl Subscriptions {
 
     /// Ends a subscription that the session keeps, as the command at `index` has done; true if there was one.
     pub(crate) fn keep(&mut self, filter: &str, index: Index) -> bool {
-        let Some(ended) = self.take(filter) else { return false };
-        self.kept.push((index, filter.to_owned(), ended));
+        let Some(one) = self.take(filter) else { return false };
+        self.kept.push(Kept { end: index, named: one.since, filter: filter.to_owned(), one });
         true
+    }
+
+    /// Keeps the options of a subscription for the messages before the command at `index`, which replaces them.
+    pub(crate) fn keep_options(&mut self, filter: &str, index: Index) {
+        if let Some(one) = self.find(filter).copied() {
+            self.kept.push(Kept { end: index, named: index, filter: filter.to_owned(), one });
+        }
+    }
+
+    /// Adds one that the session keeps under this name.
+    pub(super) fn restore_kept(&mut self, name: &str, stored: &messaging::Subscription) {
+        let (filter, since, end) = (given_name(name), stored.since, stored.renewed);
+        let named = if name == ended_name(filter, since) { since } else { end };
+        let one = Subscription { since, options: restored(stored.options.of_front) };
+        self.kept.push(Kept { end, named, filter: filter.to_owned(), one });
+    }
+
+    /// The subscription that was made at `since` as it was at `index`, if it has ended or changed since then and is kept.
+    fn kept_at(&self, since: Index, index: Index) -> Option<&Kept> {
+        self.kept.iter().find(|it| it.one.since == since && index < it.end)
     }
 
     /// Forgets those that were kept for messages up to `acknowledged`; gives their names in the session.
     pub(super) fn take_kept(&mut self, acknowledged: Index) -> impl Iterator<Item = String> {
-        let finished = self.kept.extract_if(.., move |(end, ..)| *end <= acknowledged);
-        finished.map(|(_, filter, one)| ended_name(&filter, one.since))
+        let finished = self.kept.extract_if(.., move |it| it.end <= acknowledged);
+        finished.map(|it| ended_name(&it.filter, it.named))
     }
 
     /// The events have reached the change that this request has made.
@@ -215,10 +248,17 @@ impl Subscriptions {
         is_own: bool,
         may_be_repeated: bool,
     ) -> Option<Wanted> {
-        let kept = self.kept.iter().filter(|(end, filter, _)| {
-            may_be_repeated && index < *end && names::matches(filter, name)
+        let ended = self.kept.iter().filter(|it| {
+            may_be_repeated
+                && index < it.end
+                && names::matches(&it.filter, name)
+                && self.find(&it.filter).is_none_or(|live| live.since != it.one.since)
+                && self.kept_at(it.one.since, index).is_some_and(|first| first.end == it.end)
         });
-        let all = self.matching(name).chain(kept.map(|(.., one)| one));
+        // A message has the options of its time, so that it is the same on every connection.
+        let live = self.matching(name);
+        let live = live.map(|one| self.kept_at(one.since, index).map_or(one, |it| &it.one));
+        let all = live.chain(ended.map(|it| &it.one));
         let all = all
             .filter(|one| one.since < index.min(made_before) && !(is_own && one.options.no_local));
         let mut all = all.map(|one| one.options);
@@ -234,7 +274,7 @@ impl Subscriptions {
     /// The copies of a message for shared subscriptions, by their numbers.
     pub(super) fn dealt(&self, name: &str, value: &ValueRecord<'_>) -> Vec<(u16, Wanted)> {
         let ending = self.ending.iter().map(|(_, filter, one)| (filter, one));
-        let kept = self.kept.iter().map(|(_, filter, one)| (filter, one));
+        let kept = self.kept.iter().map(|it| (&it.filter, &it.one));
         let copies =
             self.shared.candidates(name).chain(ending).chain(kept).filter_map(|(filter, one)| {
                 let copy = value.copy_for(one.since)?;
@@ -247,5 +287,32 @@ impl Subscriptions {
             wanted.qos = wanted.qos.min(Qos::AtLeastOnce);
         }
         copies
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_has_the_options_that_its_subscription_had_at_its_time() {
+        let mut all = Subscriptions::default();
+        all.insert("a", Index(10), restored(2));
+        for (index, qos) in [(20, 0), (30, 1)] {
+            all.keep_options("a", Index(index));
+            all.insert("a", Index(index), restored(qos));
+        }
+        let levels = |all: &Subscriptions, may_be_repeated: bool| {
+            [5, 15, 25, 35].map(|at| {
+                let wanted = all.wanted("a", Index(at), Index(at), false, may_be_repeated);
+                wanted.map(|it| it.qos as u8)
+            })
+        };
+        let of_their_time = [None, Some(2), Some(0), Some(1)];
+        assert_eq!([levels(&all, false), levels(&all, true)], [of_their_time; 2]);
+        all.keep("a", Index(40));
+        assert_eq!([levels(&all, false), levels(&all, true)], [[None; 4], of_their_time]);
+        let names: Vec<_> = all.take_kept(Index(40)).collect();
+        assert_eq!(names, [20, 30, 10].map(|index| ended_name("a", Index(index))));
     }
 }

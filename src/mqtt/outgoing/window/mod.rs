@@ -134,6 +134,11 @@ impl Window {
         }
     }
 
+    /// Whether it keeps receipts, in a cluster of feature level 7.
+    pub(super) fn keeps_progress(&self) -> bool {
+        self.tracker().is_some()
+    }
+
     fn tracker(&self) -> Option<&Tracker> {
         self.ledger.as_ref()?.tracker.as_ref()
     }

@@ -208,3 +208,33 @@ async fn a_session_of_version_3_lasts_for_a_week() {
     let session = view.sessions().of_client("pump", "admin").unwrap();
     assert_eq!(session.reconnect_timeout_ms(), 7 * 24 * 3_600_000);
 }
+
+#[tokio::test]
+async fn a_message_is_resent_with_the_options_of_its_time() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut sender = Device::connect(address, FIVE).await;
+    let mut device = Device::connect(address, LASTING).await;
+    device.subscribe("a", 1, &[0x0b, 7]).await;
+    sender.send(&sender.message(4, 1, "a", &[], "1")).await;
+    assert_eq!(sender.acknowledgement(0x50, 1).await, 0);
+    let first = device.receive().await;
+    for qos in [2, 0] {
+        assert_eq!(device.subscribe("a", qos, &[]).await, qos);
+    }
+    device.leave().await;
+
+    let mut device = Device::connect(address, LASTING).await;
+    let again = device.receive().await;
+    assert_eq!((&*again.line, again.packet_id), ("a 1 1 again", first.packet_id));
+    assert_eq!(again.properties, [0x0b, 7]);
+    device.answer(0x40, again.packet_id).await;
+    assert_eq!(sender.publish("a", "2", false).await, 0);
+    assert_eq!(device.receive().await.line, "a 2 0");
+    soon(async {
+        while node.replication.view().sessions().queue_positions().next().is_some() {
+            tokio::time::sleep(POLL).await;
+        }
+    })
+    .await;
+}
