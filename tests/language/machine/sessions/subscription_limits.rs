@@ -101,7 +101,8 @@ fn a_group_counts_once_for_every_eight_members() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 2 };
     let mut fixture = Fixture::newest();
     let join = |fixture: &mut Fixture, id: u64| {
-        fixture.cluster(Command::OpenSession(opening(SessionId(id))));
+        let worker = OpenSession { principal: "worker".to_owned(), ..opening(SessionId(id)) };
+        fixture.cluster(Command::OpenSession(worker));
         fixture.send(SessionId(id), subscribe("g", ">a", true, limits)).0
     };
     for id in 100..116 {
