@@ -91,16 +91,15 @@ async fn a_client_continues_on_another_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_breaks_the_framing_is_disconnected_and_refused_after_some_times() {
+async fn a_client_that_breaks_the_framing_is_disconnected_and_its_address_is_still_served() {
     let node = Node::start().await;
     let (_gateway, address) = serve_web(&node, None).await;
-    for _ in 0..1_000 {
+    for _ in 0..100 {
         let protocol = ("Sec-WebSocket-Protocol", "quorate.1");
-        let Ok(mut socket) = upgrade(address, &[protocol]).await else { return };
+        let mut socket = upgrade(address, &[protocol]).await.unwrap();
         soon(socket.send(Message::binary(vec![0xff; 20]))).await.unwrap();
         let closed = soon(socket.next()).await;
         let Some(Ok(Message::Close(Some(close)))) = closed else { panic!("{closed:?}") };
         assert_eq!(u16::from(close.code), 1_002, "{close}");
     }
-    panic!("the address was never refused");
 }

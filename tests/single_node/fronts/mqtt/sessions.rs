@@ -148,7 +148,8 @@ async fn a_session_that_continues_has_the_permissions_of_now() {
         sender.publish(name, "1", false).await;
     }
     apply("set \"CLIENT\" path \"secret\" permissions []").await;
-    assert_eq!(Device::try_connect(address, LASTING).await.1, 0x87);
+    // Another principal with the same client identifier gets a separate session.
+    Device::connect(address, LASTING).await.leave().await;
     assert_eq!(Device::connect(address, ann).await.receive().await.line, "open 1 1");
 }
 
