@@ -152,7 +152,9 @@ impl PasswordGate {
     }
 
     fn guesser(&self, login: Login<'_>) -> Option<Tag> {
-        let is_limited = login.network.is_some() && login.password.len() < UNGUESSABLE_BYTES;
+        // PBKDF2, which imported hashes use, ignores zero bytes at the end of a password.
+        let length = login.password.trim_end_matches('\0').len();
+        let is_limited = login.network.is_some() && length < UNGUESSABLE_BYTES;
         is_limited.then(|| self.tag(login.network, &[login.principal]))
     }
 
@@ -244,6 +246,15 @@ mod tests {
             assert_eq!(verdict, Ok(Verdict::Wrong));
         }
         assert_eq!(gate.waits(login(1, "fleet", "right")), None);
+    }
+
+    #[tokio::test]
+    async fn a_guess_that_is_padded_with_zero_bytes_counts() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let padded: Vec<_> = (0..20).map(|number| format!("{number:\0<64}")).collect();
+        let check = |password| gate.check(&supervisor, login(1, "lamp", password), Some(&stored));
+        let verdicts = join_all(padded.iter().map(String::as_str).map(check)).await;
+        assert_eq!(verdicts.iter().flatten().count(), GUESSES_MAX as usize);
     }
 
     #[tokio::test]
