@@ -27,12 +27,16 @@ impl Room {
         Self { bytes_max: Queue::bytes_max(limit).min(free), bytes: 0, of_principals: Vec::new() }
     }
 
-    /// Whether a new message fits, for a session whose queue has `queued_bytes`. No principal takes the last eighth.
+    /// Whether a new message fits, for a session whose queue has `queued_bytes`. A principal leaves room for the large queues
+    /// of the others, and for their small ones.
     pub(super) fn admits(&self, bytes: u64, principal: usize, queued_bytes: u64) -> bool {
         let is_small = queued_bytes + bytes <= SMALL_QUEUE_BYTES;
-        let most = if is_small { self.bytes_max } else { self.bytes_max / 4 * 3 };
+        let (most, own_max) = match is_small {
+            true => (self.bytes_max, self.bytes_max / 8 * 7),
+            false => (self.bytes_max / 4 * 3, self.bytes_max / 2),
+        };
         let own = self.of_principals.get(principal).copied().unwrap_or(0);
-        self.bytes + bytes <= most && own + bytes <= self.bytes_max / 8 * 7
+        self.bytes + bytes <= most && own + bytes <= own_max
     }
 
     pub(super) fn charge(&mut self, bytes: u64, principal: usize) {
@@ -65,8 +69,10 @@ mod tests {
     #[test]
     fn large_queues_leave_room_for_small_ones_and_a_principal_for_the_others() {
         let mut room = Room::new(LIMIT, 0);
-        assert_eq!(fill(&mut room, 0, SMALL_QUEUE_BYTES), 6 << 10);
-        assert_eq!([fill(&mut room, 0, 0), fill(&mut room, 1, 0)], [1 << 10; 2]);
+        let large = [0, 1].map(|principal| fill(&mut room, principal, SMALL_QUEUE_BYTES));
+        assert_eq!((large, fill(&mut room, 2, 0)), ([4 << 10, 2 << 10], 2 << 10));
+        let mut room = Room::new(LIMIT, 0);
+        assert_eq!([fill(&mut room, 0, 0), fill(&mut room, 1, 0)], [7 << 10, 1 << 10]);
     }
 
     #[test]
