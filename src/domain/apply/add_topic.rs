@@ -86,8 +86,12 @@ impl AddTopic {
             if *topic.info().specification != self.specification {
                 return Err(Rejection::ExistsMismatch);
             }
-            let id = topic.info().id;
+            let (id, is_unset) = (topic.info().id, topic.value().is_none());
             join(topics, sessions, id, context)?;
+            if is_unset && context.feature_level >= FeatureLevel::BUDGETS {
+                // If a will has added it, it would otherwise be removed when that will is cancelled.
+                topics.of_messages_mut().remove(id);
+            }
             return Ok(Outcome::Topic { id, created: false });
         }
         let id = add(topics, sessions, self.path, self.specification, context, effects)?;

@@ -4,9 +4,11 @@ use crate::command::rules::CommandRules;
 use crate::command::target::Target;
 use crate::command::{Sender, SetByPath, Update};
 use crate::context::{Context, Decision, Effects};
+use crate::id::TopicId;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
+use crate::topic::message::may_end_topic;
 use crate::topic::tree::TopicTree;
 use crate::topic::update_options::UpdateOptions;
 use crate::topic::value::TypedValue;
@@ -72,13 +74,29 @@ impl UpdateWith {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        match &self.update {
+        let outcome = match &self.update {
             AnyUpdate::ById(update) => {
                 update.apply(topics, sessions, context, effects, &self.options)
             }
             AnyUpdate::ByPath(update) => {
                 update.apply(topics, sessions, context, effects, &self.options)
             }
+        }?;
+        // Only an MQTT message may cause the removal of a topic by these headers. This sender may lack the permission.
+        if context.feature_level >= FeatureLevel::BUDGETS
+            && !self.options.transient
+            && may_end_topic(&self.options.headers)
+            && let Some(id) = self.topic(topics)
+        {
+            topics.of_messages_mut().remove(id);
+        }
+        Ok(outcome)
+    }
+
+    fn topic(&self, topics: &TopicTree) -> Option<TopicId> {
+        match &self.update {
+            AnyUpdate::ById(update) => Some(update.topic),
+            AnyUpdate::ByPath(update) => topics.at(&update.path).map(|topic| topic.info().id),
         }
     }
 }

@@ -106,6 +106,11 @@ pub fn expiring_from(headers: &Headers, wall_time_ms: u64) -> Option<Headers> {
     Headers::new(others.chain([(EXPIRES, end.as_str())]).collect::<Vec<_>>()).ok()
 }
 
+/// Whether a value with these headers can count as no message, now or later.
+pub(crate) fn may_end_topic(headers: &Headers) -> bool {
+    headers.iter().any(|(name, _)| matches!(name, EXPIRES | CLEARED))
+}
+
 /// Whether a topic never had a value, or its retained message has been cleared or has expired by this wall time.
 pub(crate) fn has_no_message(topic: &Topic, wall_time_ms: u64) -> bool {
     if topic.value().is_none() {

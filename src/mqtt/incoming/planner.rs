@@ -234,7 +234,9 @@ fn options_of(
         && topic == TopicAction::Keep
         && message.properties.number(id::MESSAGE_EXPIRY).is_some()
     {
-        headers = with_header(&headers, KEEPS_TOPIC, "1").unwrap_or(headers);
+        headers = with_header(&headers, KEEPS_TOPIC, "1").ok_or_else(|| {
+            Refusal::new(ErrorCode::ValueTooLarge, "the properties are too large")
+        })?;
     }
     Ok(UpdateOptions { always: true, transient: !message.retain, headers })
 }

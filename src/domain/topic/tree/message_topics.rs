@@ -48,7 +48,8 @@ impl MessageTopics {
         self.sum.add(item_of(topic, principal));
     }
 
-    pub(super) fn remove(&mut self, topic: TopicId) {
+    /// The topic is removed, or belongs to a client of another protocol from now on.
+    pub(crate) fn remove(&mut self, topic: TopicId) {
         let Some(principal) = self.principals.remove(topic.0) else { return };
         self.sum.remove(item_of(topic, &principal));
         match self.counts.get_mut(&principal) {

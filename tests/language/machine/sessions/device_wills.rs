@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use quorate::domain::command::{
-    AddMessageTopic, ChangeSecurity, Command, DetachSession, NodeLost, NodeStarted, OpenSession,
-    PublishMessage, PublishWill, RemoveSpentTopics, SetByPath, SetWill, TopicAction,
+    AddMessageTopic, AddTopic, AnyUpdate, ChangeSecurity, Command, DetachSession, NodeLost,
+    NodeStarted, OpenSession, PublishMessage, PublishWill, RemoveSpentTopics, SetByPath, SetWill,
+    TopicAction, UpdateWith,
 };
 use quorate::domain::id::{NodeId, SessionId};
 use quorate::domain::limits::{PAGE_ITEMS_MAX, VALUE_BYTES_MAX};
@@ -255,6 +256,31 @@ fn topics_without_a_message_are_removed_unless_something_needs_them() {
     fixture.cluster(Command::RemoveSpentTopics(remove));
     assert_eq!(fixture.paths().join(" "), "chosen kept renewed");
     assert_eq!(fixture.machine.topics().of_messages().count_of("pump"), 2);
+}
+
+#[test]
+fn a_topic_stays_if_a_client_of_another_protocol_adds_it_or_sets_an_expiry() {
+    let mut fixture = cluster(FeatureLevel::NEWEST);
+    let set = |at: &str, header: &str| {
+        let update = AnyUpdate::ByPath(SetByPath { path: path(at), value: string("y") });
+        Command::UpdateWith(UpdateWith { update, options: options(&[(header, "1")]) })
+    };
+    let add_again = AddTopic { path: path("added"), specification: plain(TopicType::String) };
+    for command in [
+        add("unset"),
+        add("added"),
+        Command::AddTopic(add_again),
+        retain("cleared", string("x"), &[]),
+        set("cleared", "mqtt-cleared"),
+        retain("expired", string("x"), &[]),
+        set("expired", EXPIRES),
+    ] {
+        let (outcome, _) = fixture.send(OLD, command);
+        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+    }
+    let remove = search(&fixture, false);
+    fixture.cluster(Command::RemoveSpentTopics(remove));
+    assert_eq!(fixture.paths().join(" "), "added cleared expired");
 }
 
 #[test]
