@@ -362,7 +362,11 @@ mod tests {
         };
         let due = |fixture: &Fixture| {
             members.map(|member| {
-                fixture.machine.sessions().remainder_for(member, |_, _| true).map(|it| it.0.since)
+                fixture
+                    .machine
+                    .sessions()
+                    .remainder_for(member, |_, _| true, |_, _| true)
+                    .map(|it| it.0.since)
             })
         };
         let end = Subscribe {
@@ -376,6 +380,14 @@ mod tests {
         fixture.cluster(close(ended));
         fixture.cluster(Command::DetachSession(DetachSession { session: absent, epoch: 1 }));
         let [None, None, Some(since), None] = due(&fixture) else { panic!() };
+        // Confined members leave it to a member that may read everything, even if that member is absent.
+        for (reader, expected) in [(absent, None), (newest, Some(newest)), (ONE, Some(oldest))] {
+            let sessions = fixture.machine.sessions();
+            let is_due = |member: &SessionId| {
+                sessions.remainder_for(*member, |_, _| true, |it, _| it.id() == reader).is_some()
+            };
+            assert_eq!(members.into_iter().find(is_due), expected);
+        }
         let settle = || {
             Command::SettleRemainder(SettleRemainder { name: "g".to_owned(), since, until: None })
         };

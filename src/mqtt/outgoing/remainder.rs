@@ -21,7 +21,9 @@ use quorate_domain::command::SettleRemainder;
 use quorate_domain::effect::Effect;
 use quorate_domain::id::{Index, Position, SessionId};
 use quorate_domain::security::disclosure::may_read_edited;
+use quorate_domain::security::permission::PathPermission;
 use quorate_domain::session::messaging::remainders::Remainder;
+use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::path_range::PathRange;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::item::Item;
@@ -66,13 +68,18 @@ impl Remainders {
         let view = recipient.context.replication.view();
         self.search_at =
             subscriptions.has_shared().then(|| recipient.context.clock.now() + REMAINDER_INTERVAL);
+        let rights = &recipient.context.credentials.rights;
         // Messages in flight of a remainder that the client has given up would count for the next.
         if self.current.is_none()
             && window.remainder_bound().is_none()
-            && let Some((remainder, is_last_member)) =
-                view.sessions().remainder_for(recipient.session, |member, name| {
-                    recipient.context.credentials.rights.of(&view, member).may_join(name)
-                })
+            && let Some((remainder, is_last_member)) = view.sessions().remainder_for(
+                recipient.session,
+                |member, name| rights.of(&view, member).may_join(name),
+                |member, selector| {
+                    let branch = selector.prefix().map_or("", TopicPath::as_str);
+                    rights.of(&view, member).may(PathPermission::ReadTopic, branch)
+                },
+            )
         {
             let found = Redelivery::new(recipient, remainder, is_last_member, view.applied());
             self.current = Some(Box::new(found));

@@ -323,7 +323,7 @@ mod tests {
         }));
         let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
         assert_eq!(invariants::check(&restored), Ok(()));
-        assert!(restored.sessions().remainder_for(ONE, |_, _| true).is_some());
+        assert!(restored.sessions().remainder_for(ONE, |_, _| true, |_, _| true).is_some());
         let hex: String = whole(&restored).iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,

@@ -138,12 +138,14 @@ impl SessionTable {
     }
 
     /// The next remainder that a session has to deliver: the attached members that acknowledge messages take it in turn,
-    /// oldest first, if they still `may_join` the group of that name. True: all others have passed it on.
+    /// oldest first, if they still `may_join` the group of that name. True: all others have passed it on. The last member
+    /// discards what it may not read, so members that `may_read` the group's branch come first, even while they are absent.
     #[must_use]
     pub fn remainder_for(
         &self,
         id: SessionId,
         may_join: impl Fn(&Session, &str) -> bool,
+        may_read: impl Fn(&Session, &Selector) -> bool,
     ) -> Option<(&Remainder, bool)> {
         let is_ready = |id: SessionId, name: &str| {
             self.get(id).is_some_and(|it| it.detached_at_ms().is_none() && may_join(it, name))
@@ -151,9 +153,15 @@ impl SessionTable {
         let mut shared = self.messaging(id)?.subscriptions().filter(|(_, it)| it.options.is_shared);
         shared.find_map(|(name, own)| {
             let remainder = self.remainders().of_group(name).next()?;
-            let members = self.shares().members_of(name, &own.selector).iter();
-            let mut ready =
-                members.filter(|it| it.is_queued && is_ready(it.session, name)).peekable();
+            let members = self.shares().members_of(name, &own.selector);
+            let reads = |id: SessionId| {
+                self.get(id).is_some_and(|it| may_join(it, name) && may_read(it, &own.selector))
+            };
+            let has_reader = members.iter().any(|it| it.is_queued && reads(it.session));
+            let mut ready = (members.iter())
+                .filter(|it| it.is_queued && is_ready(it.session, name))
+                .filter(|it| !has_reader || reads(it.session))
+                .peekable();
             let chosen =
                 ready.by_ref().take((remainder.passes as usize).saturating_add(1)).last()?;
             (chosen.session == id).then(|| (remainder, ready.peek().is_none()))
