@@ -19,4 +19,5 @@ mod security;
 mod selectors;
 mod sender;
 mod series;
+mod session_ends;
 mod views;

@@ -5,7 +5,6 @@ mod cluster;
 #[path = "../../../src/domain/apply/fixture.rs"]
 mod fixture;
 mod outcome;
-mod session_ends;
 mod sessions;
 mod topics;
 

@@ -24,7 +24,7 @@ const SECONDS: u64 = 200;
 #[test]
 fn how_sessions_end() {
     let mut checked = 0;
-    for Case { place, kind, text, expected } in read("machine/session_ends/cases") {
+    for Case { place, kind, text, expected } in read("session_ends/cases") {
         assert_eq!(kind, "ends", "{place}");
         let steps: Vec<(u64, &str)> = (text.split(", "))
             .map(|step| step.split_once(' ').unwrap())
