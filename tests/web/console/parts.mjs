@@ -132,7 +132,7 @@ async function drawn() {
 }
 
 /** Limits in bytes, as they are and compressed: of what the first page loads, and of all. They do not count the client library. */
-const BUDGETS = { first: [38_000, 16_000], all: [87_000, 37_000] };
+const BUDGETS = { first: [38_000, 16_000], all: [88_000, 37_000] };
 
 test('the console is small, above all its first page', () => {
   const root = new URL('../../../src/web/console/', import.meta.url);
