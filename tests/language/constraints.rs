@@ -5,7 +5,7 @@ use quorate::domain::id::Index;
 use quorate::domain::topic::specification::TopicType;
 use quorate::domain::topic::value;
 
-use crate::cases::{Case, read};
+use crate::support::cases::{Case, read};
 
 #[test]
 fn constraint_cases() {

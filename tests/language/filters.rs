@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use quorate::domain::session::filter::{Filtered, SessionFilter};
 
-use crate::cases::{Case, read};
+use crate::support::cases::{Case, read};
 
 struct Session {
     properties: BTreeMap<String, String>,

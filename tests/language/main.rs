@@ -11,13 +11,12 @@
     reason = "a broken case file or a wrong answer ends the test"
 )]
 
-mod cases;
 mod constraints;
 mod filters;
 mod machine;
 mod security;
 mod selectors;
-mod sender;
 mod series;
 mod session_ends;
+mod support;
 mod views;

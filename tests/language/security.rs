@@ -11,7 +11,7 @@ use quorate::domain::security::store::SecurityStore;
 use quorate::domain::session::locks::LockScope;
 use quorate::domain::topic::path::TopicPath;
 
-use crate::cases::{Case, read};
+use crate::support::cases::{Case, read};
 
 #[test]
 fn permission_cases() {

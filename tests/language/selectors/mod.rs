@@ -8,7 +8,7 @@ use std::ops::RangeBounds;
 use quorate::domain::selector::Selector;
 use quorate::domain::topic::path::TopicPath;
 
-use crate::cases::{Case, read};
+use crate::support::cases::{Case, read};
 
 #[test]
 fn selector_cases() {

@@ -12,8 +12,8 @@ use quorate::domain::topic::series::range::{SeriesAnchor, SeriesQuery, SeriesRan
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::domain::topic::value::TypedValue;
 
-use crate::cases::{Case, read};
-use crate::sender::Sender;
+use crate::support::cases::{Case, read};
+use crate::support::sender::Sender;
 
 const EDITOR: SessionId = SessionId(1);
 

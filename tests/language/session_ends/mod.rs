@@ -12,8 +12,8 @@ use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::domain::topic::value::TypedValue;
 
-use crate::cases::{Case, read};
-use crate::sender::Sender;
+use crate::support::cases::{Case, read};
+use crate::support::sender::Sender;
 
 const OTHER: SessionId = SessionId(9);
 /// When the steps begin, in milliseconds: the session was opened long enough before.

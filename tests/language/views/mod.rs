@@ -15,7 +15,7 @@ use quorate::domain::topic::value;
 use quorate::domain::topic::value::TypedValue;
 use quorate::domain::views::ViewSpecification;
 
-use crate::cases::{Case, read};
+use crate::support::cases::{Case, read};
 
 const SESSION: SessionId = SessionId(1);
 
