@@ -333,9 +333,15 @@ impl World {
     /// Stops a node gracefully. The others continue meanwhile, so they are observed.
     pub(super) async fn stop(&mut self, place: usize) {
         let node = self.machines[place].node;
+        let running = self.machines[place].running();
         if let Some((host, mut stopping)) = self.machines[place].begin_stop() {
             while tokio::time::timeout(TICK, &mut stopping).await.is_err() {
                 self.observe();
+            }
+            // It may be the only node with the entries that it has applied meanwhile, and may
+            // purge them at its next start.
+            if let Some(running) = running {
+                self.witness.read_log_of(node, &running.replication, &self.recorder);
             }
             self.machines[place].stopped(&host);
         }

@@ -138,15 +138,26 @@ impl Witness {
     /// Records what a running node has committed since the last call: often enough that no entry is
     /// purged before it was observed.
     pub(crate) fn read_log(&mut self, machine: &Machine, recorder: &Recorder) {
-        let Some(running) = machine.running() else { return };
-        let log = running.replication.log();
-        let committed = running.replication.consensus_status().applied;
-        let next = self.read.entry(machine.node).or_insert(0);
+        if let Some(running) = machine.running() {
+            self.read_log_of(machine.node, &running.replication, recorder);
+        }
+    }
+
+    /// Like [`read_log`](Self::read_log), also for a node that is stopping.
+    pub(crate) fn read_log_of(
+        &mut self,
+        node: Node,
+        replication: &Replication,
+        recorder: &Recorder,
+    ) {
+        let log = replication.log();
+        let committed = replication.consensus_status().applied;
+        let next = self.read.entry(node).or_insert(0);
         let from = (*next).max(log.first_index());
         let entries = entries(log, from, committed.saturating_add(1));
         let Some(last) = entries.last() else { return };
         *next = last.index + 1;
-        let (node, at, first) = (Some(machine.node), recorder.now(), log.first_index());
+        let (node, at, first) = (Some(node), recorder.now(), log.first_index());
         let committed = committed.min(last.index);
         let view = LogView { node, at, first, entries, committed, is_final: false };
         recorder.write(|history| history.logs.push(view));
