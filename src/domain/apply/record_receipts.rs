@@ -1,5 +1,7 @@
 //! Record which messages the client of a session has acknowledged.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
@@ -10,19 +12,22 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision};
 use crate::id::{Index, Position, SessionId};
+use crate::limits::{PRINCIPAL_SESSIONS_BYTES_MAX, SESSIONS_BYTES_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::session::messaging::copies::{RetainedCopies, RetainedCopy};
 use crate::session::messaging::progress::{Progress, RetainedMessage};
 use crate::session::messaging::receipts::{Exchange, Receipts, Stage};
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
 
-/// Replace the receipts of the caller's session.
+/// Replace the receipts of the caller's session. Their copies are left out if they would grow while sessions have used half of
+/// their memory, so that they keep no client out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordReceipts(pub Receipts);
 
-/// Version 2 is the same, and its receipts have progress.
+/// Version 2 is the same, and its receipts have progress or copies.
 #[derive(Archive, Serialize)]
 struct RecordReceiptsV1 {
     /// As in a snapshot.
@@ -34,7 +39,7 @@ impl StoredCommand for RecordReceipts {
 
     fn write(&self) -> Packed {
         pack(
-            1 + u16::from(self.0.progress.is_some()),
+            1 + u16::from(self.0.are_extended()),
             &RecordReceiptsV1 { receipts: self.0.to_bytes() },
         )
     }
@@ -43,7 +48,7 @@ impl StoredCommand for RecordReceipts {
         let ArchivedRecordReceiptsV1 { receipts } = access(bytes)?;
         let mut rest = receipts.as_slice();
         let receipts = Receipts::take(&mut rest)
-            .filter(|it| rest.is_empty() && it.progress.is_some() == (version == 2));
+            .filter(|it| rest.is_empty() && it.are_extended() == (version == 2));
         receipts.map(Self).ok_or(CommandError::Malformed)
     }
 
@@ -58,6 +63,7 @@ impl StoredCommand for RecordReceipts {
             retained: Index(7),
             exchanges,
             progress: None,
+            copies: None,
         })
     }
 
@@ -69,7 +75,12 @@ impl StoredCommand for RecordReceipts {
             let (open, open_retained) = (vec![position], vec![message.key()]);
             Box::new(Progress { finished: position, open, cursor: Some(message), open_retained })
         });
-        Self(Receipts { position, last_epoch, progress, ..Receipts::default() })
+        let copies = progress.as_ref().and_then(|it| it.cursor.clone()).map(|message| {
+            let content = Bytes::from_static(b"content");
+            let messages = vec![RetainedCopy { message, after: position, number: 9, content }];
+            Arc::new(RetainedCopies { complete: position.index, messages })
+        });
+        Self(Receipts { position, last_epoch, progress, copies, ..Receipts::default() })
     }
 }
 
@@ -78,7 +89,7 @@ impl CommandRules for RecordReceipts {
     const LEVEL: FeatureLevel = FeatureLevel::MESSAGING;
 
     fn level_of_fields(&self) -> Option<FeatureLevel> {
-        self.0.progress.as_ref().map(|_| FeatureLevel::BUDGETS)
+        self.0.are_extended().then_some(FeatureLevel::BUDGETS)
     }
 
     fn target(&self) -> Target<'_> {
@@ -96,9 +107,18 @@ impl CommandRules for RecordReceipts {
 
 impl RecordReceipts {
     pub(crate) fn apply(self, sessions: &mut SessionTable, context: &Context) -> Decision {
-        let session = context.origin.session;
-        let after = sessions.messaging_after(session, |it| it.record(self.0))?;
+        let (session, mut receipts) = (context.origin.session, self.0);
+        receipts.copies.take_if(|copies| !has_room_for(copies, sessions, session));
+        let after = sessions.messaging_after(session, |it| it.record(receipts))?;
         sessions.set_messaging(session, after, None);
         Ok(Outcome::Done)
     }
+}
+
+fn has_room_for(copies: &RetainedCopies, sessions: &SessionTable, session: SessionId) -> bool {
+    let former = sessions.messaging(session).and_then(|it| it.receipts().copies.as_deref());
+    let own = sessions.usage_of(sessions.principal(session));
+    copies.bytes() <= former.map_or(0, RetainedCopies::bytes)
+        || own.bytes < PRINCIPAL_SESSIONS_BYTES_MAX / 2
+            && sessions.usage().bytes < SESSIONS_BYTES_MAX / 2
 }

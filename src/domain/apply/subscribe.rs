@@ -29,7 +29,8 @@ pub struct Subscribe {
     /// Text of its selector, and its options; `None` ends it. An existing one keeps its selector.
     pub wanted: Option<(String, SubscriptionOptions)>,
     /// One that ends is kept, with its selection, until a further command ends it under its [`ended_name`]. From feature level 7
-    /// on, the former options of one that is replaced and not shared are kept likewise, under the index of this command.
+    /// on, the former options of one that is replaced are kept likewise, under the index of this command. A shared one ends
+    /// instead, and a new one takes its place in the group: a dealt value names its subscription, and so its options.
     pub keeps_ended: bool,
     /// The most subscriptions without a literal prefix that the principal may have with a new one.
     pub unprefixed_max: Option<u32>,
@@ -200,6 +201,9 @@ impl Subscribe {
     ) -> Decision {
         let (name, session, index) = (&*self.name, context.origin.session, context.index);
         let former = sessions.messaging(session).and_then(|it| it.subscription(name)).cloned();
+        let keeps_replaced = self.keeps_ended
+            && context.feature_level >= FeatureLevel::BUDGETS
+            && former.as_ref().is_some_and(|it| !it.is_ended);
         let next = match (&self.wanted, &former) {
             (None, Some(former)) if self.keeps_ended => {
                 let ended = Subscription { renewed: index, is_ended: true, ..former.clone() };
@@ -215,7 +219,8 @@ impl Subscribe {
             }
             (None, _) => None,
             (Some((_, options)), Some(former)) => {
-                Some(Subscription { renewed: index, options: *options, ..former.clone() })
+                let since = if keeps_replaced && options.is_shared { index } else { former.since };
+                Some(Subscription { since, renewed: index, options: *options, ..former.clone() })
             }
             (Some((selector, options)), None) => {
                 let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
@@ -250,9 +255,7 @@ impl Subscribe {
             return Err(Rejection::TooMany);
         }
         let selects = next.is_some();
-        let keeps_replaced =
-            selects && self.keeps_ended && context.feature_level >= FeatureLevel::BUDGETS;
-        let replaced = former.filter(|it| keeps_replaced && !it.options.is_shared && !it.is_ended);
+        let replaced = former.filter(|_| selects && keeps_replaced);
         let after = sessions.messaging_after(session, |messaging| {
             if messaging.queued_after().is_none() {
                 // Nothing has waited for the client so far.
@@ -260,8 +263,9 @@ impl Subscribe {
                 messaging.record(Receipts { position, ..messaging.receipts().clone() });
             }
             if let Some(replaced) = replaced {
+                let named = if is_shared(&next) { replaced.since } else { index };
                 let ended = Subscription { renewed: index, is_ended: true, ..replaced };
-                messaging.put(&ended_name(name, index), Some(ended));
+                messaging.put(&ended_name(name, named), Some(ended));
             }
             messaging.put(name, next);
         })?;

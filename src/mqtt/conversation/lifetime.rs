@@ -179,6 +179,9 @@ impl Conversation {
             self.send(Command::SetWill(SetWill { will: None }));
         }
         if self.is_accepted && self.outgoing.has_receipts() {
+            if self.lifetime.timeout_ms > 0 {
+                self.outgoing.record_soon();
+            }
             self.record_receipts(true);
         }
     }

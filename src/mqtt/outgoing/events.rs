@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use super::Pause;
 use super::batch::Batch;
 use super::record::{Record, ValueRecord};
+use super::resend;
 use super::retained::Retained;
 use super::subscriptions::Wanted;
 use super::window::Source;
@@ -78,7 +79,14 @@ impl Events {
     ) -> Option<Pause> {
         while !retained.is_walking() {
             let mut rest = *records;
-            let position = match Record::take(&mut rest) {
+            let record = Record::take(&mut rest);
+            if batch.sender.window.has_copies()
+                && let Some(next) = record.as_ref().and_then(Record::position)
+                && !resend::write(next, batch)
+            {
+                return Some(Pause::Waits);
+            }
+            let position = match record {
                 None if records.is_empty() => break,
                 None | Some(Record::Reset) => return Some(Pause::HasGap),
                 Some(Record::Progress(position)) => position,

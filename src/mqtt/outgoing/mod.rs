@@ -7,6 +7,7 @@
 //! | `retained.rs` | the retained messages of a subscription | the end of a pause |
 //! | `events.rs` | the session's events, while no retained messages are due | none |
 //!
+//! `resend.rs` puts the retained messages that an earlier connection has left unacknowledged at their places among the events.
 //! `queue/` keeps the messages of all sessions beyond the end of the log.
 
 mod batch;
@@ -16,6 +17,7 @@ mod packets;
 pub(super) mod queue;
 pub(super) mod record;
 mod remainder;
+mod resend;
 mod retained;
 mod sender;
 pub(super) mod subscriptions;
@@ -44,7 +46,7 @@ use super::handshake::Accepted;
 use super::names;
 use crate::MqttFront;
 use quorate_domain::command::{Command, Subscribe};
-use quorate_domain::id::Index;
+use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::session::messaging::Messaging;
@@ -142,6 +144,9 @@ impl Outgoing {
         system.write(batch);
         remainders.write(batch);
         loop {
+            if !resend::write(Position::START, batch) {
+                return Pause::Waits;
+            }
             if let Some(pause) = retained.write(events.interest(), batch) {
                 return pause;
             }
@@ -200,7 +205,6 @@ impl Outgoing {
             subscriptions::stored(same, false) != subscriptions::stored(options, false)
         };
         self.sender.window.keeps_progress()
-            && !names::is_shared(filter)
             && self.subscriptions.may_keep()
             && self.subscriptions.options(filter).is_some_and(differs)
     }
@@ -208,8 +212,13 @@ impl Outgoing {
     /// Whether a subscription that ends now may have messages that another connection or member has to deliver.
     pub(super) fn has_unfinished(&self, filter: &str) -> bool {
         let window = &self.sender.window;
+        // With QoS 0, it may have added its identifier or the flag Retain to the message of another subscription.
+        let shapes_messages = |it: FilterOptions| {
+            let adds = it.subscription_id.is_some() || it.retain_as_published;
+            it.qos != Qos::AtMostOnce || adds && !names::is_shared(filter)
+        };
         window.keeps_receipts()
-            && self.subscriptions.options(filter).is_some_and(|it| it.qos != Qos::AtMostOnce)
+            && self.subscriptions.options(filter).is_some_and(shapes_messages)
             && self.subscriptions.may_keep()
             && (window.has_unfinished() || names::is_shared(filter))
     }
@@ -261,7 +270,7 @@ impl Outgoing {
         self.sender.window.record_pause(self.subscriptions.has_queue())
     }
 
-    /// Has the acknowledgements so far recorded without a pause.
+    /// Has the acknowledgements so far, and the unacknowledged retained messages, recorded without a pause.
     pub(super) fn record_soon(&mut self) {
         self.sender.window.record_soon();
     }
@@ -273,7 +282,9 @@ impl Outgoing {
 
     /// Whether there are receipts to record when the connection ends.
     pub(super) fn has_receipts(&self) -> bool {
-        self.subscriptions.has_queue() || self.record_pause().is_some()
+        self.subscriptions.has_queue()
+            || self.record_pause().is_some()
+            || self.sender.window.has_copies()
     }
 
     /// The log has the receipts that were taken.

@@ -110,6 +110,15 @@ impl<'a> Record<'a> {
             _ => Self::Progress(position),
         })
     }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        match self {
+            Self::Value(position, _) | Self::Selected(position, _) | Self::Progress(position) => {
+                Some(*position)
+            }
+            Self::Reset => None,
+        }
+    }
 }
 
 impl<'a> ValueRecord<'a> {
@@ -140,7 +149,8 @@ impl<'a> ValueRecord<'a> {
     }
 }
 
-fn field<'a>(records: &mut &'a [u8]) -> Option<&'a [u8]> {
+/// Takes bytes that follow their length.
+pub(super) fn field<'a>(records: &mut &'a [u8]) -> Option<&'a [u8]> {
     let bytes = records.try_get_u32().ok()? as usize;
     records.split_off(..bytes)
 }

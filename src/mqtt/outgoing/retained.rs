@@ -2,7 +2,8 @@
 //!
 //! A subscription waits until the events have reached its request. A walk over the topics sends its retained messages, and
 //! the events pause until the walk has ended. A subscription whose retained messages an earlier connection did not finish
-//! has no request, and is walked before any event. That walk leaves out the messages that the client has acknowledged.
+//! has no request, and is walked before any event. That walk leaves out the messages that the client has acknowledged, and
+//! the messages that are resent from their copies.
 //!
 //! A walk leaves newer values to the events, and events with QoS 0 from before a connection are dropped. For an unfinished
 //! subscription such a value is therefore sent as a retained message in place of its event, which keeps it behind older

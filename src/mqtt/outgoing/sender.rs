@@ -4,6 +4,7 @@ use bytes::BytesMut;
 
 use super::packets::{Addressed, Packets};
 use super::record::Message;
+use super::resend::copy_of;
 use super::window::{Source, Ticket, Window, Withheld};
 use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 
@@ -38,8 +39,17 @@ impl Sender {
         let Message { qos, expires_ms, .. } = addressed.message;
         match self.window.ticket(qos, &source, expires_ms < now_ms) {
             Ok(ticket) => {
+                let copy = match &source {
+                    Source::Retained(retained, _) => {
+                        copy_of(retained, &addressed, ticket, self.window.room_for_copies())
+                    }
+                    Source::Event(..) | Source::Remainder(_) => None,
+                };
                 if self.put(output, addressed, ticket, now_ms) {
                     self.window.sent(ticket, source);
+                    if let Some(copy) = copy {
+                        self.window.keep_copy(copy);
+                    }
                 }
             }
             Err(Withheld::Dropped) => {}

@@ -105,7 +105,7 @@ pub(super) fn restored(of_front: u64) -> FilterOptions {
 
 /// Whether the next connection would begin a stored subscription with its retained messages.
 pub(super) fn awaits_retained(messaging: &Messaging, stored: &messaging::Subscription) -> bool {
-    stored.renewed > messaging.receipts().retained
+    stored.renewed > messaging.receipts().retained_or_copied()
         && stored.options.is_queued
         && restored(stored.options.of_front).retain_handling == RetainHandling::Always
 }
@@ -196,9 +196,12 @@ impl Subscriptions {
         true
     }
 
-    /// Keeps the options of a subscription for the messages before the command at `index`, which replaces them.
+    /// Keeps the options of a subscription for the messages before the command at `index`, which replaces them. That command
+    /// ends a shared subscription, and makes a new one.
     pub(crate) fn keep_options(&mut self, filter: &str, index: Index) {
-        if let Some(one) = self.find(filter).copied() {
+        if names::is_shared(filter) {
+            self.keep(filter, index);
+        } else if let Some(one) = self.find(filter).copied() {
             self.kept.push(Kept { end: index, named: index, filter: filter.to_owned(), one });
         }
     }

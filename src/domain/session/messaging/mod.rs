@@ -4,6 +4,7 @@
 //! the time after a purge.
 
 mod by_name;
+pub mod copies;
 pub mod progress;
 pub mod queue;
 pub mod receipts;
@@ -187,7 +188,8 @@ impl Messaging {
         let steps = self.unreleased.len() / UNRELEASED_PER_STEP;
         let open = self.receipts.progress.as_ref().map_or(0, |it| it.open_count());
         let open_bytes = open / OPEN_PER_STEP * OPEN_PER_STEP * 16;
-        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4 + open_bytes
+        let receipts_bytes = open_bytes + self.receipts.copies.as_ref().map_or(0, |it| it.bytes());
+        MESSAGING_BYTES + self.subscription_bytes + steps * UNRELEASED_PER_STEP * 4 + receipts_bytes
     }
 
     pub(super) fn item(&self, session: SessionId) -> u64 {

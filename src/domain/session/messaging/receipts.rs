@@ -1,14 +1,17 @@
 //! Which messages a client has acknowledged, as its host has recorded it.
 //!
 //! ```text
-//! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange* · [progress]
-//!            the count has 32,768 added if progress follows: see `progress.rs`
+//! receipts = position · sent position · last epoch u32 · retained u64 · count u16 · exchange* · [progress] · [copies]
+//!            the count has 32,768 added if progress follows, and 16,384 if copies follow: see `progress.rs` and `copies.rs`
 //! exchange = position · copy u16 · number u16 · stage u8
 //! position = index u64 · ordinal u32
 //! ```
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut};
 
+use super::copies::RetainedCopies;
 use super::progress::Progress;
 use crate::hash::digest;
 use crate::id::{Index, Position};
@@ -16,6 +19,8 @@ use crate::limits::EXCHANGES_MAX;
 
 /// Added to the number of exchanges if progress follows them.
 const WITH_PROGRESS: u16 = 1 << 15;
+/// The same for copies.
+const WITH_COPIES: u16 = 1 << 14;
 
 /// What another host needs to continue the delivery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -32,6 +37,8 @@ pub struct Receipts {
     pub exchanges: Vec<Exchange>,
     /// What is acknowledged beyond `position` and `retained`.
     pub progress: Option<Box<Progress>>,
+    /// Retained messages that are not acknowledged, as they were sent.
+    pub copies: Option<Arc<RetainedCopies>>,
 }
 
 /// A message that is delivered exactly once. It is recorded before it is sent, and before it is released.
@@ -65,14 +72,26 @@ impl Receipts {
             && self.progress.as_ref().is_none_or(|progress| !progress.has_finished(position))
     }
 
+    /// Subscriptions that were renewed up to here have no retained messages left, except for the copies.
+    #[must_use]
+    pub fn retained_or_copied(&self) -> Index {
+        self.copies.as_ref().map_or(self.retained, |copies| copies.complete.max(self.retained))
+    }
+
+    /// Whether they have a part that needs feature level 7.
+    pub(crate) fn are_extended(&self) -> bool {
+        self.progress.is_some() || self.copies.is_some()
+    }
+
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_position(&mut bytes, self.position);
         put_position(&mut bytes, self.sent);
         bytes.put_u32_le(self.last_epoch);
         bytes.put_u64_le(self.retained.0);
-        let mark = if self.progress.is_some() { WITH_PROGRESS } else { 0 };
-        bytes.put_u16_le(self.exchanges.len() as u16 | mark);
+        let with_progress = if self.progress.is_some() { WITH_PROGRESS } else { 0 };
+        let with_copies = if self.copies.is_some() { WITH_COPIES } else { 0 };
+        bytes.put_u16_le(self.exchanges.len() as u16 | with_progress | with_copies);
         for exchange in &self.exchanges {
             put_position(&mut bytes, exchange.position);
             bytes.put_u16_le(exchange.copy);
@@ -80,6 +99,7 @@ impl Receipts {
             bytes.put_u8(exchange.stage as u8);
         }
         self.progress.iter().for_each(|progress| progress.put(&mut bytes));
+        self.copies.iter().for_each(|copies| copies.put(&mut bytes));
         bytes
     }
 
@@ -89,7 +109,8 @@ impl Receipts {
         let last_epoch = bytes.try_get_u32_le().ok()?;
         let retained = Index(bytes.try_get_u64_le().ok()?);
         let marked = bytes.try_get_u16_le().ok()?;
-        let count = Some(marked & !WITH_PROGRESS).filter(|n| usize::from(*n) <= EXCHANGES_MAX)?;
+        let count = Some(marked & !(WITH_PROGRESS | WITH_COPIES))
+            .filter(|count| usize::from(*count) <= EXCHANGES_MAX)?;
         let exchange = |_| {
             let position = take_position(bytes)?;
             let (copy, number) = (bytes.try_get_u16_le().ok()?, bytes.try_get_u16_le().ok()?);
@@ -102,7 +123,11 @@ impl Receipts {
             0 => None,
             _ => Some(Box::new(Progress::take(bytes)?)),
         };
-        Some(Self { position, sent, last_epoch, retained, exchanges, progress })
+        let copies = match marked & WITH_COPIES {
+            0 => None,
+            _ => Some(Arc::new(RetainedCopies::take(bytes)?)),
+        };
+        Some(Self { position, sent, last_epoch, retained, exchanges, progress, copies })
     }
 
     pub(super) fn digest(&self) -> u64 {

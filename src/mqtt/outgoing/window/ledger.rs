@@ -5,11 +5,13 @@
 //! | 1 | a function of the message's position, so the same on every node; a counter if that one is in flight | afterwards: the position up to which all are acknowledged, and the progress beyond it |
 //! | 2 | a counter | the identifier, before PUBLISH is sent; PUBREC, before PUBREL is sent |
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 
 use super::Bound;
+use super::copies::Copies;
 use super::progress::Tracker;
 use crate::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
 use quorate_domain::id::{Index, Position};
@@ -52,6 +54,8 @@ pub(super) struct Ledger {
     pub(super) exchanges: Vec<Exchange>,
     /// `None` in a cluster that cannot record progress.
     pub(super) tracker: Option<Tracker>,
+    /// `None` while there is no copy of a retained message.
+    pub(super) copies: Option<Box<Copies>>,
     /// `handled` at the last record, and the acknowledgements since.
     recorded: (Position, usize),
     held: Held,
@@ -85,6 +89,7 @@ impl Ledger {
             repeats_until: if is_last { receipts.sent } else { resumed_at },
             exchanges: receipts.exchanges.clone(),
             tracker: None,
+            copies: receipts.copies.as_deref().map(|it| Box::new(Copies::of(it))),
             recorded: (handled, 0),
             held: Held::default(),
             recording: None,
@@ -121,14 +126,24 @@ impl Ledger {
 
     /// The client has acknowledged the message that had this bound.
     pub(super) fn acknowledged(&mut self, bound: Bound) {
+        if let (Bound::Retained(message), Some(copies)) = (&bound, &mut self.copies) {
+            copies.remove(message);
+            self.copies.take_if(|copies| copies.is_empty());
+        }
         if let Some(tracker) = &mut self.tracker {
             tracker.acknowledged(bound);
         }
     }
 
-    /// Has the acknowledgements since the last record, if any, recorded at once.
+    /// Whether a packet identifier belongs to a copy that has yet to be resent.
+    pub(super) fn reserves(&self, number: u16) -> bool {
+        self.copies.as_ref().is_some_and(|copies| copies.reserves(number))
+    }
+
+    /// Has the acknowledgements and the copies since the last record, if any, recorded at once.
     pub(super) fn record_soon(&mut self) {
-        if self.recorded.1 > 0 {
+        let has_new_copies = self.copies.as_mut().is_some_and(|copies| copies.record());
+        if has_new_copies || self.recorded.1 > 0 {
             self.recorded.1 += SETTLED_MAX;
         }
     }
@@ -185,6 +200,10 @@ impl Ledger {
         walked: Index,
         in_flight: &[&Bound],
     ) -> Receipts {
+        let unmet: Vec<_> = self.copies.iter().flat_map(|it| it.unmet_bounds()).collect();
+        let in_flight: &[&Bound] = &in_flight.iter().copied().chain(&unmet).collect::<Vec<_>>();
+        let copies = self.copies.as_mut().and_then(|it| it.take_record(in_flight, walked));
+        let copies = copies.map(Arc::new);
         let retained = in_flight.iter().fold(walked, |least, bound| match bound {
             Bound::Retained(message) => least.min(Index(message.renewed.0.saturating_sub(1))),
             _ => least,
@@ -201,7 +220,7 @@ impl Ledger {
         let held = std::mem::take(&mut self.held);
         self.recording.get_or_insert(held);
         let (sent, exchanges) = (self.handled.max(self.repeats_until), self.exchanges.clone());
-        Receipts { position, sent, last_epoch: 0, retained, exchanges, progress }
+        Receipts { position, sent, last_epoch: 0, retained, exchanges, progress, copies }
     }
 
     /// The log has them.

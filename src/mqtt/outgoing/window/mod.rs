@@ -1,5 +1,6 @@
 //! The messages on their way to one client: its Receive Maximum, packet identifiers, and the steps of QoS 1 and 2. Pure.
 
+mod copies;
 mod in_flight;
 mod ledger;
 mod progress;
@@ -91,6 +92,8 @@ pub(super) struct Window {
     last_id: u16,
     /// The cluster can record what is acknowledged beyond the position of the receipts.
     records_progress: bool,
+    /// The cluster can record copies of retained messages, and the session may outlast the connection.
+    keeps_copies: bool,
     /// `None` if the session ends with its connection, and shares no subscription.
     ledger: Option<Box<Ledger>>,
     /// Messages with QoS 2 that were sent on an earlier connection, and not on this one so far.
@@ -121,6 +124,7 @@ impl Window {
             in_flight: in_flight.collect(),
             last_id: 0,
             records_progress: false,
+            keeps_copies: false,
             unmet: at(Stage::Sent).count(),
             ledger: ledger.map(Box::new),
         }
@@ -128,9 +132,14 @@ impl Window {
 
     /// Records progress from now on, and continues from that of the session's receipts.
     pub(super) fn record_progress(&mut self, receipts: Option<&Receipts>) {
-        self.records_progress = true;
+        (self.records_progress, self.keeps_copies) = (true, receipts.is_some());
         if let Some(ledger) = &mut self.ledger {
-            ledger.tracker = Some(Tracker::new(receipts.and_then(|it| it.progress.as_deref())));
+            let mut tracker = Tracker::new(receipts.and_then(|it| it.progress.as_deref()));
+            // The copies count as in flight from now on.
+            if let Some(copies) = receipts.and_then(|it| it.copies.as_deref()) {
+                copies.messages.iter().for_each(|copy| tracker.sent(&copy.message));
+            }
+            ledger.tracker = Some(tracker);
         }
     }
 
@@ -148,9 +157,10 @@ impl Window {
         self.tracker()?.finished_path(renewed)
     }
 
-    /// Whether an earlier connection has finished a retained message.
+    /// Whether an earlier connection has finished a retained message, or has left a copy of it.
     pub(super) fn has_finished(&self, message: &RetainedMessage) -> bool {
         self.tracker().is_some_and(|it| it.earlier().has_finished_retained(message))
+            || self.copies().is_some_and(|it| it.has(message))
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -196,8 +206,7 @@ impl Window {
         let ((position, copy), is_event) = (source.key(), matches!(source, Source::Event(..)));
         let ledger = self.ledger.as_deref();
         let earlier = ledger.filter(|ledger| position <= ledger.resumed_at);
-        let is_unmet =
-            |it: &Exchange| it.stage == Stage::Sent && !self.in_flight.contains(it.number);
+        let is_unmet = |it: &Exchange| it.stage == Stage::Sent && !self.is_taken(it.number);
         let mut exchanges = earlier.into_iter().flat_map(|ledger| &ledger.exchanges);
         if let Some(former) = exchanges
             .find(|it| (it.position, it.copy) == (position, copy) && (is_event || is_unmet(it)))
@@ -232,6 +241,12 @@ impl Window {
         Ok(Ticket { qos, packet_id, is_repeated })
     }
 
+    /// Whether a packet identifier is in flight, or will be when the copies have been resent.
+    fn is_taken(&self, packet_id: u16) -> bool {
+        self.in_flight.contains(packet_id)
+            || self.ledger.as_ref().is_some_and(|ledger| ledger.reserves(packet_id))
+    }
+
     fn free_id(&mut self) -> u16 {
         let first = if self.ledger.is_some() { POSITIONAL_IDS + 1 } else { 1 };
         loop {
@@ -239,7 +254,7 @@ impl Window {
             self.last_id = next;
             let is_recorded =
                 self.ledger.as_mut().is_some_and(|it| it.open_exchange(next).is_some());
-            if !is_recorded && !self.in_flight.contains(next) {
+            if !is_recorded && !self.is_taken(next) {
                 return next;
             }
         }
@@ -293,7 +308,8 @@ impl Window {
         let is_passed =
             |it: &&Exchange| it.position <= ledger.handled || it.position.ordinal == u32::MAX;
         let sent = ledger.exchanges.iter().filter(|it| it.stage == Stage::Sent).filter(is_passed);
-        let unmet = sent.map(|it| it.number).filter(|number| !self.in_flight.contains(*number));
+        let unmet = (sent.map(|it| it.number))
+            .filter(|number| !self.in_flight.contains(*number) && !ledger.reserves(*number));
         for number in unmet.collect::<Vec<_>>() {
             self.advance(number, Stage::Received);
         }
@@ -410,7 +426,7 @@ impl Window {
         self.ledger.as_ref()?.pause(has_queue)
     }
 
-    /// Has the acknowledgements so far recorded without a pause.
+    /// Has the acknowledgements and the copies so far recorded without a pause.
     pub(super) fn record_soon(&mut self) {
         self.ledger.iter_mut().for_each(|ledger| ledger.record_soon());
     }

@@ -1,4 +1,7 @@
+use bytes::Bytes;
+
 use super::*;
+use quorate_domain::session::messaging::copies::{COPIES_BYTES_MAX, RetainedCopy};
 
 fn at(entry: u64) -> Position {
     Position { index: Index::new(entry, 0), ordinal: 0 }
@@ -184,4 +187,68 @@ fn a_retained_message_with_qos_0_does_not_come_again_behind_an_open_one() {
     first.sent(Ticket::AT_MOST_ONCE, Source::Retained(retained("b"), Index(1)));
     let second = tracking(&first.take_receipts(Index(50)).unwrap());
     assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [false, true, false]);
+}
+
+/// Sends a retained message whose copy has so many bytes of content.
+fn send_copied(window: &mut Window, qos: Qos, path: &str, bytes: usize) -> Ticket {
+    let source = Source::Retained(retained(path), Index(1));
+    let ticket = window.ticket(qos, &source, false).unwrap();
+    window.sent(ticket, source);
+    let (message, content) = (retained(path), Bytes::from(vec![0; bytes]));
+    let number = ticket.packet_id;
+    window.keep_copy(RetainedCopy { message, after: Position::START, number, content });
+    ticket
+}
+
+/// The receipts at the end of a connection.
+fn last_receipts(mut window: Window) -> Receipts {
+    window.record_soon();
+    window.take_receipts(Index(50)).unwrap()
+}
+
+#[test]
+fn copies_are_recorded_only_on_request_and_until_they_are_acknowledged() {
+    let mut window = tracking(&Receipts::default());
+    let ticket = send_copied(&mut window, Qos::AtLeastOnce, "a", 1);
+    assert_eq!(window.take_receipts(Index(50)).unwrap().copies, None);
+    window.record_soon();
+    assert_eq!(window.record_pause(true), Some(Duration::ZERO));
+    let receipts = window.take_receipts(Index(50)).unwrap();
+    assert_eq!((receipts.retained, receipts.retained_or_copied()), (Index(49), Index(50)));
+    answer(&mut window, Step::Acknowledged, ticket);
+    assert!(!window.has_copies());
+    assert_eq!(last_receipts(window).retained, Index(50));
+}
+
+#[test]
+fn a_copy_keeps_its_identifier_and_its_place_among_the_events() {
+    let mut first = tracking(&Receipts::default());
+    send(&mut first, Qos::AtLeastOnce, 1).unwrap();
+    first.handled(at(2));
+    let sent = send_copied(&mut first, Qos::ExactlyOnce, "a", 1);
+    // A connection that ends before it has sent anything forgets nothing.
+    let mut third = tracking(&last_receipts(tracking(&last_receipts(first))));
+    assert!(third.has_finished(&retained("a")) && third.due_copy(at(1)).is_none());
+    // Another subscription gets the same value in a new exchange.
+    let other = Source::Retained(retained("b"), Index(1));
+    assert_ne!(third.ticket(Qos::ExactlyOnce, &other, false).unwrap().packet_id, sent.packet_id);
+    send(&mut third, Qos::AtLeastOnce, 1).unwrap();
+    let number = third.due_copy(Position::START).unwrap().number;
+    let again = third.ticket_of_copy(Qos::ExactlyOnce, number);
+    assert_eq!(again, Some(Ticket { is_repeated: true, ..sent }));
+    third.met_copy(again);
+    answer(&mut third, Step::Received, sent);
+    assert_eq!((third.has_copies(), third.unmet), (false, 0));
+}
+
+#[test]
+fn the_copies_end_before_the_first_message_that_has_no_room() {
+    let mut first = tracking(&Receipts::default());
+    for (path, bytes) in [("a", 1), ("b", COPIES_BYTES_MAX), ("c", 1)] {
+        send_copied(&mut first, Qos::AtLeastOnce, path, bytes);
+    }
+    let receipts = last_receipts(first);
+    assert_eq!(receipts.retained_or_copied(), Index(49));
+    let second = tracking(&receipts);
+    assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [true, false, false]);
 }

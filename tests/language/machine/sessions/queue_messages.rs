@@ -1,4 +1,6 @@
-//! The command `QueueMessages`, and receipts with progress.
+//! The command `QueueMessages`, and receipts with progress or copies.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate::domain::command::{
@@ -9,6 +11,7 @@ use quorate::domain::machine::Machine;
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::node::members::MemberRole;
 use quorate::domain::outcome::{Outcome, Rejection};
+use quorate::domain::session::messaging::copies::{COPIES_BYTES_MAX, RetainedCopies, RetainedCopy};
 use quorate::domain::session::messaging::progress::{Progress, RetainedMessage};
 use quorate::domain::session::messaging::queue::QueuedMessage;
 use quorate::domain::session::messaging::receipts::Receipts;
@@ -134,4 +137,45 @@ fn progress_needs_the_newest_level_and_outlasts_a_snapshot() {
     assert_eq!(fixture.send(ONE, record()).0, Outcome::Done);
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert_eq!(restored.sessions().messaging(ONE).unwrap().receipts(), &receipts);
+}
+
+const UNDECODABLE: Outcome = Outcome::Rejected(Rejection::Undecodable);
+
+/// Receipts whose only copy has so many bytes of content.
+fn with_copy(bytes: usize) -> Receipts {
+    let copy = RetainedCopy {
+        message: RetainedMessage { renewed: Index(9), path: path("a/b") },
+        after: Position::end_of_entry(1),
+        number: 60_001,
+        content: Bytes::from(vec![7; bytes]),
+    };
+    let copies = RetainedCopies { complete: Index(9), messages: vec![copy] };
+    Receipts { copies: Some(Arc::new(copies)), ..Receipts::default() }
+}
+
+fn record_receipts(fixture: &mut Fixture, receipts: Receipts) -> Outcome {
+    fixture.send(ONE, Command::RecordReceipts(RecordReceipts(receipts))).0
+}
+
+#[test]
+fn copies_need_the_newest_level_and_outlast_a_snapshot() {
+    assert_eq!(
+        record_receipts(&mut Fixture::of_level(FeatureLevel::MESSAGING), with_copy(5)),
+        UNDECODABLE
+    );
+    let mut fixture = Fixture::newest();
+    assert_eq!(record_receipts(&mut fixture, with_copy(5)), Outcome::Done);
+    let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
+    assert_eq!(restored.sessions().messaging(ONE).unwrap().receipts(), &with_copy(5));
+}
+
+#[test]
+fn copies_count_as_memory_of_their_session_and_have_a_limit() {
+    let mut fixture = Fixture::newest();
+    let [small, large] = [1, 10_001].map(|bytes| {
+        assert_eq!(record_receipts(&mut fixture, with_copy(bytes)), Outcome::Done);
+        fixture.machine.sessions().usage().bytes
+    });
+    assert!(large >= small + 10_000, "{small} {large}");
+    assert_eq!(record_receipts(&mut fixture, with_copy(COPIES_BYTES_MAX)), UNDECODABLE);
 }

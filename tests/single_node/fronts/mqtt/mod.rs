@@ -8,6 +8,7 @@ mod limits;
 mod neighbours;
 mod peers;
 mod promises;
+mod resending;
 mod restart;
 mod sessions;
 mod web_socket;

@@ -90,7 +90,7 @@ async fn retained_messages_that_were_not_acknowledged_come_again() {
     device.leave().await;
     let mut device = Device::connect(address, LASTING).await;
     let message = device.receive().await;
-    assert_eq!((&*message.line, &*message.properties), ("a 1 1 retained", &[0x0b, 7][..]));
+    assert_eq!((&*message.line, &*message.properties), ("a 1 1 retained again", &[0x0b, 7][..]));
     device.answer(0x40, message.packet_id).await;
     device.leave().await;
     Device::connect(address, LASTING).await.expect_nothing().await;
