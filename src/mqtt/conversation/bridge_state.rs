@@ -5,7 +5,9 @@
 
 use crate::names;
 use quorate_domain::id::SessionId;
+use quorate_domain::machine::Machine;
 use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::rights::Rights;
 use quorate_gateway::context::GatewayContext;
 
 /// Whether a message or will with this name is accepted without being published.
@@ -14,10 +16,15 @@ pub(crate) fn is_dropped(context: &GatewayContext, session: SessionId, name: &st
         return false;
     }
     let view = context.replication.view();
-    let Some((session, path)) = view.session(session).zip(names::path_of(name)) else {
+    let Some(session) = view.session(session) else { return false };
+    is_dropped_for(&context.credentials.rights.of(&view, session), &view, name)
+}
+
+/// The same for a client with these rights.
+pub(crate) fn is_dropped_for(rights: &Rights, view: &Machine, name: &str) -> bool {
+    let Some(path) = names::is_bridge_state(name).then(|| names::path_of(name)).flatten() else {
         return false;
     };
-    let rights = context.credentials.rights.of(&view, session);
     let may = |permission| rights.may(permission, path.as_str());
     !may(PathPermission::UpdateTopic)
         || !may(PathPermission::ModifyTopic) && view.topic_at(&path).is_none()

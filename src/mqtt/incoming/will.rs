@@ -8,6 +8,7 @@ use super::planner::{Planner, Publisher};
 use super::refusal_log::{RefusalLog, RefusedClient};
 use crate::MqttFront;
 use crate::codec::Connect;
+use crate::conversation::bridge_state;
 use crate::reasons::Refusal;
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
@@ -27,6 +28,9 @@ pub(crate) fn check(
     Candidate { principal, rights, view, is_final }: Candidate<'_>,
 ) -> Result<(), OpenRefused> {
     let Some(will) = &connect.will else { return Ok(()) };
+    if bridge_state::is_dropped_for(rights, view, &will.name) {
+        return Ok(());
+    }
     let (publisher, adding) = (Publisher::Candidate { principal, rights }, BTreeMap::new());
     let planner = Planner { context, view, publisher, adding: &adding, is_clearing: false };
     planner.will(will, None).map(drop).map_err(|Refusal { code, text }| {
