@@ -80,14 +80,13 @@ class Comparison:
     subject: Broker
     oracle: Broker
     length: int
-    changes_unacknowledged: bool = False
 
     def run(self, steps: list[Step]) -> Run:
         found, expected = play(self.subject, steps), play(self.oracle, steps)
         return Run(steps, found, expected, judge(steps, found, expected))
 
     def run_seed(self, seed: int) -> Run:
-        return self.run(sequence(seed, self.length, self.changes_unacknowledged))
+        return self.run(sequence(seed, self.length))
 
     def shrunk(self, run: Run) -> Run:
         """Leaves out one step after the other, as long as the sequence still fails."""
@@ -175,11 +174,6 @@ def main() -> int:
     parser.add_argument("--threads", type=int, default=100, help="sequences that run at once (default: %(default)s)")
     parser.add_argument("--seed", type=int, help="run only this seed, and print its trace")
     parser.add_argument("--shrink", action="store_true", help="with --seed: leave out the steps that do not matter")
-    parser.add_argument(
-        "--change-unacknowledged",
-        action="store_true",
-        help="let clients change subscriptions while they have unacknowledged messages; Quorate then fails some seeds",
-    )
     arguments = parser.parse_args()
     # The brokers are ended on the way out.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
@@ -187,7 +181,7 @@ def main() -> int:
     with mosquitto(port, SETTINGS), started(arguments.program, arguments.port, NODES) as nodes:
         oracle = Broker((port,), is_mosquitto=True)
         cluster = Broker(tuple(map(nodes.mqtt, range(NODES))))
-        comparison = Comparison(cluster, oracle, arguments.steps, arguments.change_unacknowledged)
+        comparison = Comparison(cluster, oracle, arguments.steps)
         if arguments.seed is not None:
             return 0 if replay_one(comparison, arguments.seed, arguments.shrink) else 1
         can_fail = all(finds_faulty_broker(oracle, port + 1, setting) for setting in FAULTY_SETTINGS)

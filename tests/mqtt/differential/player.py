@@ -67,7 +67,8 @@ class Outcome(Shown):
 class Session:
     lasts: bool = False
     filters: dict[str, Filter] = field(default_factory=dict)
-    unacknowledged: dict[int, Delivery] = field(default_factory=dict)
+    # By packet identifier, each with the protocol version in which it was sent last.
+    unacknowledged: dict[int, tuple[Delivery, int]] = field(default_factory=dict)
     acknowledged: set[tuple[str, bytes]] = field(default_factory=set)
 
 
@@ -236,18 +237,20 @@ class Player:
             # Mosquitto keeps the markers that an absent client has missed.
             if found.topic != self.marker or not self.broker.is_mosquitto:
                 packets.append(found)
-        deliveries = [self.delivery(found, session, are_initial) for found in packets]
+        deliveries = [self.delivery(found, session, client.version, are_initial) for found in packets]
         owed = [found for found in packets if found.qos]
         if connection.acknowledges:
             acknowledge(client, owed)
             session.acknowledged |= {(found.topic, found.payload) for found in owed}
             session.unacknowledged.clear()
         else:
-            session.unacknowledged |= {found.packet_id: it for found, it in zip(packets, deliveries) if found.qos}
+            session.unacknowledged |= {
+                found.packet_id: (it, client.version) for found, it in zip(packets, deliveries) if found.qos
+            }
         assert not client.skipped, f"{name} has received {client.skipped} after the marker"
         return deliveries
 
-    def delivery(self, found: p.Packet, session: Session, is_initial: bool) -> Delivery:
+    def delivery(self, found: p.Packet, session: Session, version: int, is_initial: bool) -> Delivery:
         properties = dict(found.properties)
         identifiers = tuple(sorted(properties.pop("subscription_ids", [])))
         it = Delivery(
@@ -261,8 +264,9 @@ class Player:
             is_initial,
             was_acknowledged=(found.topic, found.payload) in session.acknowledged,
         )
-        first = session.unacknowledged.get(found.packet_id)
-        if first and content(first) == content(it):
+        first, first_version = session.unacknowledged.get(found.packet_id, (None, version))
+        # MQTT 3.1.1 has no subscription identifiers.
+        if first and content(first) == content(it) and (first.identifiers == identifiers or first_version != version):
             return replace(it, is_initial=first.is_initial, is_resent=True)
         return it
 
@@ -280,7 +284,7 @@ class Player:
 
 def content(it: Delivery) -> tuple[object, ...]:
     """Without the properties, because the Message Expiry Interval counts down."""
-    return it.topic, it.payload, it.qos, it.retain, it.identifiers
+    return it.topic, it.payload, it.qos, it.retain
 
 
 def acknowledge(client: Client, messages: list[p.Packet]) -> None:

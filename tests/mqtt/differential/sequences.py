@@ -90,12 +90,9 @@ class LoseConnection(Step):
     pass
 
 
-def sequence(seed: int, length: int, changes_unacknowledged: bool) -> list[Step]:
-    """`length` random steps. Further steps then collect what the sessions and the retained messages still hold.
-
-    Only with `changes_unacknowledged` does a client subscribe or unsubscribe after it has stopped acknowledging.
-    """
-    dice = Dice(seed, changes_unacknowledged)
+def sequence(seed: int, length: int) -> list[Step]:
+    """`length` random steps. Further steps then collect what the sessions and the retained messages still hold."""
+    dice = Dice(seed)
     steps = [dice.step() for _ in range(length)]
     for client in CLIENTS:
         if client not in dice.acknowledging:
@@ -106,9 +103,8 @@ def sequence(seed: int, length: int, changes_unacknowledged: bool) -> list[Step]
 class Dice(random.Random):
     """Knows enough about the clients to choose steps that are likely to have an effect."""
 
-    def __init__(self, seed: int, changes_unacknowledged: bool) -> None:
+    def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        self.changes_unacknowledged = changes_unacknowledged
         self.topics = self.sample(TOPICS, 4)
         self.filters = [name for name in FILTERS if name in self.topics or name not in TOPICS]
         self.versions = {client: self.choice((4, 5, 5)) for client in CLIENTS}
@@ -137,8 +133,6 @@ class Dice(random.Random):
             self.disconnect: 6,
             self.stop_acknowledging: 5,
         }
-        if client not in self.acknowledging and not self.changes_unacknowledged:
-            del weights[self.subscribe], weights[self.unsubscribe]
         return self.choices(list(weights), list(weights.values()))[0](client)
 
     def connect(self, client: str) -> Step:
