@@ -168,6 +168,8 @@ fn ports_certificates_and_limits_become_settings() {
 fn a_restriction_without_a_counterpart_lets_nobody_in() {
     for line in [
         "require_certificate true",
+        "certfile a.pem\nkeyfile a.key\nuse_identity_as_username true",
+        "certfile a.pem\nkeyfile a.key\nuse_subject_as_username true",
         "psk_hint site",
         "mount_point tenant/",
         "bind_interface lo",
@@ -179,6 +181,30 @@ fn a_restriction_without_a_counterpart_lets_nobody_in() {
         let is_listed = imported.notes.iter().any(|it| it.ends_with("the rules let no client in"));
         assert!(imported.lets_nobody_in() && is_listed, "{line}");
     }
+}
+
+#[test]
+fn a_listener_that_needs_user_names_refuses_anonymous_clients() {
+    for (flag, policy) in [(true, AnonymousPolicy::Deny), (false, AnonymousPolicy::Allow)] {
+        let lines = format!("allow_anonymous true\nuse_username_as_clientid {flag}\n");
+        let imported = Broker::new().with(SITE, |text| text + &lines).import();
+        assert_eq!(imported.rules.anonymous(), policy);
+        assert_eq!(imported.access("pump", "devices/pump"), [true, true]);
+    }
+}
+
+#[test]
+fn access_to_all_topics_does_not_include_the_states_of_bridges() {
+    let imported = Broker::new().with("acl", |_| "user pump\ntopic readwrite #\n").import();
+    assert_eq!(imported.access("pump", "devices/door"), [true, true]);
+    assert_eq!(imported.access("pump", "$SYS/broker/connection/site/state"), [false, false]);
+}
+
+#[test]
+fn users_without_an_acl_file_are_listed() {
+    let imported = Broker::new().with(SITE, |text| text.replace("acl_file acl", "")).import();
+    let note = format!("{SITE}:1 every user may read and write all topics");
+    assert!(imported.notes.contains(&note), "{:?}", imported.notes);
 }
 
 #[test]

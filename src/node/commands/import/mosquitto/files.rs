@@ -48,6 +48,12 @@ impl Installation {
         let below = USUAL_DIRECTORIES.iter().find_map(|usual| written.strip_prefix(usual).ok());
         let Some(copy) = below.map(|below| self.dir.join(below)).filter(|copy| copy.exists())
         else {
+            if below.is_some() && written.exists() {
+                let what =
+                    format!("{} is read from this machine's {}", option.key, written.display());
+                let why = "the imported directory has no copy of it; if it belongs to another broker, add the copy";
+                to.note(&option.place, what, why);
+            }
             return self.dir.join(written);
         };
         let original = written.canonicalize().ok();

@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::commands::import::source::Place;
 use crate::commands::import::translation::Translation;
 
+/// The only names with `$` that are ordinary topics. Default permissions apply to them, whereas `#` does not match them.
+const BRIDGE_STATES: [&str; 3] = ["$SYS", "broker", "connection"];
+
 /// What a client may do with a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Access {
@@ -181,6 +184,9 @@ impl Grants {
             } else if access != grants.at(&branch) {
                 grants.branches.insert(branch, access);
             }
+        }
+        if grants.default != Access::NONE {
+            grants.branches.insert(BRIDGE_STATES.map(str::to_owned).into(), Access::NONE);
         }
         grants
     }

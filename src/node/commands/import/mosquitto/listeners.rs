@@ -102,6 +102,9 @@ pub(super) fn translate<'a>(
     if policy.allows_anonymous && policy.acl_file.is_none() {
         let why = "Mosquitto allows them here, and there is no acl_file; check that no file is empty or missing";
         to.note(&origin, "anonymous clients may read and write all topics", why);
+    } else if policy.password_file.is_some() && policy.acl_file.is_none() {
+        let why = "there is no acl_file; check that no file is empty or missing";
+        to.note(&origin, "every user may read and write all topics", why);
     }
     Ok(Some(policy))
 }
@@ -150,6 +153,9 @@ impl<'a> Policy<'a> {
             Some(option) => option.flag()?,
             None => is_local_only && password_file.is_none(),
         };
+        // Mosquitto then refuses every client that sends no user name.
+        let needs_name = is_on(section, "use_username_as_clientid")?;
+        let allows_anonymous = allows_anonymous && !needs_name;
         let foreign_decider = FOREIGN_DECIDERS.into_iter().find_map(option);
         Ok(Self { allows_anonymous, password_file, acl_file: option("acl_file"), foreign_decider })
     }
@@ -276,11 +282,20 @@ fn ip_of(host: &str, is_ipv6: bool) -> Option<IpAddr> {
 
 /// Why no port of a node is like a listener with these options.
 fn obstacle_of(options: &Section) -> anyhow::Result<Option<&'static str>> {
-    if options.get("require_certificate").map(ConfOption::flag).transpose()? == Some(true) {
+    // Without a certificate a client has no such identity, and is refused.
+    let takes_identity =
+        is_on(options, "use_identity_as_username")? || is_on(options, "use_subject_as_username")?;
+    if is_on(options, "require_certificate")? || takes_identity && options.contains_key("certfile")
+    {
         return Ok(Some("it requires client certificates, which MQTT ports do not check"));
     }
     if options.get("protocol").is_some_and(|it| !is_among(it.word(), "mqtt websockets")) {
         return Ok(Some("its protocol is neither mqtt nor websockets"));
     }
     Ok(RESTRICTIONS.into_iter().find(|(key, _)| options.contains_key(*key)).map(|(_, why)| why))
+}
+
+/// Whether a flag that is off by default is set.
+fn is_on(options: &Section, key: &str) -> anyhow::Result<bool> {
+    options.get(key).map_or(Ok(false), ConfOption::flag)
 }
