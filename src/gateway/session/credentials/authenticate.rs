@@ -280,7 +280,12 @@ impl Attempt<'_> {
             let deadline = self.context.clock.now() + time;
             match control_handler::ask(self.context, handler, &self.shown()?, deadline).await {
                 Some(CredentialsVerdict::Abstain) => {}
-                Some(CredentialsVerdict::Allow(allowance)) => return Ok(self.allowed(allowance)),
+                Some(CredentialsVerdict::Allow(allowance)) => {
+                    if let Some(password) = self.password {
+                        self.context.credentials.gate.logged_in(self.login(password));
+                    }
+                    return Ok(self.allowed(allowance));
+                }
                 Some(CredentialsVerdict::Deny(reason)) => {
                     return Err(self.refuse(Some((handler, &reason))).await);
                 }

@@ -5,6 +5,9 @@
 //!
 //! A guess counts before it is checked, and is refunded if it was right. Over the limit the right password is refused too.
 //! Otherwise the answer would reveal whether a guess is right, and the limit would have no effect.
+//!
+//! So that faulty devices do not lock out those that share their principal, a network from which the principal has logged in
+//! may make more guesses at once. It gets further ones no faster than other networks.
 
 use std::time::Duration;
 
@@ -14,6 +17,8 @@ use quorate_runtime::entropy::HashMap;
 
 /// Guesses that a network may make at once for one principal.
 pub(super) const GUESSES_MAX: u32 = 8;
+/// The same once the principal has logged in from the network.
+const KNOWN_GUESSES_MAX: u32 = 256;
 /// The time after which it may make one more.
 const GUESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest wait for the next guess, however many an authentication handler was asked about at once.
@@ -23,6 +28,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const GUESSERS_MAX: usize = 16_384;
 /// Passwords that are remembered as tried. One more clears them, and each counts once again.
 const TRIED_MAX: usize = 28_672;
+/// Pairs of network and principal whose logins are remembered. One more removes the pairs without guesses.
+const KNOWN_MAX: usize = 28_672;
 
 /// A keyed hash, so that neither names nor passwords are kept.
 pub(super) type Tag = [u8; 16];
@@ -49,6 +56,8 @@ pub(super) struct Guesses {
     /// When each guesser has all its guesses again.
     replenished_at: HashMap<Tag, Instant>,
     tried: HashMap<Tag, Tried>,
+    /// The guessers that have logged in.
+    known: HashMap<Tag, ()>,
     swept_at: Option<Instant>,
 }
 
@@ -77,7 +86,21 @@ impl Guesses {
     /// How long a guesser may try no new password.
     pub(super) fn waits(&self, guesser: Tag, now: Instant) -> Option<Duration> {
         let used = self.replenished_at.get(&guesser)?.saturating_duration_since(now);
-        used.checked_sub(GUESS_INTERVAL * (GUESSES_MAX - 1)).filter(|wait| !wait.is_zero())
+        used.checked_sub(self.credit(guesser)).filter(|wait| !wait.is_zero())
+    }
+
+    /// The time that a guesser may have used, and still make a guess.
+    fn credit(&self, guesser: Tag) -> Duration {
+        let most = if self.known.contains_key(&guesser) { KNOWN_GUESSES_MAX } else { GUESSES_MAX };
+        GUESS_INTERVAL * (most - 1)
+    }
+
+    /// The principal has logged in from the network.
+    pub(super) fn logged_in(&mut self, guesser: Tag) {
+        if self.known.len() >= KNOWN_MAX {
+            self.known.retain(|known, _| self.replenished_at.contains_key(known));
+        }
+        self.known.insert(guesser, ());
     }
 
     /// Counts one guess, also over the limit.
@@ -89,7 +112,7 @@ impl Guesses {
             self.replenished_at.retain(|_, at| *at > now);
         }
         if self.replenished_at.len() < GUESSERS_MAX || self.replenished_at.contains_key(&guesser) {
-            let latest = now + GUESS_INTERVAL * (GUESSES_MAX - 1) + WAIT_MAX;
+            let latest = now + self.credit(guesser) + WAIT_MAX;
             let at = self.replenished_at.entry(guesser).or_insert(now);
             *at = ((*at).max(now) + GUESS_INTERVAL).min(latest);
         }
@@ -108,6 +131,9 @@ impl Guesses {
 
     /// An admitted password was right, and so no guess. Clients that showed it at the same time were counted once.
     pub(super) fn was_right(&mut self, guess: Guess, now: Instant) {
+        if let Some(guesser) = guess.guesser {
+            self.logged_in(guesser);
+        }
         let was_counted = self.tried.remove(&guess.password).is_some();
         let Some(guesser) = guess.guesser.filter(|_| was_counted) else { return };
         let Some(at) = self.replenished_at.remove(&guesser) else { return };
@@ -155,10 +181,10 @@ mod tests {
             assert_eq!([right; 3].map(|it| guesses.admit(it, now)), [Ok(Tried::Unchecked); 3]);
             (0..3).for_each(|_| guesses.was_right(right, now));
         }
-        let left = (2..100).filter(|number| guesses.admit(guess(1, *number), now).is_ok());
-        assert_eq!(left.count(), GUESSES_MAX as usize - 1);
+        let left = (2..1_000).filter(|number| guesses.admit(guess(1, *number), now).is_ok());
+        assert_eq!(left.count(), KNOWN_GUESSES_MAX as usize - 1);
         // The answer does not reveal that this one is right.
-        assert!(guesses.admit(right, now).is_err());
+        assert_eq!(guesses.admit(right, now), Err(GUESS_INTERVAL));
     }
 
     #[test]
@@ -172,5 +198,7 @@ mod tests {
         assert!(guesses.replenished_at.len() == GUESSERS_MAX && guesses.tried.len() <= TRIED_MAX);
         guesses.count(tag(0), now + GUESS_INTERVAL);
         assert_eq!(guesses.replenished_at.len(), 1);
+        (0..40_000).for_each(|guesser| guesses.logged_in(tag(guesser)));
+        assert!(guesses.known.len() <= KNOWN_MAX && guesses.known.contains_key(&tag(0)));
     }
 }

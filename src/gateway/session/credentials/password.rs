@@ -5,10 +5,15 @@
 //! leaves the process. The memory of a check is reused: allocated each time, it remained in every thread's heap (350 MiB
 //! more after six hundred checks).
 //!
+//! A check has a low priority only after a wrong password. Right ones are checked once each, so their work is bounded, and
+//! after a restart thousands of devices wait for it.
+//!
 //! The passwords of clients that log in come through `password_gate.rs`, which limits guesses.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use argon2::password_hash::{self, Output, PasswordHash, SaltString};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
@@ -24,7 +29,11 @@ use quorate_runtime::supervisor::Supervisor;
 /// Checks that run at once.
 const RUNNING_MAX: usize = 1;
 /// Checks that run or wait; one more is refused as overload.
-const WAITING_MAX: usize = 1_024;
+pub(super) const WAITING_MAX: usize = 1_024;
+/// The replacement of an imported hash waits for so long a time without checks.
+const QUIET: Duration = Duration::from_millis(100);
+/// How often it waits at most, so that endless guesses do not prevent it.
+const QUIET_WAITS_MAX: usize = 20;
 /// Proven passwords that are remembered: more than there can be principals.
 const PROVEN_MAX: usize = 16_384;
 /// Bytes of a salt, as the form of stored passwords allows.
@@ -42,6 +51,10 @@ pub(crate) struct Passwords {
     proven: Mutex<HashSet<[u8; 32]>>,
     /// What the check that runs works in.
     memory: Arc<Mutex<Vec<Block>>>,
+    /// The last check found a wrong password.
+    was_wrong: AtomicBool,
+    /// A check has ended since the last look at this flag.
+    has_checked: AtomicBool,
     pub(super) rehashes: Rehashes,
 }
 
@@ -88,6 +101,8 @@ impl Passwords {
             waiting: Semaphore::new(WAITING_MAX),
             proven: Mutex::new(HashSet::new()),
             memory: Arc::default(),
+            was_wrong: AtomicBool::new(false),
+            has_checked: AtomicBool::new(false),
             rehashes: Rehashes::default(),
         })
     }
@@ -143,7 +158,10 @@ impl Passwords {
             return Verdict::Right;
         }
         let (is_known, stored) = (hash.is_some(), hash.unwrap_or_else(|| NOBODY.to_owned()));
-        match self.compute(supervisor, stored, password).await {
+        let is_right = self.compute(supervisor, stored, password).await;
+        self.was_wrong.store(is_right != Some(true), Ordering::Relaxed);
+        self.has_checked.store(true, Ordering::Relaxed);
+        match is_right {
             Some(true) if is_known => {
                 let mut proven = self.lock();
                 if proven.len() >= PROVEN_MAX {
@@ -169,7 +187,10 @@ impl Passwords {
             let mut memory = memory.lock().unwrap_or_else(PoisonError::into_inner);
             is_right(&stored, &password, &mut memory).unwrap_or(false)
         };
-        supervisor.blocking_low_priority("password check", check).await.ok()
+        match self.was_wrong.load(Ordering::Relaxed) {
+            true => supervisor.blocking_low_priority("password check", check).await.ok(),
+            false => supervisor.blocking("password check", check).await.ok(),
+        }
     }
 
     /// The hash of a new password, as it is stored.
@@ -189,7 +210,15 @@ impl Passwords {
     }
 
     /// A new hash of a password that was found right. The next login on this node needs no check against it.
+    ///
+    /// Logins have precedence: the check of an imported hash takes a small part of the time of a new hash.
     pub(super) async fn rehash(&self, supervisor: &Supervisor, password: &str) -> Option<String> {
+        for _ in 0..QUIET_WAITS_MAX {
+            if !self.has_checked.swap(false, Ordering::Relaxed) {
+                break;
+            }
+            tokio::time::sleep(QUIET).await;
+        }
         let hash = self.hash_in_turn(supervisor, password).await?;
         let (tag, mut proven) = (self.tag(&hash, password), self.lock());
         if proven.len() < PROVEN_MAX {
@@ -290,9 +319,8 @@ fn is_right(stored: &str, password: &str, memory: &mut Vec<Block>) -> password_h
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use argon2::password_hash::PasswordHasher;
+    use futures::FutureExt as _;
 
     use super::*;
 
@@ -336,6 +364,16 @@ mod tests {
         };
         let (verdict, left) = tokio::time::timeout(Duration::from_secs(1), stops).await.unwrap();
         assert_eq!((verdict, left), (Verdict::Busy, Vec::new()));
+    }
+
+    #[tokio::test]
+    async fn a_replacement_of_a_hash_takes_no_turn_right_after_a_check() {
+        let (supervisor, passwords) = (Supervisor::new("test"), checker());
+        assert_eq!(passwords.check(&supervisor, None, "x").await, Verdict::Wrong);
+        let mut rehash = Box::pin(passwords.rehash(&supervisor, "open sesame"));
+        assert_eq!(rehash.as_mut().now_or_never(), None);
+        assert_eq!(passwords.running.available_permits(), RUNNING_MAX);
+        assert!(passwords.is_proven(&rehash.await.unwrap(), "open sesame"));
     }
 
     #[test]

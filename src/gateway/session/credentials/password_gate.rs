@@ -12,7 +12,7 @@ use ring::hmac;
 use tokio::time::Instant;
 
 use crate::session::credentials::guesses::{Guess, Guesses, Tag, Tried};
-use crate::session::credentials::password::{Passwords, Verdict};
+use crate::session::credentials::password::{Passwords, Verdict, WAITING_MAX};
 use crate::session::credentials::secret::NoEntropy;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::rate_limit::{AddressRateLimiters, NetworkQueues, Quota};
@@ -48,6 +48,8 @@ pub(crate) struct PasswordGate {
     /// With the time of [`Self::in_minutes`].
     wrong: Mutex<AddressRateLimiters>,
     queues: NetworkQueues,
+    /// For the addresses that many clients share, which may have all of the node's handshakes in progress.
+    proxied: NetworkQueues,
     /// The turn of the networks that guess.
     shared_turn: tokio::sync::Mutex<()>,
 }
@@ -66,6 +68,7 @@ impl PasswordGate {
             guesses: Mutex::default(),
             wrong: Mutex::new(AddressRateLimiters::new(REMEMBERED)),
             queues: NetworkQueues::new(NETWORK_CHECKS_MAX),
+            proxied: NetworkQueues::new(WAITING_MAX),
             shared_turn: tokio::sync::Mutex::new(()),
         })
     }
@@ -114,6 +117,13 @@ impl PasswordGate {
         }
     }
 
+    /// A handler has accepted this login.
+    pub(super) fn logged_in(&self, login: Login<'_>) {
+        if let Some(guesser) = self.guesser(login) {
+            lock(&self.guesses).logged_in(guesser);
+        }
+    }
+
     async fn check_in_turn(
         &self,
         supervisor: &Supervisor,
@@ -122,7 +132,8 @@ impl PasswordGate {
         stored: Option<&str>,
         password: &str,
     ) -> Verdict {
-        let Some(place) = self.queues.join(network) else { return Verdict::Busy };
+        let queues = if network.is_some() { &self.queues } else { &self.proxied };
+        let Some(place) = queues.join(network) else { return Verdict::Busy };
         let _turn = place.turn().await;
         // Another client may have shown the same password meanwhile.
         if lock(&self.guesses).is_wrong(guess) {
@@ -211,7 +222,7 @@ mod tests {
     async fn guesses_are_limited_for_one_principal_at_one_address() {
         let ((supervisor, gate), stored) = (start(), hash("right"));
         let check = |login| gate.check(&supervisor, login, Some(&stored));
-        assert_eq!(check(login(1, "lamp", "right")).await, Ok(Verdict::Right));
+        assert_eq!(check(login(3, "lamp", "right")).await, Ok(Verdict::Right));
         let guesses: Vec<_> = (0..20).map(|number| format!("guess {number}")).collect();
         let logins = guesses.iter().map(String::as_str).chain(["right"]);
         // All are counted before the first is checked.
@@ -221,6 +232,36 @@ mod tests {
         assert!(refused.iter().all(Result::is_err), "{verdicts:?}");
         assert_eq!(check(login(1, "pump", "right")).await, Ok(Verdict::Right));
         assert_eq!(check(login(2, "lamp", "right")).await, Ok(Verdict::Right));
+    }
+
+    #[tokio::test]
+    async fn faulty_devices_do_not_lock_out_the_principal_that_their_neighbours_use() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let right = login(1, "fleet", "right");
+        for number in 0..100 {
+            assert_eq!(gate.check(&supervisor, right, Some(&stored)).await, Ok(Verdict::Right));
+            let wrong = format!("typo {number}");
+            let verdict = gate.check(&supervisor, login(1, "fleet", &wrong), Some(&stored)).await;
+            assert_eq!(verdict, Ok(Verdict::Wrong));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_thousand_logins_through_a_proxy_wait_for_their_checks() {
+        let ((supervisor, gate), stored) = (start(), hash("right"));
+        let proxied = Login { network: None, ..login(1, "lamp", "right") };
+        let place = gate.proxied.join(None).unwrap();
+        let turn = place.turn().await;
+        let checks = (0..1_000).map(|_| gate.check(&supervisor, proxied, Some(&stored)));
+        let release = async {
+            while gate.proxied.waiting() <= 1_000 {
+                tokio::task::yield_now().await;
+            }
+            drop(turn);
+        };
+        let both = async { tokio::join!(join_all(checks), release) };
+        let (verdicts, ()) = tokio::time::timeout(Duration::from_secs(60), both).await.unwrap();
+        assert_eq!(verdicts, vec![Ok(Verdict::Right); 1_000]);
     }
 
     #[tokio::test]
