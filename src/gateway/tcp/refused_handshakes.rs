@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
-use rustls::{Error, PeerIncompatible};
+use rustls::{Error, PeerIncompatible, PeerMisbehaved};
 use tokio::time::Instant;
 
 use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
@@ -76,6 +76,9 @@ fn reason_of(error: &io::Error, has_greeted: bool) -> Option<&'static str> {
         ) => {
             "the client offers no cipher suite for this certificate; it may need an RSA certificate"
         }
+        Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
+            "the client's server name (SNI) is no host name; it must have no port, scheme or brackets"
+        }
         Error::AlertReceived(_) => {
             "the client ended the handshake, usually because it rejects the certificate"
         }
@@ -100,6 +103,13 @@ mod tests {
         let old = Error::from(PeerIncompatible::SignatureAlgorithmsExtensionRequired);
         let reason = reason_of(&io::Error::new(io::ErrorKind::InvalidData, old), false);
         assert_eq!(reason, Some("the client offers no supported version of TLS"));
+    }
+
+    #[test]
+    fn a_server_name_that_is_no_host_name_has_its_reason() {
+        let name = Error::from(PeerMisbehaved::ServerNameMustContainOneHostName);
+        let reason = reason_of(&io::Error::new(io::ErrorKind::InvalidData, name), false);
+        assert!(reason.unwrap().contains("(SNI) is no host name"));
     }
 
     #[test]
