@@ -1,7 +1,9 @@
 //! From a new connection to an open session: CONNECT, and the CONNACK that refuses it.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -29,6 +31,7 @@ use quorate_gateway::session::open::by_client_id::{self, Identified, Identity};
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
+use quorate_gateway::tcp::{ABANDONED_AFTER, QUEUE_TIMEOUT};
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
 use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_protocol::{ErrorCode, VERSION};
@@ -43,8 +46,6 @@ const CONNECT_BYTES_MAX: usize = 2 * WILL_BYTES_MAX;
 const CONNACK_BYTES_MIN: usize = 5;
 /// Between two attempts to take over a client identifier, which changes its session once a second at most.
 const TAKEOVER_PAUSE: Duration = Duration::from_millis(250);
-/// How long a CONNECT waits while too many others are being processed.
-const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Between two reports of its position to a session that outlasts its connection and gets no messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -139,7 +140,12 @@ pub(super) async fn open(
     }
     // Whether this will is dropped depends on rights that are known only after the login.
     let state = connect.will.take_if(|will| names::is_bridge_state(&will.name)).map(Box::new);
-    let accepted = accept(context, front, client, format, connect, deadline).await;
+    let has_left = AtomicBool::new(false);
+    let accepted = tokio::select! {
+        biased;
+        accepted = accept(context, front, client, format, connect, deadline, &has_left) => accepted,
+        never = watch(socket, &has_left) => match never {},
+    };
     let mut accepted = accepted.map_err(|(reason, refusal)| {
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
     })?;
@@ -151,6 +157,17 @@ pub(super) async fn open(
     Ok(accepted)
 }
 
+/// Sets `has_left` if the client stops waiting for its CONNACK. It may have connected again, perhaps to another node, and this
+/// CONNECT would end that connection and publish both wills. A client that has sent further packets is served.
+async fn watch(socket: &mut Socket, has_left: &AtomicBool) -> Infallible {
+    tokio::time::sleep(ABANDONED_AFTER).await;
+    if socket.next_byte().is_none() {
+        socket.next(true).await;
+        has_left.store(socket.has_ended(), Ordering::Relaxed);
+    }
+    std::future::pending().await
+}
+
 async fn accept(
     context: &Arc<GatewayContext>,
     front: &MqttFront,
@@ -158,6 +175,7 @@ async fn accept(
     format: Format,
     connect: Box<Connect>,
     deadline: Instant,
+    has_left: &AtomicBool,
 ) -> Result<Accepted, (Reason, OpenRefused)> {
     let refused = |refusal: OpenRefused| (reasons::of_connect(refusal.code), refusal);
     let asked_ms = match format.version {
@@ -185,7 +203,10 @@ async fn accept(
     // A client of version 3.1.1 does not learn its identifier.
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
     let identity = Identity { protocol: "MQTT", client_id, resumes: !connect.is_clean };
-    let check = |it: Candidate<'_>| will::check(context, front, refusal_log, &connect, it);
+    let check = |it: Candidate<'_>| match has_left.load(Ordering::Relaxed) {
+        true => Err(OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")),
+        false => will::check(context, front, refusal_log, &connect, it),
+    };
     let opened = open_session(context, client, &hello, identity, &check, deadline).await;
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
@@ -287,7 +308,7 @@ async fn open_session(
     let front = Front { encoding: RECORDS, message_bytes_max: PACKET_BYTES_MAX };
     loop {
         let since = context.clock.now();
-        let permit = context.permits.handshakes.take_in_turn(client.network, TURN_TIMEOUT).await;
+        let permit = context.permits.handshakes.take_in_turn(client.network, QUEUE_TIMEOUT).await;
         deadline += context.clock.since(since);
         let permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use rustls::server::Acceptor;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
@@ -33,8 +33,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// client that is refused at once begins again at once, and takes the time of all others. HTTP/2 has other requests on the
 /// connection, which continues: those that come in this time wait for its end, except behind a proxy.
 pub const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-/// How long a connection waits while its address has too many unauthenticated ones. Clients give up by then.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a login waits in each queue: longer than the password checks of a full queue take after a restart.
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A client that has closed its side after so long a wait has given up. One that closes earlier may still read the answer.
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 /// Connections over the limits that are kept open for [`REFUSED_PAUSE`]; further ones are closed at once.
 const REFUSED_MAX: usize = 256;
 
@@ -132,10 +134,13 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        if let Some(permit) = endpoint.permit(remote) {
+        // The second half of an address's permits is for clients that have sent something.
+        if !endpoint.is_half_full(remote)
+            && let Some(permit) = endpoint.permit(remote)
+        {
             start(stream, remote, permit);
         } else if let Some(connection) = endpoint.enqueue(remote) {
-            queued.push(wait_in_queue(stream, remote, connection));
+            queued.push(wait_in_queue(&context, stream, remote, connection));
         } else {
             metrics::connection_refused(EDGE);
             if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
@@ -149,14 +154,21 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Keeps a connection open and unread until it has its permit; `None` if that takes too long.
+/// Keeps a connection open and unread until it has its permit; `None` if that takes too long, or its client has given up. It
+/// takes no turn before its first byte, so that silent connections delay no others.
 async fn wait_in_queue(
+    context: &GatewayContext,
     stream: TcpStream,
     remote: SocketAddr,
     connection: QueuedConnection,
 ) -> Option<(TcpStream, SocketAddr, ConnectionPermit)> {
-    let permit = tokio::time::timeout(QUEUE_TIMEOUT, connection.admitted()).await.ok()?;
-    Some((stream, remote, permit))
+    let (since, mut first) = (context.clock.now(), [0]);
+    let has_sent = tokio::time::timeout(context.limits.handshake_timeout, stream.peek(&mut first));
+    has_sent.await.ok()?.ok()?;
+    let admitted = async { (connection.admitted().await, stream.ready(Interest::READABLE).await) };
+    let (permit, ready) = tokio::time::timeout(QUEUE_TIMEOUT, admitted).await.ok()?;
+    let has_left = ready.ok()?.is_read_closed() && context.clock.since(since) >= ABANDONED_AFTER;
+    (!has_left).then_some((stream, remote, permit))
 }
 
 /// Registers an accepted socket with the worker of its connection, so that this one is woken for it.

@@ -90,18 +90,26 @@ impl AddressLimits {
     pub(super) fn address_state(&self, network: IpAddr, now: Instant) -> AddressState {
         let faults = self.faults.used(network, now);
         let open = self.open.get(&network).copied().unwrap_or(0) / QUIC_WEIGHT;
-        let open_max = match self.open_total / QUIC_WEIGHT < CROWD {
-            true => self.per_address_max,
-            false => self.per_address_max.min(CROWDED_PER_ADDRESS_MAX),
-        };
         // Where there were faults, unauthenticated connections count as faults too: otherwise any number
         // of simultaneous ones would pass for each point of decay.
         if faults > 0.0 && faults + open as f64 > f64::from(PENALTY.count) - 1.0 {
             AddressState::Blocked
-        } else if open >= open_max {
+        } else if open >= self.open_max() {
             AddressState::AtLimit
         } else {
             AddressState::Allowed
+        }
+    }
+
+    /// Whether an address has half of the unauthenticated connections that it may have.
+    pub(super) fn is_half_full(&self, network: IpAddr) -> bool {
+        self.open.get(&network).is_some_and(|open| 2 * open / QUIC_WEIGHT >= self.open_max())
+    }
+
+    fn open_max(&self) -> usize {
+        match self.open_total / QUIC_WEIGHT < CROWD {
+            true => self.per_address_max,
+            false => self.per_address_max.min(CROWDED_PER_ADDRESS_MAX),
         }
     }
 

@@ -93,6 +93,10 @@ impl ConnectionLimits {
         })
     }
 
+    pub(super) fn is_half_full(&self, address: SocketAddr) -> bool {
+        self.network(address).is_some_and(|network| self.address_limits().is_half_full(network))
+    }
+
     /// A permit for a QUIC connection from this address, if the limit of the endpoint allows one.
     pub(super) fn permit(self: &Arc<Self>, address: SocketAddr) -> Option<ConnectionPermit> {
         let mut permit = self.reserve(address, Carrier::Quic)?;

@@ -211,6 +211,12 @@ impl Endpoint {
         self.connection_limits.tcp_permit(remote)
     }
 
+    /// Whether an address has half of the unauthenticated connections that it may have.
+    #[must_use]
+    pub fn is_half_full(&self, remote: SocketAddr) -> bool {
+        self.connection_limits.is_half_full(remote)
+    }
+
     /// Lets a connection over TCP wait for its permit. `None`: the node is full, or too many connections wait.
     #[must_use]
     pub fn enqueue(&self, remote: SocketAddr) -> Option<QueuedConnection> {

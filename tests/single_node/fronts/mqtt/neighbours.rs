@@ -1,5 +1,7 @@
 //! Devices that share an address: neither their number nor a faulty one keeps the others out.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use quorate::client::ScriptOptions;
 use quorate::gateway::GatewayLimits;
@@ -67,4 +69,40 @@ async fn more_devices_than_an_address_may_have_unauthenticated_connect_at_once()
         soon(stream.read_exact(&mut answer)).await.unwrap();
         assert_eq!(answer, [0x20, 2, 0, 0], "device {number}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn silent_connections_delay_no_device_of_their_address() {
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    let limits = GatewayLimits { handshake_timeout: 10 * PATIENCE, ..GatewayLimits::default() };
+    let node = Node::start_with(limits).await;
+    let (address, mut silent) = (serve_mqtt(&node).await, Vec::new());
+    for _ in 0..600 {
+        silent.push(TcpStream::connect(address).await.unwrap());
+    }
+    Device::connect(address, FIVE).await;
+    node.connect().await;
+    drop(silent);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connect_whose_client_has_given_up_takes_over_no_session() {
+    let node = Node::start().await;
+    let address = serve_mqtt(&node).await;
+    let mut pump = Device::connect(address, Login { client_id: "pump", ..FIVE }).await;
+    let handshakes = &node.gateway.context().permits.handshakes;
+    let other_logins: Vec<_> = std::iter::from_fn(|| handshakes.take(None)).collect();
+    let mut earlier = TcpStream::connect(address).await.unwrap();
+    let credentials = [text("pump"), text("admin"), text("secret")].concat();
+    let connect = packet(0x10, &[&text("MQTT"), &[4, 0xc2, 0, 0], &credentials]);
+    earlier.write_all(&connect).await.unwrap();
+    earlier.shutdown().await.unwrap();
+    // Much longer than the wait after which a closed connection counts as abandoned.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    drop(other_logins);
+    let mut answer = [0; 4];
+    soon(earlier.read_exact(&mut answer)).await.unwrap();
+    assert_ne!(answer, [0x20, 2, 0, 0]);
+    assert!(pump.publish("pump/state", "on", false).await < 0x80);
 }
