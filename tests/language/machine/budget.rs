@@ -256,7 +256,9 @@ fn views_stop_at_the_limit_and_continue_when_there_is_room() {
     };
     let specification = "map ?source// to copy/<path(1)>".to_owned();
     fixture.send(ADMIN, Command::PutView(PutView { name: "copies".to_owned(), specification }));
-    assert!((1..30).contains(&settle(&mut fixture)));
+    let made = settle(&mut fixture);
+    assert!((1..30).contains(&made));
+    assert_eq!(fixture.machine.views().references(), made, "it counts only the topics that it has");
     assert!(fixture.machine.state_bytes() <= 8 << 20);
     let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
     assert!(!restored.views().has_work());

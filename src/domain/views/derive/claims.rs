@@ -62,9 +62,7 @@ impl Derivation<'_, '_> {
             } else if kept.len() >= VIEW_EXPANDED_MAX {
                 // The others of this source are left out.
                 break;
-            } else if self.views.has_room(number)
-                && self.views.state_has_room(self.topics.bytes(), || None, 0)
-            {
+            } else if self.has_room_for_claim(number, mapped) {
                 kept.push(mapped.path.clone());
                 self.claim(&claim, reading, mapped);
             } else {
@@ -80,6 +78,16 @@ impl Derivation<'_, '_> {
             let outputs = Some(outputs).filter(|outputs| !outputs.paths.is_empty());
             self.views.set_outputs(number, source, outputs);
         }
+    }
+
+    /// Whether a view may want one more path. It does not if the state has no room for the topic, which it would count
+    /// among its own without having it.
+    fn has_room_for_claim(&self, number: u64, mapped: &Mapped) -> bool {
+        let fits = |bytes| self.views.state_has_room(self.topics.bytes(), || None, bytes);
+        // With a topic at the path, the claim takes its place or waits behind it.
+        let is_taken = || self.topics.at(&mapped.path).is_some();
+        self.views.has_room(number)
+            && (fits(mapped.value.as_ref().map_or(0, Bytes::len)) || fits(0) && is_taken())
     }
 
     /// Whether a view preserves what it has made of a source: only with the same specification, and of the same topic.

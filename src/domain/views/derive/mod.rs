@@ -21,7 +21,7 @@ use super::timing::Reading;
 use crate::context::{Context, Effects};
 use crate::effect::Effect;
 use crate::id::TopicId;
-use crate::limits::{COMMAND_WORK_MAX, VIEW_CHAIN_MAX, VIEW_COMPARISON_WORK_MAX, VIEW_WORK_MAX};
+use crate::limits::{VIEW_CHAIN_MAX, VIEW_COMPARISON_WORK_MAX, VIEW_WORK_MAX};
 use crate::security::permission::PathPermission;
 use crate::security::revisions::VersionedStore;
 use crate::selector::Selector;
@@ -38,8 +38,8 @@ const BYTES_PER_WORK: usize = 1_024;
 const PUBLISHED_PER_WORK: usize = 16 * BYTES_PER_WORK;
 /// Plain selectors that are compared with a path for one unit of work.
 const COMPARED_PER_WORK: usize = 16;
-/// The units of [`COMMAND_WORK_MAX`] in one unit of work.
-const COMMAND_WORK_PER_WORK: usize = COMMAND_WORK_MAX / VIEW_WORK_MAX;
+/// The units of a selector's work in one unit of work. A step may end with one more comparison of the full size.
+const COMMAND_WORK_PER_WORK: usize = VIEW_COMPARISON_WORK_MAX / VIEW_WORK_MAX;
 /// Updates that are counted as one search for the views that select a topic. Nodes search at the first update after they have
 /// loaded a snapshot or views were put. Without a share in each, thousands of topics could be updated in one entry of the log
 /// then, whose comparisons with thousands of selectors take seconds.
