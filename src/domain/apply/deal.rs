@@ -19,6 +19,13 @@ use crate::session::trees::BranchMapping;
 use crate::topic::path::TopicPath;
 use crate::work::Work;
 
+/// Work of looking at a member for the first time.
+const SEAT_WORK: usize = 400;
+/// Work of looking at it for a further value.
+const KNOWN_SEAT_WORK: usize = 40;
+/// After so much of that work, the values of a command go to the same members as the value before them, if they can.
+const CHOOSING_WORK_MAX: usize = COMMAND_WORK_MAX / 4;
+
 pub(crate) fn deal(
     events: &mut [Event],
     sessions: &SessionTable,
@@ -40,6 +47,7 @@ pub(crate) fn deal(
         work: Some(work),
         by_roles: BTreeMap::new(),
         readers: Vec::new(),
+        choosing_work: 0,
     };
     for Event { position, effect, .. } in events {
         let Effect::Value { topic, dealt, .. } = effect else { continue };
@@ -50,8 +58,15 @@ pub(crate) fn deal(
         let mappings = configuration.trees().iter();
         let above = mappings.filter(|it| topic.path.is_in_branch(it.branch())).collect();
         audience.turn_to(selecting, above);
-        let chosen = audience.choose(&topic.path, *position, &mut judge);
-        *dealt = (!chosen.is_empty()).then(|| Arc::new(chosen));
+        let is_spent = work.is_limited() && judge.choosing_work > CHOOSING_WORK_MAX;
+        let previous = audience.previous.take();
+        let previous = previous.filter(|(path, _)| is_spent && judge.read_alike(path, &topic.path));
+        let chosen = match previous {
+            Some((_, chosen)) => chosen,
+            None => Arc::new(audience.choose(&topic.path, *position, &mut judge)),
+        };
+        *dealt = (!chosen.is_empty()).then(|| Arc::clone(&chosen));
+        audience.previous = Some((&topic.path, chosen));
     }
 }
 
@@ -64,6 +79,8 @@ struct Audience<'a> {
     groups: Vec<&'a Group>,
     /// What is known of each member of these groups. Empty at the first value: of a large group it needs one member.
     seats: Vec<Option<Seat>>,
+    /// The path of the previous value, and the subscriptions that got it.
+    previous: Option<(&'a TopicPath, Arc<Vec<Index>>)>,
 }
 
 /// What is the same about a member for all values under the same mappings.
@@ -79,7 +96,7 @@ impl<'a> Audience<'a> {
     fn turn_to(&mut self, selecting: Vec<&'a Selecting>, above: Vec<&'a BranchMapping>) {
         if !are_same(&selecting, &self.selecting) || !are_same(&above, &self.above) {
             let groups = Selecting::groups_of(&selecting);
-            *self = Self { selecting, above, groups, seats: Vec::new() };
+            *self = Self { selecting, above, groups, seats: Vec::new(), previous: None };
         } else if self.seats.is_empty() {
             self.seats = vec![None; self.groups.iter().map(|group| group.len()).sum()];
         }
@@ -95,6 +112,7 @@ impl<'a> Audience<'a> {
         let (mut chosen, mut first) = (Vec::with_capacity(self.groups.len()), 0);
         for group in &self.groups {
             group.choose(position, &mut chosen, |place, member| {
+                judge.choosing_work += KNOWN_SEAT_WORK;
                 let seat = match self.seats.get_mut(first + place) {
                     Some(Some(seat)) => Some(*seat),
                     Some(unknown) => {
@@ -127,6 +145,8 @@ struct Judge<'a> {
     by_roles: BTreeMap<&'a [String], usize>,
     /// The rights of each set of roles, and whether they permit reading the last value that was asked about.
     readers: Vec<Reader>,
+    /// The work of looking at members so far.
+    choosing_work: usize,
 }
 
 type Reader = (Arc<Rights>, Option<(Position, bool)>);
@@ -134,6 +154,7 @@ type Reader = (Arc<Rights>, Option<(Position, bool)>);
 impl Judge<'_> {
     /// None: its session has ended.
     fn seat(&mut self, member: &Member, group: &Group, above: &[&BranchMapping]) -> Option<Seat> {
+        self.choosing_work += SEAT_WORK;
         let session = self.sessions.get(member.session)?;
         let reader = *self.by_roles.entry(session.roles()).or_insert_with(|| {
             let rights = self.known_rights.of(self.configuration.security(), session.roles());
@@ -164,6 +185,14 @@ impl Judge<'_> {
             Some((asked, may)) if asked == position => may,
             _ => last.insert((position, rights.may(PathPermission::ReadTopic, path.as_str()))).1,
         }
+    }
+
+    /// Whether each member that has been looked at may read either both paths or neither.
+    fn read_alike(&self, left: &TopicPath, right: &TopicPath) -> bool {
+        self.readers.iter().all(|(rights, _)| {
+            let may = |path: &TopicPath| rights.may(PathPermission::ReadTopic, path.as_str());
+            may(left) == may(right)
+        })
     }
 
     /// Whether a session sees another topic at a path than the path's own; none if the work is spent.

@@ -55,7 +55,7 @@ pub(super) fn explain_member(
                 format!("mqtt.shared_subscriptions_max = {shared} shared subscriptions")
             }
             SharingLimit::Overlap => format!(
-                "mqtt.shared_overlap_max = {overlapping} groups (of up to 8 members) that can match the same name"
+                "mqtt.shared_overlap_max = {overlapping} groups (of up to 40 members) that can match the same name"
             ),
         };
         Some(format!(

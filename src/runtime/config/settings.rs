@@ -193,7 +193,7 @@ settings! { written;
         /// How many shared subscriptions one principal may have across all its sessions.
         shared_subscriptions_max: u32 = 20_000, from 0 => 1_000_000;
         /// How many groups of a principal's shared subscriptions may match the same topic name. A group counts once for every
-        /// eight members.
+        /// 40 members.
         shared_overlap_max: u32 = 512, from 1 => 50_000;
         /// What to do with a non-retained message whose topic does not exist.
         missing_topic: MissingTopic = MissingTopic::Pass;

@@ -13,8 +13,9 @@ use crate::selector::Selector;
 
 /// Selectors that differ only in later segments count as overlapping.
 const DEPTH: usize = 8;
-/// A group counts once for so many members, or fewer.
-const MEMBERS_PER_COUNT: u32 = 8;
+/// A group counts once for so many members, or fewer. With the default settings, one group can thus have all shared
+/// subscriptions of a principal.
+const MEMBERS_PER_COUNT: u32 = 40;
 /// The limits of the cluster are so many times the limits of a principal.
 const CLUSTER_FACTOR: u32 = (SHARED_SUBSCRIPTIONS_MAX / PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX) as u32;
 

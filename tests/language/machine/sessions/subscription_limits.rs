@@ -97,7 +97,7 @@ fn the_cluster_has_four_times_the_shared_subscriptions_of_a_principal() {
 }
 
 #[test]
-fn a_group_counts_once_for_every_eight_members() {
+fn a_group_counts_once_for_every_forty_members() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 2 };
     let mut fixture = Fixture::newest();
     let join = |fixture: &mut Fixture, id: u64| {
@@ -105,10 +105,10 @@ fn a_group_counts_once_for_every_eight_members() {
         fixture.cluster(Command::OpenSession(worker));
         fixture.send(SessionId(id), subscribe("g", ">a", true, limits)).0
     };
-    for id in 100..116 {
+    for id in 100..180 {
         assert_eq!(join(&mut fixture, id), Outcome::Done, "{id}");
     }
-    assert_eq!(join(&mut fixture, 116), TOO_MANY);
+    assert_eq!(join(&mut fixture, 180), TOO_MANY);
     fixture.send(SessionId(100), end("g"));
-    assert_eq!(join(&mut fixture, 117), Outcome::Done);
+    assert_eq!(join(&mut fixture, 181), Outcome::Done);
 }
