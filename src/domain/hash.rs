@@ -78,6 +78,8 @@ pub(crate) enum ItemKind {
     MessageTopic = 33,
     /// The largest state that a member can hold.
     Capacity = 34,
+    /// The shared subscriptions of an ended session that their groups still list.
+    EndedMembers = 38,
     /// The numbers of the newest topic view and of the newest change that waits for its time.
     ViewCounter = 40,
     View = 41,

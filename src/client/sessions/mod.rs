@@ -17,6 +17,7 @@ use crate::reading::{ReadOptions, pick};
 use crate::{Client, ReadLevel as Level};
 use quorate_model::id::{Index, Position, SessionId};
 use quorate_model::limits::PAGE_ITEMS_MAX;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::command::{ClientCommand, SessionControl};
 use quorate_protocol::read::{
     Answer, ListedSession, Query, SessionEvent, SessionEventPage, SessionPage,
@@ -102,19 +103,27 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails. The error code is `InvalidSessionChange` (213) if the change is
-    /// invalid. The sessions are sent in pages of 1,000. If one page fails, the earlier pages remain applied.
+    /// invalid. The sessions are sent in pages of 1,000, or in smaller pages if that is too much work for one command. If one
+    /// page fails, the earlier pages remain applied.
     pub async fn control_sessions(
         &self,
         sessions: &[SessionId],
         control: &SessionControl,
     ) -> Result<u64, RequestError> {
-        let mut count = 0;
-        for page in sessions.chunks(PAGE_ITEMS_MAX) {
+        let (mut count, mut rest, mut page_size) = (0, sessions, PAGE_ITEMS_MAX);
+        while !rest.is_empty() {
+            let (page, later) = rest.split_at(page_size.min(rest.len()));
             let (sessions, control) = (page.to_vec(), control.clone());
             let command = ClientCommand::ControlSessions { sessions, control };
-            match self.answer(&command).await?.detail {
-                Detail::Sessions { count: page } => count += u64::from(page),
-                _ => return Err(RequestError::Mismatched),
+            match self.answer(&command).await.map(|answer| answer.detail) {
+                Ok(Detail::Sessions { count: done }) => {
+                    (count, rest) = (count + u64::from(done), later);
+                }
+                Ok(_) => return Err(RequestError::Mismatched),
+                Err(error) if error.code() == Some(ErrorCode::TooExpensive) && page.len() > 1 => {
+                    page_size = page.len() / 2;
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(count)

@@ -124,3 +124,33 @@ async fn closing_sends_goodbye_after_earlier_commands() {
     let closed = ConnectionState::Ended(Arc::new(SessionEnded::Closed));
     assert_eq!(*client.states().borrow(), closed);
 }
+
+#[tokio::test]
+async fn a_page_of_sessions_that_is_too_much_work_is_halved() {
+    use quorate_protocol::server_message::Reply;
+
+    let (_node, client, mut served) = client_of_one().await;
+    let all: Vec<SessionId> = (1..=5).map(SessionId).collect();
+    let serving = async {
+        let mut closed = Vec::new();
+        while closed.len() < all.len() {
+            let (request, command) = served.command().await;
+            let ClientCommand::ControlSessions { sessions, .. } = command else {
+                panic!("{command:?}")
+            };
+            if sessions.len() > 2 {
+                served.refused(request, ErrorCode::TooExpensive).await;
+                continue;
+            }
+            let reply = Reply::Sessions { count: sessions.len() as u32 };
+            served
+                .send(ServerMessage::Reply { request, index: Index::new(request, 0), reply })
+                .await;
+            closed.extend(sessions);
+        }
+        closed
+    };
+    let close = SessionControl::Close;
+    let (count, closed) = tokio::join!(soon(client.control_sessions(&all, &close)), serving);
+    assert_eq!((count.unwrap(), closed), (5, all));
+}

@@ -24,11 +24,12 @@ use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::GlobalPermission;
+use crate::selector::compiling::selector_work;
 use crate::selector::{Selection, Selector};
 use crate::session::profile::ProfileChange;
 use crate::session::record::Session;
 use crate::session::state::SessionInput;
-use crate::session::table::SessionTable;
+use crate::session::table::{PageWork, SessionTable};
 use crate::topic::path_range::PathRange;
 use crate::topic::tree::TopicTree;
 
@@ -45,7 +46,7 @@ pub struct ControlSessions {
 /// What is done with sessions on behalf of another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionControl {
-    /// They end.
+    /// They end: all of them, or none if there are several and that takes too much work.
     Close,
     /// Their roles and properties change: all of them, or none if one would exceed a limit.
     Change(ProfileChange),
@@ -236,18 +237,18 @@ impl ControlSessions {
             return Err(Rejection::TooMany);
         }
         let count = match &self.control {
-            SessionControl::Close => {
-                let reason = CloseReason::ByController;
-                let ends = |session: &&SessionId| {
-                    end(sessions, effects, **session, SessionInput::Close, reason)
-                };
-                self.sessions.iter().filter(ends).count()
-            }
+            SessionControl::Close => self.close(sessions, context, effects)?,
             SessionControl::Change(change) => {
+                let changes_roles = !change.remove_roles.is_empty() || !change.add_roles.is_empty();
+                let mut work = PageWork::new(context.work());
+                let fits = |id: &SessionId| work.admits(|| sessions.detaching_work(*id));
+                if changes_roles && !self.sessions.iter().all(fits) {
+                    return Err(Rejection::TooExpensive);
+                }
                 // Before there were permissions, a session without a role was taken to lack the right to update.
                 let ends_wills = configuration.feature_level() < FeatureLevel::SECURITY;
                 let count = self.change(change, ends_wills, sessions, effects)?;
-                if !change.remove_roles.is_empty() || !change.add_roles.is_empty() {
+                if changes_roles {
                     withdraw(&self.sessions, topics, sessions, configuration, effects);
                 }
                 count
@@ -257,6 +258,27 @@ impl ControlSessions {
             }
         };
         Ok(Outcome::Sessions { count: count as u32, more: false })
+    }
+
+    fn close(
+        &self,
+        sessions: &mut SessionTable,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Result<usize, Rejection> {
+        // The work of a session is known only in its turn, since an earlier one may pass locks to it.
+        let (mut rest, mut work) = (sessions.clone(), PageWork::new(context.work()));
+        let mut count = 0;
+        for &id in &self.sessions {
+            if !work.admits(|| rest.ending_work(id)) {
+                effects.discard();
+                return Err(Rejection::TooExpensive);
+            }
+            let reason = CloseReason::ByController;
+            count += usize::from(end(&mut rest, effects, id, SessionInput::Close, reason));
+        }
+        *sessions = rest;
+        Ok(count)
     }
 
     pub(super) fn change(
@@ -299,6 +321,8 @@ impl ControlSessions {
 
 /// Work of changing a scope, without its entries.
 const SCOPE_WORK: usize = 2_000;
+/// The same in a session with so many scopes that they have an index.
+const INDEXED_SCOPE_WORK: usize = 8_000;
 /// Work of copying an entry of a scope.
 const ENTRY_WORK: usize = 60;
 
@@ -333,6 +357,11 @@ impl ControlSessions {
     ) -> Result<usize, Rejection> {
         // Comparisons that run out of work keep a superfluous entry. Visits that run out of it refuse the command.
         let (mut work, mut visits) = (context.work(), context.work());
+        // The selector is compiled twice if the sender's rights have just changed, and both share that cost.
+        let compiling = || selector_work(selector);
+        if !(visits.spend(compiling) && work.spend(|| compiling() / 2 * 3)) {
+            return Err(Rejection::TooExpensive);
+        }
         let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
         // It shares all that is not changed.
         let mut selected = sessions.clone();
@@ -347,9 +376,11 @@ impl ControlSessions {
                 }
                 None => return Err(Rejection::TooExpensive),
             };
+            let scope_work =
+                if session.selections().are_many() { INDEXED_SCOPE_WORK } else { SCOPE_WORK };
             for scope in scopes {
                 let entries = session.selections().entries(scope).len();
-                if !visits.spend(|| SCOPE_WORK + entries * ENTRY_WORK) {
+                if !visits.spend(|| scope_work + entries * ENTRY_WORK) {
                     return Err(Rejection::TooExpensive);
                 }
                 let change =

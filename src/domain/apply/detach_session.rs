@@ -15,7 +15,7 @@ use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::locks::LockScope;
 use crate::session::state::{SessionInput, Transition};
-use crate::session::table::SessionTable;
+use crate::session::table::{PageWork, SessionTable};
 use crate::topic::tree::TopicTree;
 
 /// Detach a session whose client is gone.
@@ -76,17 +76,26 @@ impl DetachSession {
     }
 }
 
-/// Detaches a session whose node has failed. Its client may have been back on another node for some time.
+/// Detaches as many of these sessions as the work of one command allows, and returns their number. Their node has failed, and
+/// their clients may have been back on another node for some time.
 pub(super) fn detach_with_node(
     sessions: &mut SessionTable,
     context: &Context,
     effects: &mut Effects<'_>,
-    session: SessionId,
-) {
-    if context.feature_level >= FeatureLevel::BUDGETS {
-        sessions.strand_will(session);
+    page: &[SessionId],
+) -> u32 {
+    let (mut count, mut work) = (0, PageWork::new(context.work()));
+    for &session in page {
+        if !work.admits(|| sessions.detaching_work(session)) {
+            break;
+        }
+        if context.feature_level >= FeatureLevel::BUDGETS {
+            sessions.strand_will(session);
+        }
+        detach(sessions, context, effects, session);
+        count += 1;
     }
-    detach(sessions, context, effects, session);
+    count
 }
 
 /// Detaches one session; false when it was detached already.

@@ -1,6 +1,7 @@
 //! End detached sessions whose reconnect timeout has run out in log time.
 //!
-//! The leader names candidates; each is checked again, since it may have been claimed meanwhile.
+//! The leader names candidates; each is checked again, since it may have been claimed meanwhile. It names those again for
+//! which the work of one command has not sufficed. Without candidates, the command removes ended sessions from their groups.
 
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
@@ -18,7 +19,7 @@ use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::session::record::Session;
 use crate::session::state::SessionInput;
-use crate::session::table::SessionTable;
+use crate::session::table::{PageWork, SessionTable};
 use crate::topic::tree::TopicTree;
 
 /// End detached sessions whose reconnect timeout has run out in log time.
@@ -74,10 +75,16 @@ impl ExpireSessions {
             return Err(Rejection::TooMany);
         }
         let at_ms = context.log_time_ms;
-        let mut count = 0;
+        if self.sessions.is_empty() {
+            sessions.remove_ended_members();
+        }
+        let (mut count, mut work) = (0, PageWork::new(context.work()));
         for &session in &self.sessions {
             let timeout = sessions.get(session).map(Session::reconnect_timeout_ms);
             let Some(reconnect_timeout_ms) = timeout else { continue };
+            if !work.admits(|| sessions.ending_work(session)) {
+                break;
+            }
             let input = SessionInput::Expire { at_ms, reconnect_timeout_ms };
             let has_ended = end(sessions, effects, session, input, CloseReason::Expired);
             count += u32::from(has_ended);

@@ -72,10 +72,8 @@ impl NodeLost {
         let host = Host { node: self.node, incarnation: self.incarnation };
         let lost = sessions.hosted_at(host);
         let page: Vec<SessionId> = lost.map(Session::id).take(PAGE_ITEMS_MAX).collect();
-        for &session in &page {
-            detach_with_node(sessions, context, effects, session);
-        }
+        let count = detach_with_node(sessions, context, effects, &page);
         let more = sessions.hosted_at(host).next().is_some();
-        Ok(Outcome::Sessions { count: page.len() as u32, more })
+        Ok(Outcome::Sessions { count, more })
     }
 }

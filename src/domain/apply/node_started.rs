@@ -115,10 +115,8 @@ impl NodeStarted {
         }
         let gone = sessions.hosted_before(node, incarnation);
         let page: Vec<SessionId> = gone.map(Session::id).take(PAGE_ITEMS_MAX).collect();
-        for &session in &page {
-            detach_with_node(sessions, context, effects, session);
-        }
+        let count = detach_with_node(sessions, context, effects, &page);
         let more = sessions.hosted_before(node, incarnation).next().is_some();
-        Ok(Outcome::Sessions { count: page.len() as u32, more })
+        Ok(Outcome::Sessions { count, more })
     }
 }

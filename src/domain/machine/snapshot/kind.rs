@@ -54,6 +54,7 @@
 //! 41 queue     after (index u64 · ordinal u32) · until (the same), from feature level 7 on
 //! 42 queued    message (see `session/messaging/queue.rs`)
 //! 45 will mark session u64 · its newest request u64 + 1 if the will is overtaken, or 0 if it is stranded, from feature level 7 on
+//! 46 ended     text principal · a shared subscription of an ended session, as in 37, from feature level 7 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -95,3 +96,4 @@ pub(super) const CAPACITY: u8 = 40;
 pub(super) const QUEUE: u8 = 41;
 pub(super) const QUEUED: u8 = 42;
 pub(super) const WILL_MARK: u8 = 45;
+pub(super) const ENDED_MEMBER: u8 = 46;

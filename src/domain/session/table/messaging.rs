@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::SessionTable;
+use super::ended_members::{EndedMember, EndedMembers, LEAVING_MAX};
 use super::sharing::{Sharing, SharingLimit};
 use crate::hash::ItemSum;
 use crate::id::{Position, SessionId};
@@ -16,18 +17,22 @@ use crate::session::messaging::shares::Shares;
 use crate::session::messaging::{Messaging, Subscription, given_name};
 use crate::session::record::Session;
 
+/// Ended members that leave their groups when their principal changes a subscription.
+const LEAVING_WITH_A_CHANGE: usize = 8;
+
 /// Has the sessions that have ever had a subscription or an unreleased message.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MessagingTable {
     by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
     sharing: Sharing,
+    ended: EndedMembers,
     remainders: Remainders,
     queue: Queue,
     sum: ItemSum,
 }
 
-fn is_member(subscription: &Subscription) -> bool {
+pub(super) fn is_member(subscription: &Subscription) -> bool {
     subscription.options.is_shared && !subscription.is_ended
 }
 
@@ -35,10 +40,15 @@ impl MessagingTable {
     pub(super) fn remove(&mut self, id: SessionId, principal: Arc<str>) {
         let Some(former) = self.by_session.remove(&id) else { return };
         self.sum.remove(former.item(id));
+        let leaves_later = self.ended.keep(id, &principal, &former);
         for (name, subscription) in former.subscriptions() {
-            self.set_member(id, &principal, (name, subscription), false);
+            let stays = leaves_later && is_member(subscription);
+            if !stays {
+                self.set_member(id, &principal, (name, subscription), false);
+            }
             let (name, &Subscription { since, options, .. }) = (given_name(name), subscription);
-            if options.is_shared && options.is_queued {
+            let is_last = || self.shares.members_of(name, &subscription.selector).len() == 1;
+            if options.is_shared && options.is_queued && !(stays && is_last()) {
                 let after = former.receipts().position.max(Position { index: since, ordinal: 0 });
                 let (name, of_front, principal) =
                     (name.into(), options.of_front, Arc::clone(&principal));
@@ -51,6 +61,27 @@ impl MessagingTable {
                     passes: 0,
                 });
             }
+            if !stays {
+                self.end_empty_group(name, subscription);
+            }
+        }
+        if leaves_later {
+            self.make_room_for(&principal);
+        }
+    }
+
+    /// Removes a few ended members of a principal. A client that has started a new session thus makes the room for its
+    /// subscriptions as it repeats them, and does not depend on the leader's progress.
+    fn make_room_for(&mut self, principal: &str) {
+        if !self.ended.is_empty() {
+            self.remove_ended(Some(principal), LEAVING_WITH_A_CHANGE);
+        }
+    }
+
+    fn remove_ended(&mut self, principal: Option<&str>, count: usize) {
+        for member in self.ended.take(principal, count) {
+            let EndedMember { session, principal, name, subscription } = &member;
+            self.set_member(*session, principal, (name, subscription), false);
             self.end_empty_group(name, subscription);
         }
     }
@@ -87,14 +118,15 @@ impl MessagingTable {
 
     /// The part's share of the state hash.
     pub(super) fn hash(&self) -> u64 {
-        self.sum.value().wrapping_add(self.remainders.hash()).wrapping_add(self.queue.hash())
+        let parts = [self.remainders.hash(), self.queue.hash(), self.ended.hash()];
+        parts.into_iter().fold(self.sum.value(), u64::wrapping_add)
     }
 
     /// The same, computed from nothing.
     pub(super) fn recomputed_hash(&self) -> u64 {
         let items = self.by_session.iter().map(|(id, one)| one.recomputed_item(*id));
         let sum = items.collect::<ItemSum>().value().wrapping_add(self.queue.recomputed_hash());
-        sum.wrapping_add(self.remainders.recomputed_hash())
+        sum.wrapping_add(self.remainders.recomputed_hash()).wrapping_add(self.ended.hash())
     }
 }
 
@@ -117,6 +149,31 @@ impl SessionTable {
 
     pub(crate) fn shares(&self) -> &Shares {
         &self.messaging.shares
+    }
+
+    /// Whether groups of shared subscriptions still list sessions that have ended. `ExpireSessions` removes them.
+    #[must_use]
+    pub fn has_ended_members(&self) -> bool {
+        !self.messaging.ended.is_empty()
+    }
+
+    pub(crate) fn ended_members(&self) -> impl Iterator<Item = EndedMember> {
+        self.messaging.ended.iter()
+    }
+
+    /// Removes as many of them as one command may.
+    pub(crate) fn remove_ended_members(&mut self) {
+        self.messaging.remove_ended(None, LEAVING_MAX);
+    }
+
+    /// Adds one of a snapshot, after the subscriptions of all sessions; false if it cannot be.
+    pub(crate) fn restore_ended_member(&mut self, member: &EndedMember) -> bool {
+        let is_legal = self.messaging.ended.restore(member);
+        if is_legal {
+            let EndedMember { session, principal, name, subscription } = member;
+            self.messaging.set_member(*session, principal, (name, subscription), true);
+        }
+        is_legal
     }
 
     /// The copies of the messages that sessions wait for.
@@ -225,6 +282,9 @@ impl SessionTable {
         {
             table.end_empty_group(name, replaced);
         }
+        if name.is_some() {
+            table.make_room_for(principal);
+        }
         if former.is_none_or(|former| (former.bytes(), former.unprefixed) != usage) {
             self.change(id, |session| (session.messaging_bytes, session.unprefixed) = usage);
         }
@@ -259,6 +319,9 @@ impl SessionTable {
             for (name, subscription) in messaging.subscriptions() {
                 counted.set_member(id, self.principal(id), (name, subscription), true);
             }
+        }
+        for EndedMember { session, principal, name, subscription } in self.ended_members() {
+            counted.set_member(session, &principal, (&name, &subscription), true);
         }
         match counted.shares == self.messaging.shares && counted.sharing == self.messaging.sharing {
             true => Ok(()),

@@ -1,6 +1,8 @@
 //! All sessions: by identifier, by the host that serves them, by the time at which they expire.
 
 pub(crate) mod admission;
+mod ended_members;
+mod ending;
 mod handlers;
 mod interests;
 mod lock_usage;
@@ -15,6 +17,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(crate) use self::ended_members::EndedMember;
+pub(crate) use self::ending::PageWork;
 use self::messaging::MessagingTable;
 pub use self::sharing::SharingLimit;
 use self::unused::UnusedSessions;

@@ -44,15 +44,17 @@ impl ClusterDuties {
         futures::stream::iter(expired).for_each_concurrent(PROPOSED_AT_ONCE, close).await;
     }
 
-    /// Ends detached sessions whose reconnect timeout has run out, a page at a time.
+    /// Ends detached sessions whose reconnect timeout has run out, a page at a time. Then removes ended sessions from the
+    /// groups that still list them.
     pub(super) async fn expire_sessions(&self) {
         loop {
             let Some(now_ms) = self.core.log_time.now_ms() else { return };
-            let sessions = {
+            let (sessions, has_ended_members) = {
                 let machine = self.core.log_state.state.view();
-                machine.expired_sessions(now_ms, PAGE_ITEMS_MAX)
+                let expired = machine.expired_sessions(now_ms, PAGE_ITEMS_MAX);
+                (expired, machine.sessions().has_ended_members())
             };
-            if sessions.is_empty() {
+            if sessions.is_empty() && !has_ended_members {
                 return;
             }
             let command = Command::ExpireSessions(ExpireSessions { sessions });

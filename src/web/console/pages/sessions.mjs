@@ -8,6 +8,7 @@ import { table } from '../parts/table.mjs';
 const REFRESH_MS = 5000;
 /** Sessions that one command may name. */
 const COMMAND_SESSIONS_MAX = 1000;
+const TOO_EXPENSIVE = 321;
 
 /** @type {MakePage} */
 export function sessions({ read, command, me }) {
@@ -72,8 +73,14 @@ export function sessions({ read, command, me }) {
   const text = h('p', 'Their clients are disconnected and cannot resume them.');
   /** @param {string[]} ids */
   const close = (ids) => ask(`Close ${ids.length} ${ids.length === 1 ? 'session' : 'sessions'}`, text, 'Close', async () => {
-    for (let at = 0; at < ids.length; at += COMMAND_SESSIONS_MAX) {
-      await command({ control_sessions: { sessions: ids.slice(at, at + COMMAND_SESSIONS_MAX), control: 'close' } });
+    for (let at = 0, size = COMMAND_SESSIONS_MAX; at < ids.length;) {
+      try {
+        await command({ control_sessions: { sessions: ids.slice(at, at + size), control: 'close' } });
+        at += size;
+      } catch (error) {
+        if (/** @type {Failure} */ (error).code !== TOO_EXPENSIVE || size === 1) throw error;
+        size >>= 1;
+      }
     }
     load();
     await open(parameters.id).catch(into(detail));

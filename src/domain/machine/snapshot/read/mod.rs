@@ -145,6 +145,7 @@ impl Reader {
             kind::UNUSED => self.unused(body),
             kind::MESSAGING => self.messaging(body),
             kind::SUBSCRIPTION => self.subscription(body),
+            kind::ENDED_MEMBER => self.ended_member(body),
             kind::REMAINDER => self.remainder(body),
             kind::QUEUE => self.queue(body),
             kind::QUEUED => self.queued(body),
@@ -194,7 +195,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A security store ends with a revision.
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
-        kind::WILL_MARK => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::WILL_MARK | kind::ENDED_MEMBER => (WITH_VIEWS, kind::HEAD..=kind),
         kind::HANDLER
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE

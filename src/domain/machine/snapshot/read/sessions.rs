@@ -25,6 +25,7 @@ use crate::session::profile::Profile;
 use crate::session::record::{Host, Restored, Session};
 use crate::session::secrets::Secrets;
 use crate::session::state::SessionState;
+use crate::session::table::EndedMember;
 use crate::session::wills::{PendingWill, Will, WillMark};
 use crate::topic::path::TopicPath;
 use crate::topic::update_options::UpdateOptions;
@@ -210,13 +211,18 @@ impl Reader {
     }
 
     pub(super) fn subscription(&mut self, body: &mut Body) -> Result<(), RestoreError> {
-        let session = SessionId(body.u64()?);
-        let (since, renewed) = (Index(body.u64()?), Index(body.u64()?));
-        let flags = body.flags(7, "flags")?;
-        let (options, is_ended) = (SubscriptionOptions::of(flags, body.u64()?), flags & 4 != 0);
-        let (name, selector) = (body.text()?, body.selector()?);
-        let subscription = Subscription { since, renewed, is_ended, selector, options };
+        let (session, name, subscription) = take_subscription(body)?;
         match self.machine.sessions.restore_subscription(session, &name, subscription) {
+            true => Ok(()),
+            false => Err(body.illegal("subscription")),
+        }
+    }
+
+    pub(super) fn ended_member(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        let principal = body.text()?.into();
+        let (session, name, subscription) = take_subscription(body)?;
+        let member = EndedMember { session, principal, name: name.into(), subscription };
+        match self.machine.sessions.restore_ended_member(&member) {
             true => Ok(()),
             false => Err(body.illegal("subscription")),
         }
@@ -265,6 +271,15 @@ impl Reader {
             false => Err(body.illegal("handler")),
         }
     }
+}
+
+fn take_subscription(body: &mut Body) -> Result<(SessionId, String, Subscription), RestoreError> {
+    let session = SessionId(body.u64()?);
+    let (since, renewed) = (Index(body.u64()?), Index(body.u64()?));
+    let flags = body.flags(7, "flags")?;
+    let (options, is_ended) = (SubscriptionOptions::of(flags, body.u64()?), flags & 4 != 0);
+    let (name, selector) = (body.text()?, body.selector()?);
+    Ok((session, name, Subscription { since, renewed, is_ended, selector, options }))
 }
 
 impl Unfinished {

@@ -18,6 +18,7 @@ use crate::session::locks::{Holder, Lock};
 use crate::session::messaging::remainders::Remainder;
 use crate::session::messaging::{Messaging, Subscription};
 use crate::session::record::Session;
+use crate::session::table::EndedMember;
 use crate::session::trees::BranchMapping;
 use crate::session::wills::PendingWill;
 use crate::topic::path::TopicPath;
@@ -224,6 +225,11 @@ pub(super) fn put_subscription(
     record.put_u64_le(options.of_front);
     put_text(record, name);
     put_text(record, selector.as_str());
+}
+
+pub(super) fn put_ended_member(record: &mut BytesMut, member: &EndedMember) {
+    put_text(record, &member.principal);
+    put_subscription(record, member.session, &member.name, &member.subscription);
 }
 
 pub(super) fn put_remainder(record: &mut BytesMut, remainder: &Remainder) {

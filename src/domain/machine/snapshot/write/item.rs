@@ -20,6 +20,7 @@ use crate::session::messaging::queue::{Queue, QueuedMessage};
 use crate::session::messaging::remainders::Remainder;
 use crate::session::messaging::{Messaging, Subscription};
 use crate::session::record::Session;
+use crate::session::table::EndedMember;
 use crate::session::trees::BranchMapping;
 use crate::session::wills::{PendingWill, WillMark};
 use crate::topic::path::TopicPath;
@@ -69,6 +70,7 @@ pub(super) enum Item<'a> {
     Queue(&'a Queue),
     Queued(&'a QueuedMessage),
     WillMark(SessionId, WillMark),
+    EndedMember(EndedMember),
     End(&'a Machine),
 }
 
@@ -112,6 +114,7 @@ impl Item<'_> {
             Self::Queue(_) => kind::QUEUE,
             Self::Queued(_) => kind::QUEUED,
             Self::WillMark(..) => kind::WILL_MARK,
+            Self::EndedMember(_) => kind::ENDED_MEMBER,
             Self::End(_) => kind::END,
         }
     }
@@ -190,6 +193,7 @@ impl Item<'_> {
                 record.put_u64_le(session.0);
                 record.put_u64_le(mark.word());
             }
+            Self::EndedMember(member) => body::put_ended_member(record, member),
             Self::End(machine) => body::put_end(record, machine),
         }
     }

@@ -62,6 +62,7 @@ impl<'a> Records<'a> {
             )
             .chain(queue_items(machine))
             .chain(machine.sessions().wills().marks().map(|(id, mark)| Item::WillMark(id, mark)))
+            .chain(machine.sessions().ended_members().map(Item::EndedMember))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
