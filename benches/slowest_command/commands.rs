@@ -4,9 +4,10 @@ use bytes::Bytes;
 
 use super::domain::collectors::{CollectorDefinition, Counted};
 use super::domain::command::{
-    AcquireLock, AddTopic, AppendEvent, Command, ControlSessions, EditEvent, Listen,
-    PublishMessage, PublishWill, PutBranchMapping, PutCollector, PutView, ReleaseLock,
-    RemoveTopics, Select, SessionControl, SetByPath, SetTopic, SetWill, TopicAction,
+    AcquireLock, AddTopic, AppendEvent, Command, ControlSessions, EditEvent, HashReplacement,
+    Listen, NodeLost, PublishMessage, PublishWill, PutBranchMapping, PutCollector, PutView,
+    ReleaseLock, RemoveTopics, ReplaceHashes, Select, SessionControl, SetByPath, SetTopic, SetWill,
+    TopicAction,
 };
 use super::domain::constraint::{Constraint, JsonCondition, Operator, Scalar};
 use super::domain::limits;
@@ -19,7 +20,8 @@ use super::domain::topic::path::TopicPath;
 use super::domain::topic::specification::{Specification, TopicType};
 use super::domain::topic::update_options::UpdateOptions;
 use super::domain::topic::value::TypedValue;
-use super::states::{JSON_ITEMS, State, WILL_PATH, json_array, random_path};
+use super::messaging::{close_sender, deselect, expire, queue, remove_spent, subscribe};
+use super::states::{HASH, JSON_ITEMS, State, WILL_PATH, json_array, random_path};
 use super::{Genes, Random};
 
 /// Makes a command for a state. None: a host would refuse it.
@@ -34,7 +36,7 @@ pub(crate) struct Subject {
     pub(crate) is_bounded: bool,
 }
 
-pub(crate) const SUBJECTS: [Subject; 8] = [
+pub(crate) const SUBJECTS: [Subject; 13] = [
     Subject {
         name: "empty",
         state: State::empty,
@@ -71,7 +73,59 @@ pub(crate) const SUBJECTS: [Subject; 8] = [
     Subject {
         name: "locks and wills",
         state: State::of_locks_and_wills,
-        kinds: &[("lock", lock), ("will", set_will), ("control", control)],
+        kinds: &[
+            ("lock", lock),
+            ("will", set_will),
+            ("control", control),
+            ("lost node", lose_node),
+        ],
+        is_bounded: true,
+    },
+    Subject {
+        name: "absent locks and wills",
+        state: State::of_absent_locks_and_wills,
+        kinds: &[("expire", expire)],
+        is_bounded: true,
+    },
+    Subject {
+        name: "filters",
+        state: State::of_filters,
+        kinds: &[
+            ("subscribe", subscribe),
+            ("select", select),
+            ("deselect", deselect),
+            ("close", close_sender),
+            ("control", control),
+        ],
+        is_bounded: true,
+    },
+    Subject {
+        name: "groups",
+        state: State::of_groups,
+        kinds: &[
+            ("subscribe", subscribe),
+            ("close", close_sender),
+            ("control", control),
+            ("message", message),
+        ],
+        is_bounded: true,
+    },
+    Subject {
+        name: "workers",
+        state: State::of_workers,
+        kinds: &[
+            ("set", set),
+            ("message", message),
+            ("will", publish_will),
+            ("control", control),
+            ("expire", expire),
+        ],
+        is_bounded: true,
+    },
+    Subject {
+        name: "backlog",
+        state: State::of_backlog,
+        kinds: &[("queue", queue), ("spent topics", remove_spent)],
         is_bounded: true,
     },
     Subject {
@@ -95,7 +149,7 @@ pub(crate) const SUBJECTS: [Subject; 8] = [
     Subject {
         name: "security",
         state: State::of_security,
-        kinds: &[("script", change_security)],
+        kinds: &[("script", change_security), ("hashes", replace_hashes)],
         is_bounded: false,
     },
 ];
@@ -125,12 +179,12 @@ const ATOMS: [&str; 20] = [
 ];
 const BRANCHES: [&str; 4] = ["short/", "long/", "deep/", ""];
 
-fn pick<T: Copy>(among: &[T], gene: u8) -> T {
+pub(super) fn pick<T: Copy>(among: &[T], gene: u8) -> T {
     among[usize::from(gene) % among.len()]
 }
 
 /// A number from 1 to `most`, spread evenly over the orders of magnitude.
-fn size(gene: u8, most: usize) -> usize {
+pub(super) fn size(gene: u8, most: usize) -> usize {
     (most.max(1) as f64).powf(f64::from(gene) / 255.0).round() as usize
 }
 
@@ -361,6 +415,20 @@ fn control(state: &State, genes @ [action, count, ..]: Genes) -> Option<Command>
     Some(Command::ControlSessions(ControlSessions { sessions, control }))
 }
 
+fn lose_node(state: &State, _: Genes) -> Option<Command> {
+    Some(losing_node(state))
+}
+
+fn replace_hashes(_: &State, [count, ..]: Genes) -> Option<Command> {
+    let replacement = |number| HashReplacement {
+        principal: format!("u{number}"),
+        former: HASH.to_owned(),
+        hash: HASH.replace("t=1", "t=2"),
+    };
+    let replacements = (0..size(count, ReplaceHashes::REPLACEMENTS_MAX)).map(replacement).collect();
+    Some(Command::ReplaceHashes(ReplaceHashes { replacements }))
+}
+
 fn change_security(state: &State, [statement, count, ..]: Genes) -> Option<Command> {
     // Each removal of tokens visits all of them, so thousands would make the search take minutes.
     let most = state.scaled(if statement % 5 == 3 { 200 } else { 4_900 });
@@ -396,6 +464,15 @@ pub(crate) fn leaving(value: TypedValue) -> Command {
     let (path, options) = (path(WILL_PATH), UpdateOptions::default());
     let will = Will { path, value, delay_ms: 0, options, removes_topic: false };
     Command::SetWill(SetWill { will: Some(will) })
+}
+
+/// Waits for a lock until the session ends.
+pub(crate) fn locking(name: &str) -> Command {
+    Command::AcquireLock(AcquireLock { name: path(name), scope: LockScope::Session, wait: true })
+}
+
+pub(crate) fn losing_node(state: &State) -> Command {
+    Command::NodeLost(NodeLost { node: state.node(), incarnation: 1 })
 }
 
 pub(crate) fn selecting(selector: String) -> Command {

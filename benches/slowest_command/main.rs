@@ -22,10 +22,10 @@ use domain::id::SessionId;
 use domain::outcome::Outcome;
 use search::climb;
 use search::commands::SUBJECTS;
-use search::states::{SENDER, State, deriving};
+use search::states::{SENDER, State, deriving, expiring};
 
 const TIME_MAX: Duration = Duration::from_millis(50);
-/// Commands of the leader that are measured after a command that leaves work for views.
+/// Commands of the leader that are measured after a command that leaves work for views or groups.
 const CONTINUATIONS: usize = 2;
 
 fn main() -> ExitCode {
@@ -75,6 +75,8 @@ fn main() -> ExitCode {
 /// longer.
 fn measure(state: &State, command: &Command) -> (Duration, Outcome) {
     let mut state = state.clone();
+    // Absent sessions and retained messages have expired by then.
+    state.now_ms += 1;
     let mut timed = |command: &Command| {
         let sender = if command.sender() == Sender::Cluster { SessionId::CLUSTER } else { SENDER };
         let mut payload = state.entry(sender, command);
@@ -84,16 +86,22 @@ fn measure(state: &State, command: &Command) -> (Duration, Outcome) {
         let began = thread_time();
         let mut applied = state.apply(&Payload::decode(bytes).unwrap());
         let time = thread_time() - began;
-        (time, applied.outcomes.remove(0).outcome, state.machine.views().has_work())
+        (time, applied.outcomes.remove(0).outcome, continuation(&state))
     };
-    let (mut time, outcome, mut has_work) = timed(command);
+    let (mut time, outcome, mut next) = timed(command);
     for _ in 0..CONTINUATIONS {
-        if has_work {
-            let continued = timed(&deriving());
-            (time, has_work) = (time.max(continued.0), continued.2);
+        if let Some(command) = next.take() {
+            let continued = timed(&command);
+            (time, next) = (time.max(continued.0), continued.2);
         }
     }
     (time, outcome)
+}
+
+/// The command with which the leader does the work that others have left.
+fn continuation(state: &State) -> Option<Command> {
+    let for_groups = || state.machine.sessions().has_ended_members().then(|| expiring(Vec::new()));
+    state.machine.views().has_work().then(deriving).or_else(for_groups)
 }
 
 /// The CPU time of this thread; zero where the system does not report it.

@@ -5,6 +5,8 @@
 
 #[path = "commands.rs"]
 pub(crate) mod commands;
+#[path = "messaging.rs"]
+pub(crate) mod messaging;
 #[path = "states.rs"]
 pub(crate) mod states;
 

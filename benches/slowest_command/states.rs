@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Random;
-use super::commands::{appending, leaving, mapping, path, selecting, setting, text_value};
+use super::commands::{
+    appending, leaving, locking, losing_node, mapping, path, selecting, setting, text_value,
+};
 use super::domain::command::entry::{Payload, Proposal};
 use super::domain::command::{
-    AcquireLock, AddMember, AddTopic, ChangeSecurity, CloseSession, Command, ControlSessions,
-    DeriveTopics, NodeStarted, OpenSession, PutView, SessionControl, SetCapacity, Subscribe,
+    AddMember, AddTopic, ChangeSecurity, CloseSession, Command, ControlSessions, DeriveTopics,
+    ExpireSessions, NodeStarted, OpenSession, PutView, SessionControl, SetCapacity, Subscribe,
 };
 use super::domain::effect::CloseReason;
 use super::domain::id::{NodeId, Origin, SessionId};
@@ -17,7 +19,6 @@ use super::domain::limits;
 use super::domain::machine::{Applied, Machine};
 use super::domain::node::feature_level::FeatureLevel;
 use super::domain::outcome::Outcome;
-use super::domain::session::locks::LockScope;
 use super::domain::session::messaging::SubscriptionOptions;
 use super::domain::topic::specification::{Specification, TopicType};
 use super::domain::topic::value::TypedValue;
@@ -31,11 +32,16 @@ pub(crate) const JSON_ITEMS: [&str; 5] = ["0", "[]", r#"{"a":{}}"#, r#""\n\n""#,
 /// The topic of all wills.
 pub(crate) const WILL_PATH: &str = "json/will";
 
+/// The password hash of all principals.
+pub(super) const HASH: &str = "$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$aGFzaA";
+
 /// A state, and the next request number of each session.
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) machine: Machine,
     requests: BTreeMap<SessionId, u64>,
+    /// The log time and the wall time of the next entry.
+    pub(crate) now_ms: u64,
     /// All numbers and sizes are this many times smaller than the limits allow.
     divisor: usize,
 }
@@ -43,7 +49,8 @@ pub(crate) struct State {
 impl State {
     /// It has only the [`SENDER`], which may do everything.
     pub(crate) fn empty(divisor: usize) -> Self {
-        let mut state = Self { machine: Machine::new(), requests: BTreeMap::new(), divisor };
+        let mut state =
+            Self { machine: Machine::new(), requests: BTreeMap::new(), now_ms: 0, divisor };
         let add = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
         state.must(SessionId::CLUSTER, Command::AddMember(add));
         let (node, feature_level) = (state.node(), FeatureLevel::NEWEST);
@@ -118,20 +125,29 @@ impl State {
         let will = leaving(json_array("1.5e10", state.scaled(limits::WILL_BYTES_MAX)));
         let others = state.others(limits::LOCK_WAITERS_MAX - 1);
         for session in &others {
-            state.open(*session, "others", String::new());
+            state.open_persistent(*session, "others");
         }
         for session in [SENDER].into_iter().chain(others) {
             state.must(session, will.clone());
             for number in 1..limits::LOCKS_MAX {
-                let (name, scope) = (path(&format!("locks/{number}")), LockScope::Session);
-                state.must(session, Command::AcquireLock(AcquireLock { name, scope, wait: true }));
+                state.must(session, locking(&format!("locks/{number}")));
             }
         }
         state
     }
 
+    /// The same after the loss of their node.
+    pub(crate) fn of_absent_locks_and_wills(divisor: usize) -> Self {
+        let mut state = Self::of_locks_and_wills(divisor);
+        while state.machine.sessions().hosted_by(state.node()).next().is_some() {
+            state.must(SessionId::CLUSTER, losing_node(&state));
+        }
+        state.must(SessionId::CLUSTER, expiring(vec![SENDER]));
+        state
+    }
+
     /// Adds a view that makes many topics of one, and a large will for such a topic that is due.
-    fn add_expanding_view(&mut self) {
+    pub(super) fn add_expanding_view(&mut self) {
         let session = SessionId(1_000_000);
         self.open(session, "lost", String::new());
         self.must(session, setting(WILL_PATH, json_array("0", 0)));
@@ -200,9 +216,7 @@ impl State {
             0 => {
                 format!("set \"R{}\" path \"p/{number}\" permissions [READ_TOPIC]\n", number % 500)
             }
-            1 => format!(
-                "add principal \"u{number}\" hash \"$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHQ$aGFzaA\"\n"
-            ),
+            1 => format!("add principal \"u{number}\" hash \"{HASH}\"\n"),
             2 => format!("add token \"{number:064x}\" for \"u0\" until \"1\"\n"),
             3 => "remove tokens of \"u1\"\n".to_owned(),
             _ => "trust client proposed property \"k\" if value matches \"[a-z]{1,999}\"\n"
@@ -245,7 +259,7 @@ impl State {
             answered_below: *request,
         });
         let proposals = vec![Proposal { origin, command: command.encode() }];
-        Payload { proposals, ..Payload::default() }
+        Payload { proposals, log_time_ms: self.now_ms, wall_time_ms: self.now_ms }
     }
 
     pub(crate) fn apply(&mut self, payload: &Payload) -> Applied {
@@ -272,16 +286,26 @@ impl State {
     }
 
     pub(crate) fn open(&mut self, session: SessionId, principal: &str, property: String) {
-        let opening = OpenSession {
-            principal: principal.to_owned(),
-            roles: vec!["ADMINISTRATOR".to_owned()],
-            properties: [("key".to_owned(), property)].into(),
-            ..OpenSession::plain(session, self.node(), 1)
-        };
+        let properties = [("key".to_owned(), property)].into();
+        let opening = OpenSession { properties, ..self.opening(session, principal) };
         self.must(SessionId::CLUSTER, Command::OpenSession(opening));
     }
 
-    fn node(&self) -> NodeId {
+    /// Opens a session that outlives its connection by a millisecond.
+    pub(crate) fn open_persistent(&mut self, session: SessionId, principal: &str) {
+        let opening = OpenSession { reconnect_timeout_ms: 1, ..self.opening(session, principal) };
+        self.must(SessionId::CLUSTER, Command::OpenSession(opening));
+    }
+
+    fn opening(&self, session: SessionId, principal: &str) -> OpenSession {
+        OpenSession {
+            principal: principal.to_owned(),
+            roles: vec!["ADMINISTRATOR".to_owned()],
+            ..OpenSession::plain(session, self.node(), 1)
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
         self.machine.configuration().members().iter().next().unwrap().0
     }
 }
@@ -289,6 +313,11 @@ impl State {
 /// The command with which the leader continues the work of views.
 pub(crate) fn deriving() -> Command {
     Command::DeriveTopics(DeriveTopics { work: limits::VIEW_WORK_MAX as u32 })
+}
+
+/// Without sessions, it is the command with which the leader removes ended sessions from their groups.
+pub(crate) fn expiring(sessions: Vec<SessionId>) -> Command {
+    Command::ExpireSessions(ExpireSessions { sessions })
 }
 
 /// A path of the letters a and b, which defeats the cache of a matcher.

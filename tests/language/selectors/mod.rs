@@ -1,6 +1,7 @@
 //! Runs the selector cases.
 
 mod properties;
+mod session_work;
 mod work;
 
 use std::ops::RangeBounds;

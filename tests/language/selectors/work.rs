@@ -2,7 +2,7 @@
 //! the times of the same commands.
 
 #[path = "../../../benches/slowest_command/search.rs"]
-mod search;
+pub(super) mod search;
 
 use quorate::domain;
 
