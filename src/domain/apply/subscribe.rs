@@ -45,7 +45,7 @@ pub struct SubscriptionLimits {
     pub of_session: u32,
     /// Shared subscriptions of its principal. The cluster may have four times as many.
     pub shared: u32,
-    /// The same for groups that can select the same value. A group counts once for every eight members.
+    /// The same for groups that can select the same value. A group counts once for every 40 members.
     pub overlapping: u32,
 }
 
