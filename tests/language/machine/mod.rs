@@ -4,7 +4,9 @@ mod budget;
 mod cluster;
 #[path = "../../../src/domain/apply/fixture.rs"]
 mod fixture;
+mod formats;
 mod outcome;
+mod sample;
 mod sessions;
 mod topics;
 

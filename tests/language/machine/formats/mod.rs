@@ -1,0 +1,5 @@
+//! The stored formats of commands, log entries and snapshots.
+
+mod command;
+mod entry;
+mod snapshot;
