@@ -40,25 +40,3 @@ impl Refused {
         Err(Rejection::from_code(self.code).unwrap_or(Rejection::RefusedByHost))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use crate::apply::fixture::{Fixture, ONE};
-    use crate::command::{Command, Refused};
-    use crate::outcome::{Outcome, Rejection};
-
-    #[test]
-    fn it_uses_the_number_and_keeps_the_reason() {
-        let mut fixture = Fixture::new();
-        for (code, reason) in [
-            (Rejection::PermissionDenied.code(), Rejection::PermissionDenied),
-            (9_999, Rejection::RefusedByHost),
-        ] {
-            let origin = fixture.origin(ONE);
-            let (outcome, effects) = fixture.send(ONE, Command::Refused(Refused { code }));
-            assert_eq!((outcome, effects), (Outcome::Rejected(reason), vec![]));
-            let last = fixture.machine.session(ONE).unwrap().answered().last();
-            assert_eq!(last, origin.request);
-        }
-    }
-}

@@ -86,21 +86,3 @@ impl SetAnonymous {
         Ok(Outcome::Done)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::apply::fixture::Fixture;
-    use crate::command::Command;
-
-    #[test]
-    fn on_and_off() {
-        let mut fixture = Fixture::empty();
-        let set = |allowed| Command::SetAnonymous(SetAnonymous { allowed });
-        assert_eq!(fixture.cluster(set(false)), (Outcome::Unchanged, vec![]));
-        assert_eq!(fixture.cluster(set(true)), (Outcome::Done, vec![Effect::Configuration]));
-        assert!(fixture.machine.configuration().anonymous());
-        assert_eq!(fixture.cluster(set(true)), (Outcome::Unchanged, vec![]));
-        assert_eq!(fixture.cluster(set(false)), (Outcome::Done, vec![Effect::Configuration]));
-    }
-}

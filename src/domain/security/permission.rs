@@ -136,22 +136,3 @@ permissions! {
     /// Map a session tree to the branch.
     ExposeBranch = "EXPOSE_BRANCH",
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_and_sets() {
-        for one in PathPermission::ALL {
-            assert_eq!(PathPermission::named(&one.name().to_lowercase()), Some(*one));
-        }
-        assert_eq!(GlobalPermission::named("READ_TOPIC"), None);
-        let two: PathPermissions =
-            [PathPermission::ReadTopic, PathPermission::SelectTopic].into_iter().collect();
-        assert_eq!(two.to_string(), "[SELECT_TOPIC READ_TOPIC]");
-        assert!(two.has(PathPermission::ReadTopic) && !two.has(PathPermission::UpdateTopic));
-        assert_eq!(PathPermissions::all().and(two), PathPermissions::all());
-        assert_eq!(PathPermissions::default().to_string(), "[]");
-    }
-}

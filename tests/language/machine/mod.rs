@@ -7,6 +7,7 @@ mod fixture;
 mod formats;
 mod outcome;
 mod sample;
+mod security;
 mod sessions;
 mod topics;
 
