@@ -6,6 +6,7 @@ mod cluster;
 mod fixture;
 mod formats;
 mod outcome;
+mod removal;
 mod sample;
 mod security;
 mod sessions;
