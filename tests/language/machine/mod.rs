@@ -2,6 +2,7 @@
 
 mod budget;
 mod cluster;
+mod collectors;
 #[path = "../../../src/domain/apply/fixture.rs"]
 mod fixture;
 mod formats;

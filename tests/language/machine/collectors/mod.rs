@@ -1,0 +1,4 @@
+//! Metric collectors.
+
+mod count;
+mod definition;
