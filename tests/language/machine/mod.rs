@@ -12,5 +12,6 @@ mod sample;
 mod security;
 mod sessions;
 mod topics;
+mod values;
 
 use quorate::domain;
