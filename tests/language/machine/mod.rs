@@ -7,6 +7,7 @@ mod collectors;
 mod fixture;
 mod formats;
 mod outcome;
+mod profiles;
 mod removal;
 mod sample;
 mod security;
