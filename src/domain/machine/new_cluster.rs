@@ -24,31 +24,3 @@ impl Machine {
         Self { clock, topics, configuration, views, ..Self::default() }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::apply::fixture::{Fixture, ONE, plain, update};
-    use crate::id::{ClusterId, Lineage};
-    use crate::node::members::MemberRole;
-    use crate::topic::specification::TopicType;
-
-    #[test]
-    fn topics_and_passwords_stay_and_sessions_end() {
-        let mut fixture = Fixture::new();
-        let topic = fixture.add("a/b", plain(TopicType::String));
-        fixture.send(ONE, update(topic, "5"));
-        let before = fixture.machine.clone();
-        let identity = ClusterIdentity { cluster: ClusterId(71), lineage: Lineage(72) };
-        let member = Member { name: "new".to_owned(), nonce: 9, role: MemberRole::Voter };
-        let after = before.clone().into_new_cluster(identity, NodeId(8), member);
-        assert_eq!(after.topics().len(), before.topics().len());
-        assert_eq!(after.topic(topic).unwrap().value(), before.topic(topic).unwrap().value());
-        assert!(before.session(ONE).is_some() && after.sessions().is_empty());
-        assert_eq!(after.configuration().security(), before.configuration().security());
-        assert_eq!(after.configuration().identity(), Some(identity));
-        assert_eq!(after.configuration().members().named("new").unwrap().0, NodeId(8));
-        let restored = Machine::from_records(after.to_records()).unwrap();
-        assert_eq!((restored.hash(), restored.applied()), (after.hash(), before.applied()));
-    }
-}

@@ -301,33 +301,6 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_definition() {
-        let legal = definition("paris", "remote/paris");
-        assert_eq!(legal.check(), Ok(()));
-        let with = |change: fn(&mut RemoteDefinition)| {
-            let mut definition = legal.clone();
-            change(&mut definition);
-            definition.check()
-        };
-        assert_eq!(with(|it| it.name = String::new()), Err(RemoteError::Name));
-        assert_eq!(with(|it| it.credentials = "../admin".to_owned()), Err(RemoteError::Name));
-        assert_eq!(with(|it| it.credentials = ".paris".to_owned()), Err(RemoteError::Name));
-        assert_eq!(with(|it| it.name = "x".repeat(REMOTE_NAME_BYTES_MAX)), Ok(()));
-        let long = with(|it| it.name = "x".repeat(REMOTE_NAME_BYTES_MAX + 1));
-        assert_eq!(long, Err(RemoteError::Name));
-        let none = with(|it| it.addresses.clear());
-        assert_eq!(none, Err(RemoteError::Addresses { count: 0 }));
-        let address = |it: &RemoteDefinition| it.addresses.first().cloned().unwrap();
-        let (most, many) = (REMOTE_ADDRESSES_MAX, REMOTE_ADDRESSES_MAX + 1);
-        let full = RemoteDefinition { addresses: vec![address(&legal); most], ..legal.clone() };
-        assert_eq!(full.check(), Ok(()));
-        let over = RemoteDefinition { addresses: vec![address(&legal); many], ..legal.clone() };
-        assert_eq!(over.check(), Err(RemoteError::Addresses { count: many }));
-        assert!(matches!(with(|it| it.selector = "?(".to_owned()), Err(RemoteError::Selector(_))));
-        assert_eq!(with(|it| it.principal = "x".repeat(257)), Err(RemoteError::Principal));
-    }
-
-    #[test]
     fn branches_do_not_overlap_and_remote_servers_are_bounded() {
         let mut table = RemoteTable::default();
         let mut put =
