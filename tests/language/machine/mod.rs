@@ -11,6 +11,7 @@ mod profiles;
 mod removal;
 mod sample;
 mod security;
+mod selecting;
 mod sessions;
 mod topics;
 mod values;
