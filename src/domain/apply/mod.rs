@@ -69,6 +69,7 @@ pub(super) mod set_topic;
 pub(super) mod set_will;
 pub(super) mod settle_remainder;
 pub(super) mod subscribe;
+mod takeover;
 pub(super) mod unlisten;
 pub(super) mod unregister_handler;
 pub(super) mod update;
