@@ -9,25 +9,11 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-use super::{SegmentIndex, Selector};
-use crate::hash::{ItemKind, ItemSum, digest, item};
+use super::scope::{Scope, Sums};
+use super::{ScopeChange, SegmentIndex, Selection, SelectionsError, Selector};
 use crate::limits;
 use crate::topic::path::TopicPath;
 use crate::work::Work;
-
-/// Estimated memory of a scope without its name and its entries, in bytes.
-const SCOPE_BYTES: usize = 160;
-/// Estimated memory of an entry without its selector, in bytes.
-const ENTRY_BYTES: usize = 32;
-
-/// One entry of a scope.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Selection {
-    /// False: it subtracts.
-    pub select: bool,
-    /// The topics that it adds or subtracts.
-    pub selector: Selector,
-}
 
 /// What a session has selected. It is subscribed to a topic when at least one scope selects it.
 ///
@@ -40,61 +26,6 @@ pub struct Selections {
     scopes: OrdMap<Arc<str>, Arc<Scope>>,
     /// The names of the scopes, exactly if there are [many](Self::are_many) entries.
     index: Option<SegmentIndex>,
-}
-
-/// The entries of one scope, with the sums that a change of another scope needs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Scope {
-    sums: Sums,
-    entries: Vec<Selection>,
-}
-
-/// Sums over entries, so that they need not be visited.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Sums {
-    entries: usize,
-    compiled_bytes: usize,
-    bytes: usize,
-    /// The share of the state hash. That of a scope is a chain over its entries, since their order
-    /// counts, and begins with the scope's name.
-    hash: ItemSum,
-}
-
-/// What one entry changed in its scope: enough to undo it, and no more.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ScopeChange {
-    /// The removed entries, each with its former position, in order of position.
-    dropped: Vec<(u32, Selection)>,
-    /// The last entry is new.
-    appended: bool,
-}
-
-/// Why an entry was rejected.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SelectionsError {
-    /// It would be one more than the limit, which is [`limits::SELECTIONS_MAX`] except for named subscriptions.
-    #[error("a session holds at most {} selections", limits::SELECTIONS_MAX)]
-    TooMany,
-    /// Their expressions would take more than [`limits::SELECTIONS_COMPILED_BYTES_MAX`].
-    #[error("the session's selections hold too many or too large regular expressions")]
-    TooComplex,
-    /// The session's selections and listeners would take more than
-    /// [`limits::SESSION_INTERESTS_BYTES_MAX`].
-    #[error("a session's selections take at most {} bytes", limits::SESSION_INTERESTS_BYTES_MAX)]
-    TooLarge,
-    /// The sessions of the principal, or all of them, take as much memory as they may.
-    #[error("the sessions of this principal, or all sessions, hold as much as they may")]
-    NoRoom,
-    /// Names that begin with a dollar sign are reserved; others have at most
-    /// [`limits::SCOPE_BYTES_MAX`].
-    #[error(
-        "selection scope {scope:?} begins with $ or is longer than {} bytes",
-        limits::SCOPE_BYTES_MAX
-    )]
-    IllegalScope {
-        /// What was given, at most its first 64 characters.
-        scope: String,
-    },
 }
 
 impl Selections {
@@ -347,74 +278,6 @@ impl Selections {
 impl Hash for Selections {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.digest());
-    }
-}
-
-impl Scope {
-    fn new(name: &str, room: usize) -> Self {
-        let hash = ItemSum::from_iter([digest(name.as_bytes())]);
-        let sums = Sums { bytes: SCOPE_BYTES + name.len(), hash, ..Sums::default() };
-        Self { entries: Vec::with_capacity(room), sums }
-    }
-
-    /// What is known of the first segments of all paths that it selects.
-    fn segments(&self) -> Vec<Option<&str>> {
-        match self.entries.as_slice() {
-            [only] => only.selector.literal_segments(SegmentIndex::SEGMENTS),
-            _ => Vec::new(),
-        }
-    }
-
-    fn push(&mut self, entry: Selection) {
-        let (sums, selector) = (&mut self.sums, &entry.selector);
-        sums.entries += 1;
-        sums.compiled_bytes += selector.compiled_bytes();
-        sums.bytes += ENTRY_BYTES + selector.bytes();
-        let words = [sums.hash.value(), selector.digest(), u64::from(entry.select)];
-        sums.hash = ItemSum::from_iter([item(ItemKind::Scope, words)]);
-        self.entries.push(entry);
-    }
-}
-
-impl Sums {
-    fn add(&mut self, other: Self) {
-        self.entries += other.entries;
-        self.compiled_bytes += other.compiled_bytes;
-        self.bytes += other.bytes;
-        self.hash.add(other.hash.value());
-    }
-
-    fn remove(&mut self, other: Self) {
-        self.entries -= other.entries;
-        self.compiled_bytes -= other.compiled_bytes;
-        self.bytes -= other.bytes;
-        self.hash.remove(other.hash.value());
-    }
-}
-
-impl ScopeChange {
-    /// The change with these [`parts`](Self::parts).
-    #[must_use]
-    pub fn of_parts(dropped: Vec<(u32, Selection)>, appended: bool) -> Self {
-        Self { dropped, appended }
-    }
-
-    /// The removed entries with their former positions, and whether the last entry is new.
-    #[must_use]
-    pub fn parts(&self) -> (&[(u32, Selection)], bool) {
-        (&self.dropped, self.appended)
-    }
-
-    /// The change that removed all of these entries.
-    #[must_use]
-    pub fn removal<'a>(entries: impl IntoIterator<Item = &'a Selection>) -> Self {
-        Self { dropped: (0..).zip(entries.into_iter().cloned()).collect(), appended: false }
-    }
-
-    /// Estimated memory, in bytes.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.dropped.iter().map(|(_, entry)| ENTRY_BYTES + entry.selector.bytes()).sum()
     }
 }
 
