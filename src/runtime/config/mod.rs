@@ -1,6 +1,6 @@
 //! Settings: as written in a file, and validated.
 //!
-//! Each setting is one row of the table in `settings.rs`: key, type, default, legal range and
+//! Each setting is one row of the table in `settings/mod.rs`: key, type, default, legal range and
 //! meaning. The file overrides environment variables, and flags of the command line both.
 //! An invalid value is refused with the key,
 //! the value, the limit and what to do; nothing is corrected silently. There are no secrets here:

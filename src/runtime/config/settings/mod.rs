@@ -1,68 +1,31 @@
 //! A node's validated configuration: every value is valid, every default filled in.
+//!
+//! This file has the table of settings, from which the struct of each section is made.
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+mod load;
+mod node;
+mod print;
+mod value_types;
+
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::check::{check, tls_files};
+pub use self::load::RunFlags;
+pub use self::node::{NodeSettings, TlsFiles};
+pub use self::value_types::{
+    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen, TlsVersion,
+};
 use super::error::ConfigError;
-use super::keys::refuse_unknown;
-use super::quantity::bytes_text;
-use super::seed_ranges;
-use super::table::{Row, Written, default_text, directory_of, settings, within};
-use super::text_file::read_text;
+use super::table::{Row, Written, default_text, settings, within};
 use super::value::SettingValue;
-use super::variables::Variables;
-use crate::memory::MemoryPlan;
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::feature_level::FeatureLevel;
 use quorate_model::node::name::NodeName;
 use quorate_model::topic::replicated::ReplicatedTopics;
 use quorate_model::topic::specification::TopicType;
-
-/// The settings of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeSettings {
-    /// The node's name, which must match its certificate.
-    pub name: NodeName,
-    /// The node's data directory.
-    pub dir: PathBuf,
-    /// How the node uses its machine.
-    pub node: MachineSettings,
-    /// Where and when the node serves clients.
-    pub client: ClientListenSettings,
-    /// Where the node listens for other nodes.
-    pub peer: PeerListenSettings,
-    /// Where the node serves health, metrics and status.
-    pub http: HttpSettings,
-    /// Where the node serves browsers.
-    pub web: WebSettings,
-    /// `web.listen` is set. Otherwise a node whose default port is taken starts without it: there were several on one
-    /// machine before there was a port for browsers.
-    pub requires_web_port: bool,
-    /// Where the node serves MQTT.
-    pub mqtt: MqttSettings,
-    /// How the cluster is bootstrapped, its quorum and its timers.
-    pub cluster: ClusterSettings,
-    /// What is replicated, and what stays on the node.
-    pub replication: ReplicationSwitches,
-    /// Certificates; none means generated ones, on loopback only.
-    pub tls: Option<TlsFiles>,
-    /// How much of the log is kept.
-    pub log: LogSettings,
-    /// Who may connect.
-    pub security: SecuritySettings,
-    /// Bounds of one node.
-    pub limits: LimitSettings,
-    /// What is logged, and in which format.
-    pub telemetry: TelemetrySettings,
-    /// Legal but questionable settings, as text; logged at the start and shown by `config check`.
-    pub warnings: Vec<String>,
-}
 
 /// Below this a busy machine alone makes the leader lose its leadership.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(25);
@@ -345,102 +308,6 @@ impl Default for LimitSettings {
     }
 }
 
-/// What must hold before the client port opens. Sessions always wait until the node has caught up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StartWhen {
-    /// Everything that was acknowledged before this node's start has been applied here. One log
-    /// restores configuration and topics, so both are complete at this moment.
-    pub caught_up: bool,
-    /// The node sees a quorum.
-    pub quorum: bool,
-}
-
-impl StartWhen {
-    /// All of it.
-    pub const ALL: Self = Self { caught_up: true, quorum: true };
-}
-
-/// What a node becomes when it joins a cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeRole {
-    /// It votes once it has caught up.
-    Voter,
-    /// It serves clients and never votes.
-    Replica,
-}
-
-/// What a node does when it loses contact with the quorum.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OnQuorumLoss {
-    /// Suspends its sessions, refuses writes, resumes automatically.
-    Suspend,
-    /// Drains, flushes and exits with 75.
-    Shutdown,
-}
-
-/// What a message of MQTT that is not retained does if its name has no topic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum MissingTopic {
-    /// Subscribers receive it, and no topic is kept.
-    Pass,
-    /// It adds the topic, without a value.
-    Create,
-    /// It is refused.
-    Refuse,
-}
-
-/// A version of TLS.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum TlsVersion {
-    /// TLS 1.2.
-    Tls12,
-    /// TLS 1.3.
-    Tls13,
-}
-
-/// Files with certificates.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The cluster's authority.
-    pub ca: PathBuf,
-    /// The node's certificate.
-    pub certificate: PathBuf,
-    /// The private key for the certificate.
-    pub key: PathBuf,
-}
-
-/// The format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogFormat {
-    /// For people.
-    Human,
-    /// One JSON object per line.
-    Json,
-}
-
-/// The flags of `run`; each overrides the file.
-#[derive(Debug, Clone, Default)]
-pub struct RunFlags {
-    /// `--name`
-    pub name: Option<String>,
-    /// `--dir`, relative to the working directory.
-    pub dir: Option<PathBuf>,
-    /// `--listen`
-    pub listen: Option<String>,
-    /// `--peer-listen`
-    pub peer_listen: Option<String>,
-    /// `--http`
-    pub http: Option<String>,
-    /// `--web`
-    pub web: Option<String>,
-    /// `--seeds`
-    pub seeds: Option<Vec<String>>,
-    /// `--expect`
-    pub expect: Option<i64>,
-}
-
 impl Default for MqttSettings {
     fn default() -> Self {
         Self::read(&Written::default()).expect("the defaults are within their ranges")
@@ -452,180 +319,6 @@ impl MqttSettings {
     pub(super) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let both = [("mqtt.listen", self.listen), ("mqtt.tls_listen", self.tls_listen)];
         both.into_iter().filter_map(|(key, address)| Some((key, address?)))
-    }
-}
-
-impl NodeSettings {
-    /// Reads the file, if there is one, adds environment variables and flags, and checks all of it.
-    ///
-    /// # Errors
-    /// [`ConfigError`], exit code 2.
-    pub fn load(path: Option<&Path>, flags: &RunFlags) -> Result<Self, ConfigError> {
-        let mut written = match path {
-            Some(path) => {
-                let text = read_text(path)
-                    .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-                Self::written(&text, path)?
-            }
-            None => Written::default(),
-        };
-        let variables = Variables::apply(std::env::vars_os(), &mut written)?;
-        let data = written.base.join("data");
-        let mut settings = Self::of(written, flags).map_err(|error| variables.explain(error))?;
-        if flags.dir.is_none() {
-            variables.check_directory(&settings.dir, &data.join(settings.name.as_str()))?;
-        }
-        settings.warnings.extend(variables.warnings);
-        Ok(settings)
-    }
-
-    /// The same from the text of the file at `path`, without environment variables.
-    ///
-    /// # Errors
-    /// [`ConfigError`], exit code 2.
-    pub fn parse(text: &str, path: &Path, flags: &RunFlags) -> Result<Self, ConfigError> {
-        Self::of(Self::written(text, path)?, flags)
-    }
-
-    fn written(text: &str, path: &Path) -> Result<Written, ConfigError> {
-        let table =
-            toml::from_str(text).map_err(|error| ConfigError::syntax(path, text, &error))?;
-        refuse_unknown(path, &table, &known_keys())?;
-        Ok(Written { table, base: directory_of(path) })
-    }
-
-    fn of(mut written: Written, flags: &RunFlags) -> Result<Self, ConfigError> {
-        for (key, text) in [
-            ("name", &flags.name),
-            ("client.listen", &flags.listen),
-            ("peer.listen", &flags.peer_listen),
-            ("http.listen", &flags.http),
-            ("web.listen", &flags.web),
-        ] {
-            if let Some(text) = text {
-                written.set(key, text.as_str().into());
-            }
-        }
-        if let Some(seeds) = &flags.seeds {
-            written.set("cluster.seeds", seeds.clone().into());
-        }
-        if let Some(expect) = flags.expect {
-            written.set("cluster.expect", expect.into());
-        }
-        if let Some(seeds) = written.get("cluster.seeds").and_then(|seeds| seeds.as_array()) {
-            let seeds = seed_ranges::expanded(seeds)?;
-            written.set("cluster.seeds", seeds.into());
-        }
-        // First: without it the error would be about the quorum, whose range depends on it.
-        let seeds = written.get("cluster.seeds").and_then(|seeds| seeds.as_array());
-        let has_others = seeds.is_some_and(|seeds| !seeds.is_empty())
-            || written.get("cluster.multicast").is_some();
-        if has_others && written.get("cluster.expect").is_none() {
-            return Err(ConfigError::Missing {
-                key: "cluster.expect",
-                fix: "with seeds or multicast, set it to the number of nodes that bootstrap the cluster, \
-                     including this one",
-            });
-        }
-        let IdentitySettings { name, dir } = IdentitySettings::read(&written)?;
-        let mut settings = Self {
-            name,
-            dir: flags.dir.clone().unwrap_or(dir),
-            node: MachineSettings::read(&written)?,
-            client: ClientListenSettings::read(&written)?,
-            peer: PeerListenSettings::read(&written)?,
-            http: HttpSettings::read(&written)?,
-            web: WebSettings::read(&written)?,
-            requires_web_port: written.get("web.listen").is_some(),
-            mqtt: MqttSettings::read(&written)?,
-            cluster: ClusterSettings::read(&written)?,
-            replication: ReplicationSwitches::read(&written)?,
-            tls: tls_files(TlsSettings::read(&written)?)?,
-            log: LogSettings::read(&written)?,
-            security: SecuritySettings::read(&written)?,
-            limits: LimitSettings::read(&written)?,
-            telemetry: TelemetrySettings::read(&written)?,
-            warnings: Vec::new(),
-        };
-        settings.warnings = check(&settings)?;
-        Ok(settings)
-    }
-
-    /// A `node.toml` with these settings, each key with its meaning and default.
-    #[must_use]
-    pub fn to_toml(&self) -> String {
-        let mut out = String::new();
-        let mut section = "";
-        let derived = self.derived_limits();
-        for row in self.rows() {
-            let (of, name) = row.key.split_once('.').unwrap_or(("", row.key));
-            if of != section {
-                section = of;
-                // Writing to a string cannot fail, here and below.
-                let _ = writeln!(out, "\n[{section}]");
-            }
-            let _ = writeln!(out, "#{} Default: {}", row.meaning, row.default);
-            let _ = match (row.value, derived.get(row.key)) {
-                (Some(value), _) => writeln!(out, "{name} = {value}"),
-                // A comment, so that a saved file still adapts to the memory of its machine.
-                (None, Some(size)) => writeln!(out, "# {name} is not set; here it is {size}"),
-                (None, None) => writeln!(out, "# {name} is not set"),
-            };
-        }
-        out
-    }
-
-    /// The limits that are not set and follow from the memory of this process, by key, in whole mebibytes.
-    #[must_use]
-    pub fn derived_limits(&self) -> BTreeMap<&'static str, String> {
-        let (limits, plan) = (&self.limits, MemoryPlan::of(&self.limits));
-        [
-            ("limits.memory_bytes", limits.memory_bytes, plan.total_bytes),
-            ("limits.state_bytes", limits.state_bytes, plan.state_bytes),
-            ("limits.reader_bytes", limits.reader_bytes, plan.reader_bytes),
-        ]
-        .into_iter()
-        .filter(|(_, set, _)| set.is_none())
-        .map(|(key, _, bytes)| (key, bytes_text(bytes >> 20 << 20)))
-        .collect()
-    }
-
-    /// A JSON object with the values by key, as in `client.listen`. It lacks what is not set.
-    #[must_use]
-    pub fn to_json(&self) -> String {
-        let set = self.rows().into_iter().filter_map(|row| Some((row.key, row.value?)));
-        serde_json::json!(set.collect::<BTreeMap<_, _>>()).to_string()
-    }
-
-    fn rows(&self) -> Vec<Row> {
-        let defaults = Self::of(Written::default(), &RunFlags::default());
-        let defaults = defaults.expect("the defaults are legal");
-        let identity = |of: &Self| IdentitySettings { name: of.name.clone(), dir: of.dir.clone() };
-        let tls = |of: &Self| match of.tls.clone() {
-            Some(TlsFiles { ca, certificate, key }) => {
-                TlsSettings { ca: Some(ca), certificate: Some(certificate), key: Some(key) }
-            }
-            None => TlsSettings { ca: None, certificate: None, key: None },
-        };
-        [
-            identity(self).rows(&identity(&defaults)),
-            self.node.rows(&defaults.node),
-            self.client.rows(&defaults.client),
-            self.peer.rows(&defaults.peer),
-            self.http.rows(&defaults.http),
-            self.web.rows(&defaults.web),
-            self.mqtt.rows(&defaults.mqtt),
-            self.cluster.rows(&defaults.cluster),
-            self.replication.rows(&defaults.replication),
-            tls(self).rows(&tls(&defaults)),
-            self.log.rows(&defaults.log),
-            self.security.rows(&defaults.security),
-            self.limits.rows(&defaults.limits),
-            self.telemetry.rows(&defaults.telemetry),
-        ]
-        .into_iter()
-        .flatten()
-        .collect()
     }
 }
 
