@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use tokio::time::Instant;
 
 use super::codec::{
@@ -21,7 +22,7 @@ use super::outgoing::record::RECORDS;
 use super::reasons;
 use super::server_reference::last_packet;
 use super::socket::Socket;
-use crate::{MqttFront, names};
+use crate::MqttFront;
 use quorate_domain::id::Position;
 use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use quorate_domain::session::delivery_settings::CONFLATION;
@@ -117,7 +118,7 @@ pub(super) async fn open(
         let refusal = OpenRefused::new(ErrorCode::Version, text);
         refuse(socket, nearest, Reason::UNSUPPORTED_VERSION, refusal, CONNACK_BYTES_MIN)
     })?;
-    let mut connect = match ClientPacket::decode(version, first, body) {
+    let connect = match ClientPacket::decode(version, first, body) {
         Ok(ClientPacket::Connect(connect)) => connect,
         Ok(_) => return Err(OpenRefused::new(ErrorCode::Malformed, "CONNECT is malformed")),
         Err(violation) => {
@@ -138,8 +139,6 @@ pub(super) async fn open(
         );
         return Err(refusal);
     }
-    // Whether this will is dropped depends on rights that are known only after the login.
-    let state = connect.will.take_if(|will| names::is_bridge_state(&will.name)).map(Box::new);
     let has_left = AtomicBool::new(false);
     let accepted = tokio::select! {
         biased;
@@ -150,10 +149,7 @@ pub(super) async fn open(
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
     })?;
     let session = accepted.opened.welcome.session;
-    if let Some(will) = state.filter(|will| !bridge_state::is_dropped(context, session, &will.name))
-    {
-        accepted.connect.will = Some(*will);
-    }
+    accepted.connect.will.take_if(|will| bridge_state::is_dropped(context, session, &will.name));
     Ok(accepted)
 }
 
@@ -197,6 +193,19 @@ async fn accept(
     let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
+    let keep_alive_s = match u16::try_from(context.limits.mqtt.keep_alive_max.as_secs()) {
+        Ok(most @ 1..)
+            if format.version == Version::Five && !(1..=most).contains(&connect.keep_alive_s) =>
+        {
+            most
+        }
+        _ => connect.keep_alive_s,
+    };
+    if !takes_answer(format, &connect, timeout_ms, keep_alive_s) {
+        let text = "CONNACK exceeds the Maximum Packet Size of CONNECT";
+        log(text);
+        return Err((Reason::PACKET_TOO_LARGE, OpenRefused::new(ErrorCode::Version, text)));
+    }
     let assigned_id =
         connect.client_id.is_empty().then(draw_client_id).transpose().map_err(refused)?;
     let client_id = Some(assigned_id.as_deref().unwrap_or(&connect.client_id));
@@ -227,14 +236,6 @@ async fn accept(
     }
     // A new session has none if too many wait for their clients.
     let timeout_ms = resumed_at.map_or(opened.welcome.limits.reconnect_timeout_ms, |_| timeout_ms);
-    let keep_alive_s = match u16::try_from(context.limits.mqtt.keep_alive_max.as_secs()) {
-        Ok(most @ 1..)
-            if format.version == Version::Five && !(1..=most).contains(&connect.keep_alive_s) =>
-        {
-            most
-        }
-        _ => connect.keep_alive_s,
-    };
     Ok(Accepted {
         format,
         connect,
@@ -245,6 +246,35 @@ async fn accept(
         keep_alive_s,
         refusal_log,
     })
+}
+
+/// Whether CONNACK fits into the client's Maximum Packet Size. This has to be known before the client takes over an identifier.
+fn takes_answer(format: Format, connect: &Connect, timeout_ms: u64, keep_alive_s: u16) -> bool {
+    let properties = Properties(limits_of(connect, timeout_ms, keep_alive_s, 1).collect());
+    let mut answer = BytesMut::new();
+    format.put(&mut answer, &ServerPacket::Connected { is_present: false, properties }, "");
+    !answer.is_empty()
+}
+
+/// The properties of CONNACK that announce the limits of a connection.
+fn limits_of(
+    connect: &Connect,
+    timeout_ms: u64,
+    keep_alive_s: u16,
+    receive_maximum: u32,
+) -> impl Iterator<Item = (u8, PropertyValue)> {
+    let expiry_s = (timeout_ms / 1_000) as u32;
+    let asked_expiry_s = connect.properties.number(id::SESSION_EXPIRY).unwrap_or(0);
+    let numbers = [
+        Some((id::RECEIVE_MAXIMUM, receive_maximum)),
+        Some((id::TOPIC_ALIAS_MAXIMUM, ALIASES_MAX.into())),
+        Some((id::MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX as u32)),
+        (expiry_s != asked_expiry_s).then_some((id::SESSION_EXPIRY, expiry_s)),
+        (keep_alive_s != connect.keep_alive_s)
+            .then_some((id::SERVER_KEEP_ALIVE, u32::from(keep_alive_s))),
+    ];
+    let numbers = numbers.into_iter().flatten();
+    numbers.map(|(property, number)| (property, PropertyValue::Number(number)))
 }
 
 /// It has 23 letters and digits at most, as every server allows \[MQTT-3.1.3-5\].
@@ -331,18 +361,7 @@ impl Accepted {
 
     /// The CONNACK that accepts the client.
     pub(super) fn answer(&self, receive_maximum: u32) -> ServerPacket {
-        let expiry_s = (self.timeout_ms / 1_000) as u32;
-        let keep_alive_s = u32::from(self.keep_alive_s);
-        let numbers = [
-            Some((id::RECEIVE_MAXIMUM, receive_maximum)),
-            Some((id::TOPIC_ALIAS_MAXIMUM, ALIASES_MAX.into())),
-            Some((id::MAXIMUM_PACKET_SIZE, PACKET_BYTES_MAX as u32)),
-            (expiry_s != self.asked_expiry_s()).then_some((id::SESSION_EXPIRY, expiry_s)),
-            (self.keep_alive_s != self.connect.keep_alive_s)
-                .then_some((id::SERVER_KEEP_ALIVE, keep_alive_s)),
-        ];
-        let numbers = numbers.into_iter().flatten();
-        let numbers = numbers.map(|(property, number)| (property, PropertyValue::Number(number)));
+        let numbers = limits_of(&self.connect, self.timeout_ms, self.keep_alive_s, receive_maximum);
         let assigned = self.assigned_id.clone().map(PropertyValue::Text);
         let assigned = assigned.map(|text| (id::ASSIGNED_CLIENT_ID, text));
         let properties = Properties(numbers.chain(assigned).collect());

@@ -162,6 +162,24 @@ async fn a_refused_will_takes_nothing_from_the_connected_device() {
 }
 
 #[tokio::test]
+async fn neither_a_refused_state_of_a_bridge_nor_a_connack_that_is_too_large_takes_over() {
+    const STATE: &str = "$SYS/broker/connection/site/state";
+    let node = Node::start().await;
+    let (address, admin) = (serve_mqtt(&node).await, node.client().await);
+    soon(admin.add_topic(STATE, TopicType::Int64)).await.unwrap();
+    let site = Login { client_id: "site", ..FIVE };
+    let mut device = Device::connect(address, site).await;
+    // The second has a Maximum Packet Size of 10 bytes.
+    for (login, reason) in [
+        (Login { will: Some((STATE, true)), ..site }, 0x99),
+        (Login { properties: &[0x27, 0, 0, 0, 10], ..site }, 0x95),
+    ] {
+        assert_eq!(Device::try_connect(address, login).await.1, reason);
+        device.expect_nothing().await;
+    }
+}
+
+#[tokio::test]
 async fn a_retained_will_has_the_time_of_its_expiry() {
     let node = Node::start().await;
     let address = serve_mqtt(&node).await;
