@@ -211,6 +211,7 @@ fn copies_are_recorded_only_on_request_and_until_they_are_acknowledged() {
     let mut window = tracking(&Receipts::default());
     let ticket = send_copied(&mut window, Qos::AtLeastOnce, "a", 1);
     assert_eq!(window.take_receipts(Index(50)).unwrap().copies, None);
+    window.recorded();
     window.record_soon();
     assert_eq!(window.record_pause(true), Some(Duration::ZERO));
     let receipts = window.take_receipts(Index(50)).unwrap();
