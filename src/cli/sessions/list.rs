@@ -8,7 +8,7 @@ use quorate_client::{Client, ListedSession, ReadLevel, RequestError, SessionId, 
 use quorate_runtime::supervisor::ExitCode;
 
 const LISTING: Listing<ListedSession> = Listing {
-    heads: &["session", "principal", "client", "node", "state", "selections"],
+    heads: &["session", "principal", "client", "node", "state", "selections", "identifier"],
     object: as_json,
     row,
 };
@@ -91,14 +91,18 @@ fn state(session: &ListedSession) -> &'static str {
 }
 
 fn row(session: &ListedSession) -> Vec<String> {
-    let client = session.info.properties.get("$Client").cloned().unwrap_or_default();
+    let property = |name: &str| {
+        let value = session.info.properties.get(name).map_or("", String::as_str);
+        output::visible(value).into_owned()
+    };
     vec![
         session.info.session.to_string(),
         principal(&session.info.principal),
-        output::visible(&client).into_owned(),
+        property("$Client"),
         session.info.node.clone(),
         state(session).to_owned(),
         session.selections.to_string(),
+        property("$ClientId"),
     ]
 }
 

@@ -21,6 +21,7 @@ use quorate_domain::topic::value;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, printed_type, value_in_line};
+use super::wildcards;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
@@ -48,6 +49,9 @@ pub(super) struct Set {
     /// The value: JSON, a number, a string, or base64 for binary.
     #[arg(required_unless_present = "null", allow_negative_numbers = true)]
     value: Option<String>,
+    /// Send the value of a binary topic as UTF-8 text instead of decoding it from base64.
+    #[arg(long, conflicts_with = "null")]
+    text: bool,
     /// Set the value to null.
     #[arg(long, conflicts_with = "value")]
     null: bool,
@@ -109,8 +113,8 @@ pub(super) struct List {
     /// Include the values.
     #[arg(long)]
     values: bool,
-    /// Print binary values that are valid UTF-8 as text instead of base64.
-    #[arg(long, conflicts_with = "json", requires = "values")]
+    /// Print binary values that are valid UTF-8 as text instead of base64. This implies --values.
+    #[arg(long, conflicts_with = "json")]
     text: bool,
     /// Print one JSON object per item.
     #[arg(long)]
@@ -247,14 +251,22 @@ async fn set_value(
     set: Set,
     constraint: &[ConstraintNode],
 ) -> anyhow::Result<Answered> {
-    let topic_type = match (set.add, find(client, path).await?) {
-        (_, Some(topic)) => known_type(&topic)?,
+    let found = find(client, path).await?;
+    let topic_type = match (set.add, &found) {
+        (_, Some(topic)) => known_type(topic)?,
         (Some(topic_type), None) => topic_type,
         (None, None) => {
             anyhow::bail!("no topic at {path} that you may read; add it first, or use --add TYPE")
         }
     };
-    let bytes = set.value.as_ref().map(|text| parse_value(path, topic_type, text)).transpose()?;
+    let bytes = set.value.as_ref().map(|text| value_to_set(path, topic_type, text, set.text));
+    let bytes = bytes.transpose()?;
+    let former = found.as_ref().and_then(|topic| topic.value.as_deref());
+    if topic_type == TopicType::Binary && !set.text && replaces_text(former, bytes.as_deref()) {
+        output::note(format!(
+            "warning: {path} holds text, but the value is read as base64; to send it as text, add --text"
+        ));
+    }
     let specification = set.add.map(Specification::plain);
     let value = quorate_client::Value::of_type(topic_type, bytes.as_deref())
         .with_context(|| format!("a {topic_type} topic cannot have the null value"))?;
@@ -279,6 +291,32 @@ async fn set_value(
         anyhow::bail!("cannot set {path}: the lock {name} is no longer held (306)");
     }
     answered.with_context(|| format!("cannot set {path}"))
+}
+
+/// `is_text`: a binary value is not in base64.
+fn value_to_set(
+    path: &TopicPath,
+    topic_type: TopicType,
+    text: &str,
+    is_text: bool,
+) -> anyhow::Result<Bytes> {
+    if topic_type != TopicType::Binary {
+        return parse_value(path, topic_type, text);
+    }
+    if is_text {
+        return Ok(Bytes::copy_from_slice(text.as_bytes()));
+    }
+    parse_value(path, topic_type, text)
+        .map_err(|error| Failure::usage(format!("{error}; to send it as text, add --text")))
+}
+
+/// Whether readable text is replaced by other bytes. Many words and numbers are valid base64 by chance.
+fn replaces_text(former: Option<&[u8]>, next: Option<&[u8]>) -> bool {
+    let is_text = |bytes: &[u8]| {
+        let is_readable = |letter: char| !letter.is_control() || letter.is_whitespace();
+        std::str::from_utf8(bytes).is_ok_and(|text| text.chars().all(is_readable))
+    };
+    former.is_some_and(|it| !it.is_empty() && is_text(it)) && next.is_some_and(|it| !is_text(it))
 }
 
 fn print_answer(path: &TopicPath, answered: &Answered, done: &str, as_json: bool) {
@@ -345,6 +383,8 @@ pub(super) async fn get(profile: &ProfileArguments, get: Get) -> anyhow::Result<
 }
 
 pub(super) async fn list(profile: &ProfileArguments, list: List) -> anyhow::Result<ExitCode> {
+    wildcards::hint(&list.selector);
+    let list = List { values: list.values || list.text, ..list };
     let source = Source::open(profile, list.node.as_deref(), list.read).await?;
     let listed = print_pages(&source, &list).await;
     source.close().await;
@@ -387,6 +427,7 @@ async fn print_pages(source: &Source, list: &List) -> anyhow::Result<()> {
 }
 
 pub(super) async fn remove(profile: &ProfileArguments, remove: Remove) -> anyhow::Result<ExitCode> {
+    wildcards::hint(&remove.selector);
     let removing = async |client: &Client| {
         let removed = watched(client, client.remove(&remove.selector)).await;
         let removed = removed.with_context(|| format!("cannot remove {}", remove.selector))?;
@@ -498,6 +539,19 @@ fn property(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_for_a_binary_topic_needs_its_option_and_draws_a_hint_without_it() {
+        let path = TopicPath::parse("a/b").unwrap();
+        let value = |text, is_text| value_to_set(&path, TopicType::Binary, text, is_text);
+        assert_eq!(value("1234", true).unwrap()[..], b"1234"[..]);
+        let decoded = value("1234", false).unwrap();
+        assert_eq!(decoded[..], [0xd7, 0x6d, 0xf8]);
+        assert!(value("22", false).unwrap_err().to_string().ends_with("add --text"));
+        let replaces = |former: &[u8], next: &[u8]| replaces_text(Some(former), Some(next));
+        assert!(replaces(b"21.5", &decoded));
+        assert!(!replaces(b"21.5", b"22") && !replaces(&[0, 1], &decoded));
+    }
 
     #[test]
     fn a_value_that_does_not_fit_is_refused_with_the_topic_and_its_type() {

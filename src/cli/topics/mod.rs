@@ -8,6 +8,7 @@ mod missing;
 mod series;
 pub mod views;
 mod watch;
+pub(crate) mod wildcards;
 
 use clap::Subcommand;
 

@@ -53,6 +53,7 @@ pub(super) struct Watch {
 }
 
 pub(super) async fn run(profile: &ProfileArguments, watch: Watch) -> anyhow::Result<ExitCode> {
+    super::wildcards::hint(&watch.selector);
     let mut config = profile.configuration()?;
     if let Some(from) = watch.from {
         config = config.from(from);
