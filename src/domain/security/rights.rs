@@ -93,6 +93,15 @@ impl Rights {
             && isolated.all(|path| self.assigned.contains_key(path))
     }
 
+    /// Whether a permission is given at a path or at some path below it; the empty path is the whole tree.
+    #[must_use]
+    pub fn may_somewhere_in(&self, permission: PathPermission, branch: &str) -> bool {
+        let below = if branch.is_empty() { String::new() } else { format!("{branch}/") };
+        let assigned = self.assigned.range(below.clone()..);
+        let mut assigned = assigned.take_while(|(path, _)| path.starts_with(&below));
+        self.may(permission, branch) || assigned.any(|(_, set)| set.has(permission))
+    }
+
     /// Whether a branch has paths that may be selected and read, and none that may only be read. A subscription to all of it
     /// then receives nothing that subscriptions to those paths would not.
     #[must_use]

@@ -46,6 +46,26 @@ pub(super) fn selector_for(
     }
 }
 
+/// Whether the session may read no topic that a filter matches. A later rule may allow it, so such a filter is not refused.
+pub(super) fn is_unreadable(context: &GatewayContext, session: SessionId, filter: &str) -> bool {
+    // The figures below `$SYS` are no topics.
+    let wanted = names::without_share(filter).filter(|it| !it.starts_with("$SYS"));
+    let view = context.replication.view();
+    let Some((wanted, session)) = wanted.zip(view.session(session)) else { return false };
+    let rights = context.credentials.rights.of(&view, session);
+    let read = PathPermission::ReadTopic;
+    if let Some(may_read) = rights.decided_everywhere(read) {
+        return !may_read;
+    }
+    match wanted.split_once(['+', '#']) {
+        None => names::path_of(wanted).is_some_and(|path| !rights.may(read, path.as_str())),
+        Some((start, _)) => {
+            let branch = start.strip_suffix('/').and_then(names::path_of);
+            !rights.may_somewhere_in(read, branch.as_ref().map_or("", |path| path.as_str()))
+        }
+    }
+}
+
 /// Why neither the node nor an MQTT client publishes at a name that the filter matches.
 fn why_silent(filter: &str) -> Option<String> {
     let wanted = names::without_share(filter)?;

@@ -5,7 +5,7 @@ use std::vec::IntoIter;
 
 use bytes::BytesMut;
 
-use super::filter_checks::selector_for;
+use super::filter_checks::{is_unreadable, selector_for};
 use super::filter_limits::{explain_filter, explain_member, limits_of};
 use super::{Conversation, Purpose};
 use crate::codec::{FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation};
@@ -175,6 +175,18 @@ impl Conversation {
         self.for_filter(Action::Decided(Ok(())), FilterPurpose::Answer { packet_id, rest });
     }
 
+    /// Logs the first granted filter of a connection that delivers nothing for lack of a permission.
+    fn report_unreadable(&mut self, filter: &str) {
+        if !self.has_reported_unreadable
+            && is_unreadable(self.incoming.context(), self.incoming.session(), filter)
+        {
+            self.has_reported_unreadable = true;
+            self.incoming.log_refusal(&format!(
+                "the filter {filter:.256} is granted, but delivers nothing without the permission READ_TOPIC"
+            ));
+        }
+    }
+
     pub(super) fn conclude_filter(
         &mut self,
         purpose: FilterPurpose,
@@ -198,6 +210,9 @@ impl Conversation {
             self.filters.explanation = text;
             reason
         });
+        if let (FilterPurpose::Subscribe(filter, ..), Ok(())) = (&purpose, &result) {
+            self.report_unreadable(filter);
+        }
         let FilterAnswers { reasons, joins, .. } = &mut self.filters;
         match (purpose, result) {
             (FilterPurpose::Subscribe(filter, options, join, keeps_former), Ok(())) => {

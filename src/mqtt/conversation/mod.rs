@@ -110,6 +110,8 @@ pub(super) struct Conversation {
     /// CONNACK has accepted the client.
     pub(super) is_accepted: bool,
     filters: FilterAnswers,
+    /// A filter of which the client may read nothing has been logged.
+    has_reported_unreadable: bool,
     /// Why the will or the addition before the next result was refused.
     refusal: Option<Refusal>,
 }
@@ -134,6 +136,7 @@ impl Conversation {
             is_changing: true,
             is_accepted: false,
             filters: FilterAnswers::default(),
+            has_reported_unreadable: false,
             refusal: None,
         };
         new.greet(accepted, &view);

@@ -92,6 +92,18 @@ class Refusals(Case):
             self.assertIn(reason, line)
             self.assertLess(len(line), 1000)
 
+    def test_the_first_granted_filter_that_delivers_nothing_is_logged(self) -> None:
+        self.use_own_nodes(1)
+        self.nodes.apply('add principal "pump" "pw-of-pump" ["CLIENT"]')
+        self.nodes.apply('set "CLIENT" path "unread" permissions [SELECT_TOPIC]')
+        client = self.client(self.name, user="pump", password="pw-of-pump")
+        for name in ("readable/#", "unread/first/#", "unread/second"):
+            client.send(p.subscribe((name, 0)))
+            self.assertEqual(list(client.expect(p.SUBACK).reasons), [0])
+        client.send(p.connect())
+        first, _ = self.logged("a second CONNECT")
+        self.assertIn("unread/first/# is granted", first)
+
     def test_a_secret_in_the_wrong_field_is_not_logged(self) -> None:
         self.use_own_nodes(1)
         self.nodes.apply('add principal "pump" "pw-of-pump" ["CLIENT"]')
