@@ -31,7 +31,6 @@ from mqtt_client import Client
 ANONYMOUS = ""
 # It may do everything, and publishes the messages that the others may or may not read.
 PROBE = "probe"
-ADMIN_PASSWORD = "of the administrator"
 NOT_AUTHORIZED = 0x87
 # Everybody may read this name, so its message shows that no other is on its way.
 LAST = "the/very/last/one/of/all"
@@ -175,7 +174,8 @@ def log_in(port: int, number: int, user: str, password: str, stack: ExitStack) -
 def may_publish(client: Client, name: str, payload: str, retain: bool) -> bool:
     client.send(p.publish(name, payload, 1, retain=retain))
     reason = client.expect(p.PUBACK).reason
-    assert reason < 0x80 or reason == NOT_AUTHORIZED, (name, reason)
+    # The imported mqtt.hide_refusals turns the reason into Unspecified error.
+    assert reason <= 0x80 or reason == NOT_AUTHORIZED, (name, reason)
     return reason < 0x80
 
 
@@ -249,18 +249,15 @@ def check(case: Case, program: str, port: int) -> str:
             expected_logins, expected = observe(case, port)
 
         report = json.loads(quorate("config", "import", ".", "--json"))
-        (directory / "admin.password").write_text(ADMIN_PASSWORD)
-        (directory / "client.toml").write_text(
-            f'addresses = ["127.0.0.1:{port + 1}"]\nca = "pki/ca.pem"\n'
-            'principal = "admin"\npassword_file = "admin.password"\n'
-        )
+        profile = directory / "client.toml"
+        profile.write_text(profile.read_text().replace(":7400", f":{port + 1}"))
         for offset, kind in enumerate(["CLIENT", "PEER", "HTTP", "WEB"], 1):
             environment[f"QUORATE_{kind}_LISTEN"] = f"127.0.0.1:{port + offset}"
-        environment["QUORATE_SECURITY_ADMIN_PASSWORD_FILE"] = "admin.password"
-        for command in report["next"]:
-            quorate(*command.partition("#")[0].split()[1:])
-        with serving([program, "run", "--config", "node.toml"], directory, port, environment):
-            quorate("security", "apply", "rules.txt", "--profile", "client.toml")
+        *preparations, run, apply = [command.partition("#")[0].split()[1:] for command in report["next"]]
+        for command in preparations:
+            quorate(*command)
+        with serving([program, *run], directory, port, environment):
+            quorate(*apply)
             logins, found = observe(case, port)
 
     assert logins == expected_logins, f"{case.title}: {logins} log in, not {expected_logins}"

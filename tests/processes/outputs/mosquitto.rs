@@ -21,7 +21,7 @@ const FILES: [&str; 4] = ["mosquitto.conf", SITE, "passwd", "acl"];
 struct Broker(TempDir);
 
 struct Imported {
-    /// Without `name` and `tls`.
+    /// Without `name`, `tls`, `security` and `mqtt.hide_refusals`.
     settings: toml::Table,
     rules: SecurityStore,
     /// Each as `FILE:LINE WHAT`.
@@ -59,14 +59,16 @@ impl Broker {
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert!(!report.to_string().contains("secret"), "{report}");
         let list = |key: &str| report.get(key).unwrap().as_array().unwrap().clone();
-        let mut rules = SecurityStore::defaults();
-        for file in list("written").iter().skip(1).map(|file| file.as_str().unwrap()) {
+        let (mut rules, written) = (SecurityStore::defaults(), list("written"));
+        for file in written.iter().filter_map(Value::as_str).filter(|file| file.contains("rules")) {
             let written = fs::metadata(self.0.path().join(file)).unwrap();
             assert!(written.permissions().mode() & 0o777 == 0o600 && written.len() <= 512 << 10);
             rules = rules.changed(&Script::parse(&self.text(file)).unwrap(), "admin").unwrap();
         }
         let mut settings: toml::Table = self.text("new/node.toml").parse().unwrap();
-        settings.retain(|key, _| !["name", "tls"].contains(&key));
+        settings.retain(|key, _| !["name", "tls", "security"].contains(&key));
+        let mqtt = settings.get_mut("mqtt").unwrap().as_table_mut().unwrap();
+        assert_eq!(mqtt.remove("hide_refusals"), Some(true.into()));
         let note = |note: &Value| {
             let text = |key: &str| note.get(key).unwrap().as_str().unwrap();
             format!("{}:{} {}", text("file"), note.get("line").unwrap(), text("what"))
@@ -90,7 +92,7 @@ impl Imported {
 #[test]
 fn a_site_keeps_its_port_users_and_branches_and_the_rest_is_listed() {
     let imported = Broker::new().import();
-    let expected = r#"mqtt = { listen = "0.0.0.0:1883", keep_alive_max = "120s" }"#;
+    let expected = r#"mqtt = { listen = "0.0.0.0:1883", keep_alive_max = "2m" }"#;
     assert_eq!(imported.settings, expected.parse().unwrap());
     assert_eq!(
         imported.notes,
@@ -106,6 +108,22 @@ fn a_site_keeps_its_port_users_and_branches_and_the_rest_is_listed() {
     ] {
         assert_eq!(imported.access(principal, path), access, "{principal} {path}");
     }
+}
+
+#[test]
+fn the_next_steps_end_with_the_rules_and_have_the_files_that_they_need() {
+    let broker = Broker::new();
+    let report: Value = serde_json::from_slice(&broker.run().stdout).unwrap();
+    let next = report["next"].as_array().unwrap();
+    assert_eq!(next.last().unwrap(), "quorate security apply rules.txt --profile client.toml");
+    let settings = broker.text("new/node.toml");
+    assert!(
+        settings.contains("\n[security]\nadmin_password_file = \"admin.password\""),
+        "{settings}"
+    );
+    assert!(broker.text("new/client.toml").contains("password_file = \"admin.password\""));
+    let password = fs::metadata(broker.0.path().join("new/admin.password")).unwrap();
+    assert_eq!((password.permissions().mode() & 0o777, password.len()), (0o600, 33));
 }
 
 #[test]
@@ -154,12 +172,16 @@ fn ports_certificates_and_limits_become_settings() {
         listen = "127.0.0.1:1883"
         tls_listen = "[::]:8883"
         tls_version_min = "1.3"
-        keep_alive_max = "120s"
-        session_expiry_max = "7200s"
+        keep_alive_max = "2m"
+        session_expiry_max = "2h"
         queued_messages_max = 1000000
         queued_bytes_max = "4096B""#;
     assert_eq!(imported.settings, expected.parse().unwrap());
-    for note in ["16 the listener is left out", "17 connection is left out"] {
+    for note in [
+        "10 web.certificate refers to /certs/a b.pem",
+        "16 the listener is left out",
+        "17 connection is left out",
+    ] {
         assert!(imported.notes.contains(&format!("{SITE}:{note}")), "{:?}", imported.notes);
     }
 }

@@ -40,9 +40,10 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut translation = Translation::default();
-    let (origin, name, scripts) = match mosquitto_conf(&arguments.dir) {
+    let conf = mosquitto_conf(&arguments.dir);
+    let (origin, name, scripts) = match &conf {
         Some(conf) => {
-            let (name, scripts) = mosquitto::translate(&conf, arguments, &mut translation)?;
+            let (name, scripts) = mosquitto::translate(conf, arguments, &mut translation)?;
             ("a Mosquitto broker", name, scripts)
         }
         None => {
@@ -51,11 +52,21 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
     };
     let mut next = translation.add_certificates(&name);
+    // Without a listener there are no certificates, and no reason to start the node.
+    let is_startable = conf.is_some() && !next.is_empty();
     next.push("quorate config check node.toml".to_owned());
+    let mut of_admin = Vec::new();
+    if is_startable {
+        of_admin.extend(mosquitto::first_start::files(&mut translation)?);
+        next.extend(mosquitto::first_start::commands(scripts.len()));
+    }
     let mut files = vec![(arguments.out.join("node.toml"), translation.to_toml(origin)?, 0o644)];
     // They have hashes of passwords.
     let scripts = scripts.into_iter().enumerate();
     files.extend(scripts.map(|(at, script)| (arguments.out.join(script_name(at)), script, 0o600)));
+    files.extend(
+        of_admin.into_iter().map(|(file, text, mode)| (arguments.out.join(file), text, mode)),
+    );
     write(&arguments.out, &files)?;
 
     let written: Vec<String> = files.iter().map(|(path, ..)| path.display().to_string()).collect();
@@ -67,7 +78,8 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     for Note { place, what, why } in notes {
         output::line(output::visible(&format!("{place}: {what}: {why}")));
     }
-    output::line(format!("wrote {}; next, in that folder:", written.join(" and ")));
+    let list = written.join(if written.len() > 2 { ", " } else { " and " });
+    output::line(format!("wrote {list}; next, in that folder:"));
     next.iter().for_each(|command| output::line(format!("  {command}")));
     Ok(ExitCode::DONE)
 }

@@ -55,8 +55,17 @@ impl Translation {
     /// The text of node.toml. A value that a node would refuse is refused at its place.
     pub(super) fn to_toml(&self, origin: &str) -> anyhow::Result<String> {
         let mut text = format!("# Imported from the configuration of {origin}.\n");
+        // With sections, as the manual and `config print` write them. The keys without one come first.
+        let mut sections: BTreeMap<&str, String> = BTreeMap::new();
         for (key, (value, place)) in &self.settings {
-            text.push_str(&format!("{key} = {value}  # {place}\n"));
+            let (section, key) = key.split_once('.').unwrap_or(("", *key));
+            sections.entry(section).or_default().push_str(&format!("{key} = {value}  # {place}\n"));
+        }
+        for (section, lines) in sections {
+            if !section.is_empty() {
+                text.push_str(&format!("\n[{section}]\n"));
+            }
+            text.push_str(&lines);
         }
         let parsed = NodeSettings::parse(&text, "node.toml".as_ref(), &RunFlags::default());
         let Err(error) = parsed else { return Ok(text) };

@@ -236,6 +236,9 @@ impl<'a> Listener<'a> {
         to.set(place, setting, address.to_string());
         for (option, key) in self.tls.into_iter().flatten().zip(["web.certificate", "web.key"]) {
             let path = absolute(installation.locate(option, to))?;
+            let what = format!("{key} refers to {}", path.display());
+            let why = "the file is not copied; keep it there and readable for the node, or move it and change the setting";
+            to.note(&option.place, what, why);
             to.set(&option.place, key, path.to_string_lossy().into_owned());
         }
         if let Some(option) = self.options.get("tls_version").filter(|_| self.tls.is_some()) {

@@ -5,6 +5,7 @@
 mod acl_file;
 mod conf;
 mod files;
+pub(super) mod first_start;
 mod grants;
 mod listeners;
 mod options;
@@ -40,6 +41,8 @@ pub(super) fn translate(
         None => (NodeName::parse("n1")?, Place::of("the default of --name")),
     };
     to.set(&place, "name", name.as_str());
+    // Mosquitto acknowledges a forbidden message of MQTT 3.1.1. Disconnected, a device would send it again and again.
+    to.set(&Place::of("as in Mosquitto"), "mqtt.hide_refusals", true);
     let installation = Installation::of(conf);
     let conf = conf::read(&installation, to)?;
     options::translate(&conf.others, to)?;

@@ -100,8 +100,13 @@ fn limit(option: &ConfOption, largest: i64) -> anyhow::Result<i64> {
     option.number().map(|number| if number == 0 { largest } else { number })
 }
 
-fn seconds(count: impl std::fmt::Display) -> Value {
-    format!("{count}s").into()
+/// In the largest unit that needs no fraction.
+fn seconds(count: impl Into<i128>) -> Value {
+    let count: i128 = count.into();
+    let mut units = [("d", 86_400_i128), ("h", 3_600), ("m", 60)].into_iter();
+    let (unit, length) =
+        units.find(|(_, length)| count > 0 && count % *length == 0).unwrap_or(("s", 1));
+    format!("{}{unit}", count / length).into()
 }
 
 fn expiration(option: &ConfOption) -> anyhow::Result<Value> {
