@@ -77,7 +77,11 @@ pub(super) fn within<T: SettingValue + PartialOrd>(
         key,
         value: plain(value),
         limit: format!("from {} to {}", plain(least), plain(most)),
-        fix: "set it within this range",
+        fix: match key {
+            // Other brokers read 0 as no limit.
+            "mqtt.publish_rate_max" => "set it within this range, or remove it for no limit",
+            _ => "set it within this range",
+        },
     })
 }
 

@@ -370,6 +370,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("mqtt.advertise = 'n1:1883'", "mqtt.advertise = n1:1883: the node has no such port"),
         ("[mqtt]\nlisten = '127.0.0.1:1'\nadvertise = '0.0.0.0:1'", "no client can connect"),
         ("mqtt.publish_rate_max = 0", "mqtt.publish_rate_max = 0: from 1 to"),
+        ("mqtt.publish_rate_max = 0", "remove it for no limit"),
         ("[tls]\nca = 'a'", "tls.certificate is missing"),
         ("[tls]\ncertificate = 'a'", "tls.ca is missing"),
         ("[tls]\nca = 'a'\ncertificate = 'b'", "tls.key is missing"),
