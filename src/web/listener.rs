@@ -215,6 +215,9 @@ impl Server {
             extensions.insert(Arc::clone(&client.connection));
             let (version, connection) = (request.version(), Arc::clone(&client.connection));
             let gateway = Arc::clone(&gateway);
+            let (remote, upgrade) = (client.remote, request.headers().get(header::UPGRADE));
+            let is_websocket =
+                upgrade.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
             let answering = has_host.then(|| router.call(request));
             async move {
                 // Over HTTP/2 a client could begin again at once on the same connection.
@@ -227,6 +230,11 @@ impl Server {
                     return Ok(Problem::new(ErrorCode::InvalidFetch, text).into_response());
                 };
                 let mut response = answering.await?;
+                if is_websocket && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                    let (network, status) =
+                        (connection.permit().network(), response.status().as_u16());
+                    tcp::log_refused_websocket(&gateway, remote, network, status);
+                }
                 if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
                     connection.refuse();
                     // The rest of the body would have to be read before another request. HTTP/2 has no such order.

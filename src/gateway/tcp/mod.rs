@@ -212,6 +212,21 @@ pub async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
     None
 }
 
+/// Logs, at a limited rate, that a request for a WebSocket was answered with this HTTP status.
+pub fn log_refused_websocket(
+    context: &GatewayContext,
+    remote: SocketAddr,
+    network: Option<IpAddr>,
+    status: u16,
+) {
+    context.credentials.refused_handshakes.log_websocket(
+        remote,
+        network,
+        status,
+        context.clock.now(),
+    );
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! The log of failed TLS handshakes on the TCP ports. A device rarely shows why it cannot connect.
+//! The log of failed TLS and WebSocket handshakes on the TCP ports. A device rarely shows why it cannot connect.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -43,6 +43,33 @@ impl RefusedHandshakes {
                 "a TLS handshake has failed"
             ),
             None => tracing::debug!(%remote, %error, "a TLS handshake has failed"),
+        }
+    }
+
+    /// A request for a WebSocket was answered with this HTTP status. Its URL and headers may have secrets.
+    pub(super) fn log_websocket(
+        &self,
+        remote: SocketAddr,
+        network: Option<IpAddr>,
+        status: u16,
+        now: Instant,
+    ) {
+        let reason = match status {
+            403 => "the origin or host is not allowed; add it to web.origins",
+            404 => "no WebSocket has this path; MQTT is at /mqtt and /",
+            _ => {
+                "the path, the subprotocol, the version or the credentials do not fit; the answer says which"
+            }
+        };
+        match self.may_log(network.unwrap_or_else(|| remote.ip()), now) {
+            true => tracing::warn!(
+                event = event::WEBSOCKET_REFUSED,
+                %remote,
+                status,
+                reason,
+                "a WebSocket handshake was refused"
+            ),
+            false => tracing::debug!(%remote, status, "a WebSocket handshake was refused"),
         }
     }
 

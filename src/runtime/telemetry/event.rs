@@ -210,6 +210,8 @@ events! {
     MQTT_NOT_QUEUED = "Q-413";
     /// A TLS handshake on the MQTT port or the web port has failed.
     TLS_HANDSHAKE_FAILED = "Q-415";
+    /// A WebSocket handshake was refused.
+    WEBSOCKET_REFUSED = "Q-416";
     /// A security script that was applied or checked has a rule whose path looks like a wildcard.
     RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.

@@ -94,6 +94,18 @@ class Devices(unittest.TestCase):
     def assert_logged(self, reason: str) -> None:
         self.until(lambda: any(reason in line and "127.0.0.1:" in line for line in self.refusals()))
 
+    def test_refused_websocket_handshakes_are_logged(self) -> None:
+        self.start()
+        context = ssl.create_default_context(cafile=self.directory / "pki/ca.pem")
+        upgrade = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13"}
+        upgrade |= {"Sec-WebSocket-Key": "A" * 22 + "==", "Sec-WebSocket-Protocol": "mqtt"}
+        for path, headers in [("/ws", upgrade), ("/mqtt", upgrade | {"Origin": "https://other.example"})]:
+            with closing(HTTPSConnection("127.0.0.1", self.port + 3, context=context, timeout=PATIENCE_S)) as web:
+                web.request("GET", path, headers=headers)
+                self.assertGreaterEqual(web.getresponse().status, 400)
+        reasons = ["Q-416", "MQTT is at /mqtt", "add it to web.origins"]
+        self.until(lambda: all(reason in self.log.read_text() for reason in reasons))
+
     def test_the_defaults_serve_tls_1_2_with_the_clusters_certificate(self) -> None:
         self.start()
         self.assertEqual(self.device("pki/ca.pem", ECDSA), f"TLSv1.2 {ECDSA}")
