@@ -322,15 +322,15 @@ impl ControlSessions {
 /// Work of changing a scope, without its entries.
 const SCOPE_WORK: usize = 2_000;
 /// The same in a session with so many scopes that they have an index.
-const INDEXED_SCOPE_WORK: usize = 8_000;
+const INDEXED_SCOPE_WORK: usize = 20_000;
 /// Work of copying an entry of a scope.
 const ENTRY_WORK: usize = 60;
 
 /// The most work that [`scopes_with`] takes.
 fn search_work(session: &Session, ranges: &[PathRange]) -> usize {
     let selections = session.selections();
-    // The memory of a selector grows with the number and the length of its ranges.
-    (selections.bytes() - selections.compiled_bytes()).saturating_mul(ranges.len()) / 2
+    // The memory of a selector grows with the number and the length of its ranges. To make them costs as much as four comparisons.
+    (selections.bytes() - selections.compiled_bytes()).saturating_mul(ranges.len() + 4) / 2
 }
 
 /// The scopes in which a session may have selected something in these ranges: in others a deselection would be an entry

@@ -12,6 +12,8 @@ const EXPRESSION_WORK: usize = 40_000;
 const WIDE_EXPRESSION_WORK: usize = 100_000;
 /// Work for each byte of a text with an expression.
 const BYTE_WORK: usize = 1_000;
+/// Work of building a set that has an escape of one letter, such as `\w`.
+const CLASS_WORK: usize = 12_000;
 /// Work of reading a set that is named by `\p`.
 const NAMED_SET_WORK: usize = 100_000;
 /// The same for a set of characters by their age, which is made of a table for each version of Unicode.
@@ -61,7 +63,9 @@ fn work(text: &str, expressions: usize) -> usize {
     let wide = text.bytes().filter(|byte| matches!(byte, b'.' | b'^' | b'\\' | 0xc0..)).count();
     let of_expressions =
         expressions * EXPRESSION_WORK + wide.min(expressions) * WIDE_EXPRESSION_WORK;
-    let of_text = of_expressions + text.len() * BYTE_WORK;
+    let classes: usize =
+        [r"\d", r"\h", r"\s", r"\v", r"\w"].map(|it| occurrences(text, it)).iter().sum();
+    let of_text = of_expressions + text.len() * BYTE_WORK + classes * CLASS_WORK;
     of_folds.saturating_add(of_text + named * NAMED_SET_WORK + of_ages)
 }
 

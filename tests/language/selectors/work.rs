@@ -89,6 +89,7 @@ fn ordinary_expressions_are_accepted_and_slow_ones_are_refused() {
         (set("*N/.*|.*|[A-Z]"), TOO_EXPENSIVE),
         (format!("?{}", vec!["a+"; 2_000].join("/")), TOO_EXPENSIVE),
         (format!("*(?i){}", r"[\W_]".repeat(4)), TOO_EXPENSIVE),
+        (format!("?{}", vec![r"\w*".repeat(270); 9].join("/")), TOO_EXPENSIVE),
         (format!("*[{}]", r"\pL".repeat(2_000)), TOO_EXPENSIVE),
     ] {
         let applied = State::empty(1).send(SENDER, &selecting(selector.clone()));

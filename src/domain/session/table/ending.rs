@@ -27,8 +27,10 @@ const WILL_BYTES_PER_WORK: usize = 2;
 const FREED_BYTES_PER_WORK: usize = 4;
 const ANSWER_WORK: usize = 30;
 const HANDLER_WORK: usize = 3_000;
-/// Leaving a group of shared subscriptions, without one unit for each of its members.
-const MEMBER_WORK: usize = 12_000;
+/// Leaving a group of shared subscriptions, without the next and one unit for each of its members.
+const MEMBER_WORK: usize = 10_000;
+/// Changing a node in the counts of overlapping groups.
+const COUNT_WORK: usize = 2_500;
 /// Finding out whether a group that is left later has another member.
 const LATER_MEMBER_WORK: usize = 1_500;
 
@@ -84,7 +86,12 @@ impl SessionTable {
         match members().count() {
             count if count > LEAVING_MAX => count * LATER_MEMBER_WORK,
             _ => members()
-                .map(|(name, it)| MEMBER_WORK + self.shares().members_of(name, &it.selector).len())
+                .map(|(name, it)| {
+                    let sharing = &self.messaging.sharing;
+                    let nodes = sharing.nodes_left(self.principal(id), name, &it.selector);
+                    let group = self.shares().members_of(name, &it.selector);
+                    MEMBER_WORK + nodes * COUNT_WORK + group.len()
+                })
                 .sum(),
         }
     }

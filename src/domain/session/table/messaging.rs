@@ -25,7 +25,7 @@ const LEAVING_WITH_A_CHANGE: usize = 8;
 pub(super) struct MessagingTable {
     by_session: OrdMap<SessionId, Arc<Messaging>>,
     shares: Shares,
-    sharing: Sharing,
+    pub(super) sharing: Sharing,
     ended: EndedMembers,
     remainders: Remainders,
     queue: Queue,
