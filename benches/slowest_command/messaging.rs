@@ -23,6 +23,8 @@ use super::{Genes, Random};
 
 /// The cluster may have the shared subscriptions of so many principals.
 const PRINCIPALS: usize = 4;
+/// A group counts once for so many members towards the cluster's limit on overlapping groups.
+const MEMBERS_PER_COUNT: usize = 16;
 /// Queued messages and spent topics: the branch, their number, and the size of their values.
 const BACKLOG: [(&str, usize, usize); 3] =
     [("a", PAGE_ITEMS_MAX, 1), ("b", PAGE_ITEMS_MAX, 64 * 1024), ("c", 100, VALUE_BYTES_MAX)];
@@ -63,7 +65,8 @@ impl State {
         let mut state = Self::empty(divisor);
         state.add_expanding_view();
         let (mut random, page) = (Random(5), state.others(PAGE_ITEMS_MAX));
-        for number in 0..PRINCIPALS * state.scaled(limits().shared as usize) {
+        let counts = limits().overlapping as usize * PRINCIPALS;
+        for number in 0..state.scaled(counts * MEMBERS_PER_COUNT) {
             // Hosts draw identifiers at random, so neighbours in a group are far apart in the table of sessions.
             let drawn = SessionId((1 << 32) + random.below(1 << 60) as u64);
             let session = page.get(number).copied().unwrap_or(drawn);

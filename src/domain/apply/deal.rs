@@ -20,7 +20,7 @@ use crate::topic::path::TopicPath;
 use crate::work::Work;
 
 /// Work of looking at a member for the first time.
-const SEAT_WORK: usize = 400;
+const SEAT_WORK: usize = 1_000;
 /// Work of looking at it for a further value.
 const KNOWN_SEAT_WORK: usize = 40;
 /// After so much of that work, the values of a command go to the same members as the value before them, if they can.

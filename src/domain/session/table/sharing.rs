@@ -16,6 +16,8 @@ const DEPTH: usize = 8;
 /// A group counts once for so many members, or fewer. With the default settings, one group can thus have all shared
 /// subscriptions of a principal.
 const MEMBERS_PER_COUNT: u32 = 40;
+/// The same towards the limit of the cluster, which keeps the members that are looked at for one value to 32,768 by default.
+const CLUSTER_MEMBERS_PER_COUNT: u32 = 16;
 /// The limits of the cluster are so many times the limits of a principal.
 const CLUSTER_FACTOR: u32 = (SHARED_SUBSCRIPTIONS_MAX / PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX) as u32;
 
@@ -68,12 +70,23 @@ impl Sharing {
         is_member: bool,
     ) {
         let group = (digest(name.as_bytes()), place_of(selector));
-        self.all.set(group, is_member);
+        self.all.set(group, is_member, CLUSTER_MEMBERS_PER_COUNT);
         let own = self.by_principal.entry(principal.into()).or_default();
-        own.set(group, is_member);
+        own.set(group, is_member, MEMBERS_PER_COUNT);
         if own.members == 0 {
             self.by_principal.remove(principal);
         }
+    }
+
+    /// The most nodes whose counts change when this member leaves.
+    pub(super) fn nodes_left(&self, principal: &str, name: &str, selector: &Selector) -> usize {
+        let group = (digest(name.as_bytes()), place_of(selector));
+        let changes = |trie: &Trie, per_count: u32| {
+            trie.groups.get(&group).is_some_and(|members| *members % per_count == 1)
+        };
+        let own = self.by_principal.get(principal).is_some_and(|it| changes(it, MEMBERS_PER_COUNT));
+        let tries = usize::from(own) + usize::from(changes(&self.all, CLUSTER_MEMBERS_PER_COUNT));
+        tries * (1 + group.1.iter().filter(|step| **step != END).count())
     }
 
     /// The limit that one more member would exceed. The two numbers are the limits of its principal.
@@ -87,9 +100,10 @@ impl Sharing {
     ) -> Option<SharingLimit> {
         let own = self.by_principal.get(principal).cloned().unwrap_or_default();
         let group = (digest(name.as_bytes()), place_of(selector));
-        [(own, 1), (self.all.clone(), CLUSTER_FACTOR)].into_iter().find_map(|(mut trie, factor)| {
+        let all = (self.all.clone(), CLUSTER_FACTOR, CLUSTER_MEMBERS_PER_COUNT);
+        [(own, 1, MEMBERS_PER_COUNT), all].into_iter().find_map(|(mut trie, factor, per_count)| {
             let before = trie.node([END; DEPTH]).overlap;
-            trie.set(group, true);
+            trie.set(group, true, per_count);
             if trie.members > members_max.saturating_mul(factor) {
                 return Some(SharingLimit::Members);
             }
@@ -113,7 +127,7 @@ impl Trie {
         self.nodes.get(&place).copied().unwrap_or_default()
     }
 
-    fn set(&mut self, group: (u64, Place), is_member: bool) {
+    fn set(&mut self, group: (u64, Place), is_member: bool, per_count: u32) {
         let counted = |count: u32| if is_member { count + 1 } else { count.saturating_sub(1) };
         self.members = counted(self.members);
         let former = self.groups.remove(&group).unwrap_or(0);
@@ -121,7 +135,7 @@ impl Trie {
         if next > 0 {
             self.groups.insert(group, next);
         }
-        if former.div_ceil(MEMBERS_PER_COUNT) == next.div_ceil(MEMBERS_PER_COUNT) {
+        if former.div_ceil(per_count) == next.div_ceil(per_count) {
             return;
         }
         let mut place = group.1;

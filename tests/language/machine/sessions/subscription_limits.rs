@@ -112,3 +112,15 @@ fn a_group_counts_once_for_every_forty_members() {
     fixture.send(SessionId(100), end("g"));
     assert_eq!(join(&mut fixture, 181), Outcome::Done);
 }
+
+#[test]
+fn a_group_counts_once_for_every_sixteen_members_towards_the_limit_of_the_cluster() {
+    let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 1 };
+    let mut fixture = Fixture::newest();
+    for number in 0..=64 {
+        let (id, principal) = (SessionId(100 + number), format!("p{}", number % 2));
+        fixture.cluster(Command::OpenSession(OpenSession { principal, ..opening(id) }));
+        let (outcome, _) = fixture.send(id, subscribe("g", ">a", true, limits));
+        assert_eq!(outcome, if number < 64 { Outcome::Done } else { TOO_MANY }, "{number}");
+    }
+}
