@@ -155,6 +155,8 @@ impl Conversation {
         let last_epoch = if is_last { self.lifetime.epoch } else { 0 };
         let record = Command::RecordReceipts(RecordReceipts(Receipts { last_epoch, ..receipts }));
         self.commands.push(Action::of(record), Purpose::Receipts);
+        // These commands follow the receipts in the log.
+        self.free_finished(is_last);
     }
 
     /// Frees what was kept for messages that the client has acknowledged by now.

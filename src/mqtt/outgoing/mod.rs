@@ -223,14 +223,14 @@ impl Outgoing {
             && (window.has_unfinished() || names::is_shared(filter))
     }
 
-    /// A command that frees what the session or a group has kept for messages that are acknowledged now.
+    /// A command that frees what the session or a group has kept for messages that are acknowledged now. A subscription is
+    /// kept until the receipts have reached its end, because another connection would read the earlier messages again.
     pub(super) fn take_finished(&mut self, leaves: bool) -> Option<Command> {
         let window = &self.sender.window;
         if let Some(settlement) = self.remainders.take_settlement(window, leaves) {
             return Some(Command::SettleRemainder(settlement));
         }
-        let acknowledged = self.subscriptions.has_kept().then(|| window.acknowledged_until())??;
-        let name = self.subscriptions.take_kept(acknowledged.index).next()?;
+        let name = self.subscriptions.take_kept(window.recorded_until()?.index).next()?;
         Some(Command::Subscribe(Subscribe {
             name,
             wanted: None,
@@ -267,7 +267,12 @@ impl Outgoing {
 
     /// The time from the last record of receipts to the next; `None` if there is nothing to record.
     pub(super) fn record_pause(&self) -> Option<Duration> {
-        self.sender.window.record_pause(self.subscriptions.has_queue())
+        let window = &self.sender.window;
+        // This record frees a kept subscription.
+        if self.subscriptions.first_kept_end().is_some_and(|end| window.can_record(end)) {
+            return Some(Duration::ZERO);
+        }
+        window.record_pause(self.subscriptions.has_queue())
     }
 
     /// Has the acknowledgements so far, and the unacknowledged retained messages, recorded without a pause.

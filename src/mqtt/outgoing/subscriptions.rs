@@ -142,6 +142,11 @@ impl Subscriptions {
         !self.kept.is_empty()
     }
 
+    /// The earliest end among the kept subscriptions.
+    pub(super) fn first_kept_end(&self) -> Option<Index> {
+        self.kept.first().map(|it| it.end)
+    }
+
     pub(super) fn may_keep(&self) -> bool {
         self.kept.len() < KEPT_MAX
     }

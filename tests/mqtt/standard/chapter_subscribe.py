@@ -35,6 +35,15 @@ class Subscriptions(Case):
         client.drop()
         self.assertEqual(self.lasting(present=True).payloads(), ["first", "second"])
 
+    def test_no_local_holds_for_earlier_messages_after_a_replacement_and_a_takeover(self) -> None:
+        client = self.lasting()
+        client.subscribe(self.topic, 1 | p.NO_LOCAL)
+        client.publish(self.topic, "own")
+        client.subscribe(self.topic, 1)
+        # The second round follows the command that frees the former options.
+        self.assertEqual((client.payloads(), client.payloads()), ([], []))
+        self.assertEqual(self.lasting(present=True).payloads(), [])
+
     def test_several_filters_have_one_answer_in_their_order(self) -> None:
         client, (a, b, c) = self.client(), (f"{self.topic}/{level}" for level in "abc")
         client.send(p.subscribe((a, 2), (CLOSED, 1), (b, 0), ("#/a", 0), (c, 2), (c, 1)))

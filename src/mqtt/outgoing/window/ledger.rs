@@ -56,6 +56,8 @@ pub(super) struct Ledger {
     pub(super) tracker: Option<Tracker>,
     /// `None` while there is no copy of a retained message.
     pub(super) copies: Option<Box<Copies>>,
+    /// The position of the last receipts that were taken. Another connection would begin after it.
+    pub(super) position: Position,
     /// `handled` at the last record, and the acknowledgements since.
     recorded: (Position, usize),
     held: Held,
@@ -90,6 +92,7 @@ impl Ledger {
             exchanges: receipts.exchanges.clone(),
             tracker: None,
             copies: receipts.copies.as_deref().map(|it| Box::new(Copies::of(it))),
+            position: handled,
             recorded: (handled, 0),
             held: Held::default(),
             recording: None,
@@ -174,6 +177,11 @@ impl Ledger {
             || self.recording.as_ref().is_some_and(|held| !held.messages.is_empty())
     }
 
+    /// Whether a record is on its way to the log.
+    pub(super) fn is_recording(&self) -> bool {
+        self.recording.is_some()
+    }
+
     /// How long after the last record the next one is due; `None` if there is nothing to record.
     pub(super) fn pause(&self, has_queue: bool) -> Option<Duration> {
         let (position, settled) = self.recorded;
@@ -215,6 +223,7 @@ impl Ledger {
             tracker.add_retained(&mut progress, in_flight, retained, walked);
         }
         let progress = (progress != Progress::default()).then(|| Box::new(progress));
+        self.position = position;
         self.recorded = (self.handled, 0);
         // Only the last record of a connection follows another one that is on its way.
         let held = std::mem::take(&mut self.held);

@@ -176,9 +176,18 @@ impl Window {
         bounds.min()
     }
 
-    /// The position up to which no event has to be sent again; `None` without a ledger.
-    pub(super) fn acknowledged_until(&self) -> Option<Position> {
-        self.ledger.as_ref().map(|ledger| acknowledged_until(&self.in_flight, ledger))
+    /// The position of the last receipts that were taken; `None` without a ledger.
+    pub(super) fn recorded_until(&self) -> Option<Position> {
+        self.ledger.as_ref().map(|ledger| ledger.position)
+    }
+
+    /// Whether receipts can be taken now, and would be the first to reach the command at `index`.
+    pub(super) fn can_record(&self, index: Index) -> bool {
+        self.ledger.as_deref().is_some_and(|ledger| {
+            !ledger.is_recording()
+                && ledger.position.index < index
+                && index <= acknowledged_until(&self.in_flight, ledger).index
+        })
     }
 
     pub(super) fn is_full(&self) -> bool {

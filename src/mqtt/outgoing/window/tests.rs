@@ -253,3 +253,20 @@ fn the_copies_end_before_the_first_message_that_has_no_room() {
     let second = tracking(&receipts);
     assert_eq!(["a", "b", "c"].map(|it| second.has_finished(&retained(it))), [true, false, false]);
 }
+
+#[test]
+fn the_recorded_position_moves_only_with_receipts() {
+    let mut window = tracking(&Receipts::default());
+    let ticket = send(&mut window, Qos::AtLeastOnce, 101).unwrap();
+    window.handled(at(102));
+    assert!(!window.can_record(at(102).index), "an earlier message is in flight");
+    answer(&mut window, Step::Acknowledged, ticket);
+    assert!(window.can_record(at(102).index));
+    assert_eq!(window.recorded_until(), Some(Receipts::default().position));
+    assert_eq!(window.take_receipts(Index(0)).unwrap().position, at(102));
+    assert_eq!(window.recorded_until(), Some(at(102)));
+    window.handled(at(103));
+    assert!(!window.can_record(at(103).index), "a record is on its way");
+    window.recorded();
+    assert_eq!([102, 103].map(|entry| window.can_record(at(entry).index)), [false, true]);
+}
