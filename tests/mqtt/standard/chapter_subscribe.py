@@ -37,9 +37,12 @@ class Subscriptions(Case):
 
     def test_no_local_holds_for_earlier_messages_after_a_replacement_and_a_takeover(self) -> None:
         client = self.lasting()
-        client.subscribe(self.topic, 1 | p.NO_LOCAL)
+        # A search for retained messages would make the node record the position of the session anyway.
+        client.marker = f"{self.topic}/marker"
+        client.subscribe(client.marker, p.NO_RETAINED)
+        client.subscribe(self.topic, 1 | p.NO_LOCAL | p.NO_RETAINED)
         client.publish(self.topic, "own")
-        client.subscribe(self.topic, 1)
+        client.subscribe(self.topic, 1 | p.NO_RETAINED)
         # The second round follows the command that frees the former options.
         self.assertEqual((client.payloads(), client.payloads()), ([], []))
         self.assertEqual(self.lasting(present=True).payloads(), [])
