@@ -55,11 +55,11 @@ pub(super) fn path_of(name: &str) -> Option<TopicPath> {
 
 /// The topic name of a path; `None` if it cannot have one.
 pub(super) fn name_of(path: &str) -> Option<Cow<'_, str>> {
+    if !path.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0 | b'%')) {
+        return Some(Cow::Borrowed(path));
+    }
     if path == "%" || path.bytes().any(|byte| matches!(byte, b'+' | b'#' | 0)) {
         return None;
-    }
-    if !path.contains('%') {
-        return Some(Cow::Borrowed(path));
     }
     let levels = path.split('/').map(|segment| {
         segment.strip_prefix('%').filter(|rest| has_only_percent_signs(rest)).unwrap_or(segment)

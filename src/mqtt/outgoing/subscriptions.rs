@@ -256,27 +256,41 @@ impl Subscriptions {
         is_own: bool,
         may_be_repeated: bool,
     ) -> Option<Wanted> {
-        let ended = self.kept.iter().filter(|it| {
-            may_be_repeated
-                && index < it.end
-                && names::matches(&it.filter, name)
-                && self.find(&it.filter).is_none_or(|live| live.since != it.one.since)
-                && self.kept_at(it.one.since, index).is_some_and(|first| first.end == it.end)
-        });
-        // A message has the options of its time, so that it is the same on every connection.
-        let live = self.matching(name);
-        let live = live.map(|one| self.kept_at(one.since, index).map_or(one, |it| &it.one));
-        let all = live.chain(ended.map(|it| &it.one));
-        let all = all
-            .filter(|one| one.since < index.min(made_before) && !(is_own && one.options.no_local));
-        let mut all = all.map(|one| one.options);
-        let mut wanted = Wanted::by(all.next()?);
-        for options in all {
-            wanted.qos = wanted.qos.max(options.qos);
-            wanted.retain_as_published |= options.retain_as_published;
-            wanted.subscription_ids.extend(options.subscription_id);
+        let mut wanted: Option<Wanted> = None;
+        let mut add = |one: &Subscription| {
+            let options = one.options;
+            if one.since >= index.min(made_before) || (is_own && options.no_local) {
+                return;
+            }
+            match &mut wanted {
+                None => wanted = Some(Wanted::by(options)),
+                Some(wanted) => {
+                    wanted.qos = wanted.qos.max(options.qos);
+                    wanted.retain_as_published |= options.retain_as_published;
+                    wanted.subscription_ids.extend(options.subscription_id);
+                }
+            }
+        };
+        // This runs for each delivery. Most clients have no wildcard and keep nothing, and plain
+        // branches cost them less than a chain of iterators.
+        if self.kept.is_empty() && self.with_wildcards.is_empty() {
+            add(self.exact.get(name)?);
+        } else if self.kept.is_empty() {
+            self.matching(name).for_each(add);
+        } else {
+            let ended = self.kept.iter().filter(|it| {
+                may_be_repeated
+                    && index < it.end
+                    && names::matches(&it.filter, name)
+                    && self.find(&it.filter).is_none_or(|live| live.since != it.one.since)
+                    && self.kept_at(it.one.since, index).is_some_and(|first| first.end == it.end)
+            });
+            // A message has the options of its time, so that it is the same on every connection.
+            let live = self.matching(name);
+            let live = live.map(|one| self.kept_at(one.since, index).map_or(one, |it| &it.one));
+            live.chain(ended.map(|it| &it.one)).for_each(add);
         }
-        Some(wanted)
+        wanted
     }
 
     /// The copies of a message for shared subscriptions, by their numbers.
