@@ -13,10 +13,11 @@ use super::node::feature_level::FeatureLevel;
 use super::node::members::Members;
 use super::outcome::Rejection;
 use super::security::audit::AuditTrail;
+use super::security::logins::Logins;
 use super::security::revisions::{Revision, VersionedStore};
-use super::security::script::{ARGON2ID, AnonymousPolicy, Password, Script, Statement};
+use super::security::script::{AnonymousPolicy, Script};
 pub use super::security::store::ADMINISTRATOR;
-use super::security::store::SecurityStore;
+use super::security::store::{ConsoleTokens, SecurityStore};
 use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::session::trees::{SessionTree, SessionTrees};
@@ -130,6 +131,29 @@ impl Configuration {
         &self.security
     }
 
+    /// The keys that were fetched from issuers of tokens, and revocations.
+    #[must_use]
+    pub fn logins(&self) -> &Logins {
+        self.security.logins()
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn logins_mut(&mut self) -> &mut Logins {
+        self.security.logins_mut()
+    }
+
+    /// The tokens of console logins, to be changed.
+    pub(crate) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
+        self.security.console_tokens_mut()
+    }
+
+    /// The JSON Web Key Set of an issuer: from its rule, or else the fetched one.
+    #[must_use]
+    pub fn keys_of(&self, issuer: &str) -> Option<&str> {
+        let of_rule = self.security.store().issuer(issuer)?.keys.as_deref();
+        of_rule.or_else(|| self.logins().key_set(issuer).map(|set| &*set.keys))
+    }
+
     /// Who did what that concerns security.
     #[must_use]
     pub fn audit(&self) -> &AuditTrail {
@@ -197,6 +221,7 @@ impl Configuration {
             .wrapping_add(self.members.hash())
             .wrapping_add(self.capacities.hash())
             .wrapping_add(self.security_hash)
+            .wrapping_add(self.security.logins_hash())
             .wrapping_add(self.audit.hash())
             .wrapping_add(self.collectors.hash())
             .wrapping_add(self.trees.hash())
@@ -261,7 +286,8 @@ impl Configuration {
     pub(crate) fn change_security(&mut self, revision: Revision) -> Result<(), Rejection> {
         let script = Script::parse(&revision.script).map_err(|_| Rejection::InvalidScript)?;
         // Members below that level cannot parse such a script.
-        let is_too_new = self.feature_level < FeatureLevel::BUDGETS && has_imported_hash(&script);
+        let is_too_new = self.feature_level < FeatureLevel::BUDGETS
+            && script.statements.iter().any(|line| line.statement.needs_level_7());
         if is_too_new || !script.is_storable() || self.security.change(revision).is_err() {
             return Err(Rejection::InvalidScript);
         }
@@ -290,21 +316,12 @@ impl Configuration {
             .wrapping_add(self.members.recomputed_hash())
             .wrapping_add(self.capacities.recomputed_hash())
             .wrapping_add(hash_of(&self.security))
+            .wrapping_add(self.security.recomputed_logins_hash())
             .wrapping_add(self.audit.recomputed_hash())
             .wrapping_add(self.collectors.recomputed_hash())
             .wrapping_add(self.trees.recomputed_hash())
             .wrapping_add(level_item(self.feature_level))
     }
-}
-
-fn has_imported_hash(script: &Script) -> bool {
-    script.statements.iter().any(|line| match &line.statement {
-        Statement::AddPrincipal { password: Password::Hash(hash), .. }
-        | Statement::SetPassword { password: Password::Hash(hash), .. } => {
-            !hash.starts_with(ARGON2ID)
-        }
-        _ => false,
-    })
 }
 
 fn identity_item(identity: ClusterIdentity) -> u64 {

@@ -294,6 +294,15 @@ pub enum Rejection {
     /// The command would take more work than one command may.
     #[error("the command is too expensive to run")]
     TooExpensive = 321,
+    /// No trusted issuer or authority has this name or prefix.
+    #[error("no such issuer or authority is trusted")]
+    NoSuchIssuer = 322,
+    /// A further principal cannot be revoked.
+    #[error("the cluster has reached its limit of revocations")]
+    TooManyRevocations = 323,
+    /// The command would enlarge a branch beyond its quota.
+    #[error("the branch has reached its quota of topics or bytes; remove topics or shorten values")]
+    QuotaExceeded = 324,
     /// The caller may not do this.
     #[error("permission denied")]
     PermissionDenied = 401,
@@ -349,7 +358,7 @@ pub enum Rejection {
 
 impl Rejection {
     /// Every reason there is.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 52] = [
         Self::Undecodable,
         Self::NoSuchSession,
         Self::StaleEpoch,
@@ -383,6 +392,9 @@ impl Rejection {
         Self::NoSuchEvent,
         Self::EventTooEarly,
         Self::TooExpensive,
+        Self::NoSuchIssuer,
+        Self::TooManyRevocations,
+        Self::QuotaExceeded,
         Self::PermissionDenied,
         Self::ConfigurationConflict,
         Self::InvalidScript,

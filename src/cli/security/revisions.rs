@@ -157,8 +157,12 @@ fn reverted(newest: &str, earlier: &str, with_removed: bool) -> anyhow::Result<S
     let (newest, earlier) = (SecurityStore::restore(newest)?, SecurityStore::restore(earlier)?);
     let reverted = newest.reverted(&earlier, with_removed);
     let names = earlier.principals().map(|(name, _)| name);
-    let missing: Vec<_> =
-        names.filter(|name| reverted.principal(name).is_none()).map(quoted).collect();
+    let principals = names.filter(|name| reverted.principal(name).is_none());
+    let issuers = earlier.issuers().map(|(name, _)| name);
+    let issuers = issuers.filter(|name| reverted.issuer(name).is_none());
+    let authorities = earlier.authorities().map(|(name, _)| name);
+    let authorities = authorities.filter(|name| reverted.authority(name).is_none());
+    let missing: Vec<_> = principals.chain(issuers).chain(authorities).map(quoted).collect();
     if !missing.is_empty() {
         let names = missing.join(", ");
         output::note(format!("removed since: {names}; --removed-principals restores them"));

@@ -27,6 +27,7 @@ use crate::security::revisions::Revision;
 use crate::security::script::{Script, Statement};
 use crate::security::store::{PRINCIPAL_REMOVED, SecurityStore};
 use crate::session::profile::ProfileChange;
+use crate::session::record::Session;
 use crate::session::state::SessionInput;
 use crate::session::table::SessionTable;
 use crate::topic::tree::TopicTree;
@@ -114,6 +115,9 @@ impl StoredCommand for ChangeSecurity {
             "add principal \"bob\" hash \"$argon2id$x\" [\"OPERATOR\"]",
             "remove principal \"ann\"",
             "set \"A\" includes [\"A\"]",
+            "limit each branch below \"a\" to 1 topics 1 KiB",
+            "trust issuer \"corp\" url \"http://a\" audience \"q\" roles [\"CLIENT\"]",
+            "remove issuer \"corp\"",
         ]);
         Self {
             id: u64::from(choices.below(9)),
@@ -180,6 +184,7 @@ impl ChangeSecurity {
             && let Some(revision) = now.revisions().next_back().filter(|_| outcome == Outcome::Done)
         {
             follow_removals(before.store(), now.store(), &revision.script, sessions, effects);
+            follow_providers(before.store(), now.store(), sessions, effects);
         }
         let has_roles = follow_roles(before.store(), now.store(), sessions, effects);
         if has_roles || before.rights_version() != now.rights_version() {
@@ -271,6 +276,25 @@ fn follow_removals(
     }
 }
 
+/// Ends the sessions whose principals have got or lost an issuer or authority. Otherwise the roles of such a session would
+/// follow rules under which its client has not logged in.
+fn follow_providers(
+    before: &SecurityStore,
+    now: &SecurityStore,
+    sessions: &mut SessionTable,
+    effects: &mut Effects<'_>,
+) {
+    let is_changed = |name: &str| before.split_external(name) != now.split_external(name);
+    if !sessions.principals().any(|name| is_changed(name)) {
+        return;
+    }
+    let concerned = sessions.iter().filter(|session| is_changed(session.principal()));
+    let concerned: Vec<SessionId> = concerned.map(Session::id).collect();
+    for id in concerned {
+        end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
+    }
+}
+
 /// Open sessions lose the roles that their principal has lost, and get those that it got; true if there are any.
 fn follow_roles(
     before: &SecurityStore,
@@ -279,7 +303,10 @@ fn follow_roles(
     effects: &mut Effects<'_>,
 ) -> bool {
     let changed = |name: &str| {
-        let (former, present) = (before.roles_of(name), now.roles_of(name));
+        // The sessions of an issuer or authority do not have the roles of named sessions.
+        let [former, present] = [before, now].map(|store| {
+            store.provided_roles(name).map_or_else(|| store.roles_of(name), <[String]>::to_vec)
+        });
         (former != present).then_some((former, present))
     };
     let mut changed: BTreeMap<Arc<str>, Followers> = sessions

@@ -39,13 +39,9 @@ enum Claim {
 impl Claim {
     fn of(command: &Command, sender: SessionId) -> Option<Self> {
         match command {
-            Command::Update(Update { topic, stream, .. })
-            | Command::UpdateWith(UpdateWith {
-                update: AnyUpdate::ById(Update { topic, stream, .. }),
-                ..
-            }) => Some(Self::Topics { stream_of: stream.map(|_| *topic) }),
             Command::PublishMessage(message) if message.is_will => None,
-            Command::UpdateWith(_)
+            Command::Update(_)
+            | Command::UpdateWith(_)
             | Command::SetByPath(_)
             | Command::AddTopic(_)
             | Command::SetTopic(_)
@@ -55,7 +51,7 @@ impl Claim {
             | Command::PublishMessage(_)
             | Command::AddMessageTopic(_)
             | Command::ApplyRemote(_)
-            | Command::PutView(_) => Some(Self::Topics { stream_of: None }),
+            | Command::PutView(_) => Some(Self::Topics { stream_of: stream_of(command) }),
             Command::OpenSession(open) => Some(Self::Session(open.session)),
             Command::Subscribe(subscribe) if subscribe.wanted.is_none() => None,
             Command::SetWill(_)
@@ -81,6 +77,9 @@ impl Claim {
             | Command::BootstrapCluster(_)
             | Command::SetPassword(_)
             | Command::ReplaceHashes(_)
+            | Command::SetIssuerKeys(_)
+            | Command::RevokeLogins(_)
+            | Command::SetConsoleToken(_)
             | Command::SetAnonymous(_)
             | Command::BeginLineage(_)
             | Command::AddMember(_)
@@ -108,6 +107,18 @@ impl Claim {
             | Command::SettleRemainder(_)
             | Command::SetCapacity(_) => None,
         }
+    }
+}
+
+/// The topic through whose update stream a command sets it.
+pub(super) fn stream_of(command: &Command) -> Option<TopicId> {
+    match command {
+        Command::Update(Update { topic, stream, .. })
+        | Command::UpdateWith(UpdateWith {
+            update: AnyUpdate::ById(Update { topic, stream, .. }),
+            ..
+        }) => stream.map(|_| *topic),
+        _ => None,
     }
 }
 

@@ -151,7 +151,7 @@ impl Machine {
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
         let decision =
-            self.apply_within_budget(command, proposal.command.len(), context, &mut effects);
+            self.apply_within_limits(command, proposal.command.len(), context, &mut effects);
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if let Ok(outcome) = &decision
             && !self.views.is_empty()

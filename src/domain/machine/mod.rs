@@ -14,6 +14,7 @@ pub mod fuzzing;
 mod hash_tests;
 pub mod invariants;
 mod new_cluster;
+mod quotas;
 pub mod snapshot;
 pub mod steps;
 

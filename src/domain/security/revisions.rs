@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use imbl::Vector;
 
+use super::logins::Logins;
 use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted};
-use super::store::SecurityStore;
+use super::store::{ConsoleTokens, SecurityStore};
 use crate::id::Index;
 use crate::limits;
 
@@ -39,13 +40,13 @@ pub struct VersionedStore {
     version: u64,
     /// How often the permissions of roles have changed.
     rights_version: u32,
+    logins: Logins,
 }
 
 impl Default for VersionedStore {
     fn default() -> Self {
         let store = SecurityStore::defaults();
-        let base = store.clone();
-        Self { store, base, revisions: Vector::new(), version: 0, rights_version: 0 }
+        Self::restored(store.clone(), store, Vector::new(), 0, 0)
     }
 }
 
@@ -58,7 +59,7 @@ impl VersionedStore {
         version: u64,
         rights_version: u32,
     ) -> Self {
-        Self { store, base, revisions, version, rights_version }
+        Self { store, base, revisions, version, rights_version, logins: Logins::default() }
     }
 
     /// The store as it is now.
@@ -85,14 +86,50 @@ impl VersionedStore {
         self.rights_version
     }
 
+    /// Fetched keys and revocations, which have no versions.
+    #[must_use]
+    pub fn logins(&self) -> &Logins {
+        &self.logins
+    }
+
+    pub(crate) fn logins_mut(&mut self) -> &mut Logins {
+        &mut self.logins
+    }
+
+    pub(crate) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
+        self.store.console_tokens_mut()
+    }
+
+    /// The share of the state hash of all that has no versions.
+    pub(crate) fn logins_hash(&self) -> u64 {
+        self.logins.hash().wrapping_add(self.store.console_tokens().hash())
+    }
+
+    /// Computes the same from nothing.
+    pub(crate) fn recomputed_logins_hash(&self) -> u64 {
+        self.logins.recomputed_hash().wrapping_add(self.store.console_tokens().recomputed_hash())
+    }
+
     /// The kept changes, oldest first.
     pub fn revisions(&self) -> impl DoubleEndedIterator<Item = &Revision> {
         self.revisions.iter()
     }
 
-    /// Whether changes after an entry of the log may have changed a principal.
+    /// Whether changes after an entry of the log may have changed a principal, or revoked its credentials.
     #[must_use]
     pub fn has_changed_since(&self, entry: u64, principal: &str) -> bool {
+        // Only stored principals log in to the console.
+        self.logins.last_logout() > entry && self.store.principal(principal).is_some()
+            || self.is_revoked_since(entry, principal)
+            || self.have_rules_changed_since(entry, principal)
+    }
+
+    fn is_revoked_since(&self, entry: u64, principal: &str) -> bool {
+        self.logins.revocation(principal).is_some_and(|record| record.entry > entry)
+    }
+
+    /// Whether versions of the rules after an entry of the log may have changed a principal.
+    pub(crate) fn have_rules_changed_since(&self, entry: u64, principal: &str) -> bool {
         if self.may_lack(entry) {
             return true;
         }
@@ -100,9 +137,11 @@ impl VersionedStore {
         let concerns = |line: &ScriptLine| line.statement.may_refuse(principal);
         // A long script is only read if it may have such a statement.
         let name = quoted(principal);
+        let provider = principal.split_once(':').map(|(provider, _)| quoted(provider));
         let may_concern = |line: &str| {
             let of_all = ["remove token", "set authentication", "set roles for"];
             line.contains(&name)
+                || provider.as_ref().is_some_and(|provider| line.contains(provider.as_str()))
                 || line.ends_with(']') && line.contains(" anonymous connections")
                 || line.ends_with("anonymous connections")
                 || of_all.iter().any(|start| line.starts_with(start))
@@ -117,7 +156,9 @@ impl VersionedStore {
     /// The same for a principal that has shown no token: those of others do not concern it.
     #[must_use]
     pub fn has_changed_beyond_tokens_since(&self, entry: u64, principal: &str) -> bool {
-        self.may_permit_otherwise_since(entry) && self.has_changed_since(entry, principal)
+        self.is_revoked_since(entry, principal)
+            || self.may_permit_otherwise_since(entry)
+                && self.have_rules_changed_since(entry, principal)
     }
 
     /// Whether what clients may do may have changed after an entry of the log. Tokens come and go and change nothing.
@@ -161,6 +202,7 @@ impl VersionedStore {
         if !store.permits_as(&self.store) {
             self.rights_version = self.rights_version.wrapping_add(1);
         }
+        self.logins.follow(&store);
         self.store = store;
         self.version = revision.version;
         self.revisions.push_back(revision);

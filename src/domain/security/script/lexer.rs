@@ -1,4 +1,4 @@
-//! Splits a line of a script into words, quoted texts and brackets.
+//! Splits a line of a script into words, numbers, quoted texts and brackets.
 
 use super::Problem;
 
@@ -13,6 +13,8 @@ pub(super) struct Token {
 pub(super) enum TokenKind {
     /// A keyword or the name of a permission.
     Word(String),
+    /// Decimal digits.
+    Number(String),
     /// A quoted text, without its quotes.
     Text(String),
     /// `[`
@@ -59,6 +61,13 @@ pub(super) fn tokens(line: &str) -> Result<Vec<Token>, (usize, Problem)> {
                     word.push(more);
                 }
                 TokenKind::Word(word)
+            }
+            digit if digit.is_ascii_digit() => {
+                let mut digits = String::from(digit);
+                while let Some((_, more)) = rest.next_if(|(_, next)| next.is_ascii_digit()) {
+                    digits.push(more);
+                }
+                TokenKind::Number(digits)
             }
             other => return Err((column, Problem::Character(other))),
         };

@@ -11,6 +11,10 @@
 //! | `set "R" default path permissions [P …]` | where no path decides |
 //! | `set "R" path "a/b" permissions [P …]` | at this path and below |
 //! | `remove "R" permissions for path "a/b"` | the path no longer decides for the role |
+//! | `set "R" template "a/{$Subject}" permissions [P …]` | at the path that results for each session, and below |
+//! | `remove "R" permissions for template "a/{$Subject}"` | |
+//! | `set "R" ticket roles ["S" …]` | the role can give these roles to others in tickets |
+//! | `limit each branch below "a" to 100 topics 1 MiB`, `remove limit below "a"` | either number may be left out |
 //! | `set "R" includes ["S" …]` | the role has all that these have |
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
 //! | `reserve shared group "G" for ["R" …]` | only these roles can be members of the group of shared subscriptions |
@@ -27,6 +31,10 @@
 //! | `trust client proposed property "K" if value matches "EXPRESSION"` | only those that match as a whole |
 //! | `ignore client proposed property "K"` | a client may not choose it |
 //! | `set authentication handlers ["system" "NAME" …]` | who decides about credentials, in order |
+//! | `trust authority "A" certificate "PEM" roles ["R" …]`, `remove authority "A"` | its certificates log in as `A:NAME` |
+//! | `trust issuer "I" url "URL" audience "AUD" roles ["R" …] keys "JWKS"`, `remove issuer "I"` | its tokens log in as `I:SUBJECT`; the keys may be left out |
+//! | `map issuer "I" claim "/c" value "V" to roles ["R" …]`, `unmap issuer "I" claim "/c" value "V"` | |
+//! | `map issuer "I" claim "/c" to property "K"`, `unmap issuer "I" property "K"` | |
 //! | `add token "HASH" for "N" until "MILLISECONDS"` | written by the cluster; the hash is in hexadecimal digits |
 //! | `remove token "HASH"`, `remove tokens of "N"` | |
 //!
@@ -35,16 +43,20 @@
 
 mod lexer;
 mod parse;
+mod print;
 mod warnings;
 
-use std::fmt;
-
 use super::permission::{GlobalPermissions, PathPermissions};
+use super::store::{Authority, Issuer, Quota};
+use super::template::PathTemplate;
 use crate::topic::path::TopicPath;
 pub use lexer::quoted;
 
 /// The start of the cluster's own password hashes.
 pub(crate) const ARGON2ID: &str = "$argon2id$";
+
+/// The units of sizes, the largest first.
+const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// A parsed script.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -90,6 +102,19 @@ pub enum Statement {
     AddToken { hash: String, principal: String, until_ms: u64 },
     RemoveToken(String),
     RemoveTokensOf(String),
+    TicketRoles { role: String, roles: Vec<String> },
+    TemplatePermissions { role: String, template: PathTemplate, permissions: PathPermissions },
+    RemoveTemplatePermissions { role: String, template: PathTemplate },
+    LimitBranches { below: TopicPath, quota: Quota },
+    RemoveLimit(TopicPath),
+    TrustAuthority { name: String, authority: Authority },
+    RemoveAuthority(String),
+    TrustIssuer { name: String, issuer: Issuer },
+    RemoveIssuer(String),
+    MapRoles { issuer: String, claim: String, value: String, roles: Vec<String> },
+    UnmapRoles { issuer: String, claim: String, value: String },
+    MapProperty { issuer: String, claim: String, property: String },
+    UnmapProperty { issuer: String, property: String },
 }
 
 /// A password in a script.
@@ -163,6 +188,26 @@ pub enum Problem {
     /// Not a legal topic path.
     #[error("{path:?} is not a topic path: {reason}")]
     Path { path: String, reason: String },
+    /// Not a legal template.
+    #[error("{template:?} is not a template: {reason}")]
+    Template { template: String, reason: String },
+    /// A certificate, URL or key set with which nobody could log in.
+    #[error("the {what} cannot be used: {reason}")]
+    Unusable { what: &'static str, reason: String },
+    /// No issuer or authority of that name.
+    #[error("there is no {what} {name:?}")]
+    NotTrusted { what: &'static str, name: String },
+    /// An issuer and an authority would vouch for the same principals.
+    #[error("an issuer and an authority cannot both have the name {0:?}")]
+    ProviderExists(String),
+    /// A token would belong to two issuers.
+    #[error("the issuer {0:?} has the same URL and audience")]
+    SameIssuer(String),
+    /// An issuer or authority could log its clients in as a stored principal.
+    #[error(
+        "the stored principal {principal:?} would have the prefix of the issuer or authority {provider:?}"
+    )]
+    PrefixTaken { principal: String, provider: String },
     /// A name that is empty or too long.
     #[error("a {what} has 1 to {limit} bytes, and this has {bytes}")]
     Length {
@@ -240,6 +285,16 @@ impl Statement {
             Self::RemoveToken(_) | Self::Handlers(_) => true,
             Self::Anonymous { .. } | Self::AnonymousRoles(_) => principal.is_empty(),
             Self::NamedRoles(_) => !principal.is_empty(),
+            Self::TrustAuthority { name, .. }
+            | Self::RemoveAuthority(name)
+            | Self::TrustIssuer { name, .. }
+            | Self::RemoveIssuer(name)
+            | Self::MapRoles { issuer: name, .. }
+            | Self::UnmapRoles { issuer: name, .. }
+            | Self::MapProperty { issuer: name, .. }
+            | Self::UnmapProperty { issuer: name, .. } => {
+                principal.split_once(':').is_some_and(|(provider, _)| provider == name)
+            }
             Self::Permissions { .. }
             | Self::DefaultPermissions { .. }
             | Self::PathPermissions { .. }
@@ -253,7 +308,57 @@ impl Statement {
             | Self::VerifyPassword { .. }
             | Self::TrustProperty { .. }
             | Self::IgnoreProperty(_)
+            | Self::TicketRoles { .. }
+            | Self::TemplatePermissions { .. }
+            | Self::RemoveTemplatePermissions { .. }
+            | Self::LimitBranches { .. }
+            | Self::RemoveLimit(_)
             | Self::AddToken { .. } => false,
+        }
+    }
+
+    /// Whether members below feature level 7 cannot parse it.
+    #[must_use]
+    pub fn needs_level_7(&self) -> bool {
+        match self {
+            Self::AddPrincipal { password, .. } | Self::SetPassword { password, .. } => {
+                matches!(password, Password::Hash(hash) if !hash.starts_with(ARGON2ID))
+            }
+            Self::ReserveGroup { .. }
+            | Self::ReleaseGroup(_)
+            | Self::TicketRoles { .. }
+            | Self::TemplatePermissions { .. }
+            | Self::RemoveTemplatePermissions { .. }
+            | Self::LimitBranches { .. }
+            | Self::RemoveLimit(_)
+            | Self::TrustAuthority { .. }
+            | Self::RemoveAuthority(_)
+            | Self::TrustIssuer { .. }
+            | Self::RemoveIssuer(_)
+            | Self::MapRoles { .. }
+            | Self::UnmapRoles { .. }
+            | Self::MapProperty { .. }
+            | Self::UnmapProperty { .. } => true,
+            Self::AnonymousRoles(_)
+            | Self::NamedRoles(_)
+            | Self::Permissions { .. }
+            | Self::DefaultPermissions { .. }
+            | Self::PathPermissions { .. }
+            | Self::RemovePathPermissions { .. }
+            | Self::Includes { .. }
+            | Self::Isolate(_)
+            | Self::Deisolate(_)
+            | Self::LockRole { .. }
+            | Self::RemovePrincipal(_)
+            | Self::AssignRoles { .. }
+            | Self::VerifyPassword { .. }
+            | Self::Anonymous { .. }
+            | Self::TrustProperty { .. }
+            | Self::IgnoreProperty(_)
+            | Self::Handlers(_)
+            | Self::AddToken { .. }
+            | Self::RemoveToken(_)
+            | Self::RemoveTokensOf(_) => false,
         }
     }
 }
@@ -291,119 +396,6 @@ impl Script {
                     | Statement::VerifyPassword { .. }
             )
         })
-    }
-}
-
-/// The statements, one per line, as they can be parsed again.
-impl fmt::Display for Script {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.statements.iter().try_for_each(|line| writeln!(formatter, "{}", line.statement))
-    }
-}
-
-struct Names<'a>(&'a [String]);
-
-impl fmt::Display for Names<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<String> = self.0.iter().map(|name| quoted(name)).collect();
-        write!(formatter, "[{}]", names.join(" "))
-    }
-}
-
-impl fmt::Display for Statement {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::AnonymousRoles(roles) => {
-                write!(to, "set roles for anonymous sessions {}", Names(roles))
-            }
-            Self::NamedRoles(roles) => write!(to, "set roles for named sessions {}", Names(roles)),
-            Self::Permissions { role, permissions } => {
-                write!(to, "set {} permissions {permissions}", quoted(role))
-            }
-            Self::DefaultPermissions { role, permissions } => {
-                write!(to, "set {} default path permissions {permissions}", quoted(role))
-            }
-            Self::PathPermissions { role, path, permissions } => {
-                let (role, path) = (quoted(role), quoted(path.as_str()));
-                write!(to, "set {role} path {path} permissions {permissions}")
-            }
-            Self::RemovePathPermissions { role, path } => {
-                let (role, path) = (quoted(role), quoted(path.as_str()));
-                write!(to, "remove {role} permissions for path {path}")
-            }
-            Self::Includes { role, roles } => {
-                write!(to, "set {} includes {}", quoted(role), Names(roles))
-            }
-            Self::Isolate(path) => write!(to, "isolate path {}", quoted(path.as_str())),
-            Self::Deisolate(path) => write!(to, "deisolate path {}", quoted(path.as_str())),
-            Self::ReserveGroup { group, roles } => {
-                write!(to, "reserve shared group {} for {}", quoted(group), Names(roles))
-            }
-            Self::ReleaseGroup(group) => write!(to, "release shared group {}", quoted(group)),
-            Self::LockRole { role, by } => {
-                write!(to, "lock {} role by principal {}", quoted(role), quoted(by))
-            }
-            Self::AddPrincipal { name, password, roles, locked_by } => {
-                write!(to, "add principal {} {password} {}", quoted(name), Names(roles))?;
-                match locked_by {
-                    Some(by) => write!(to, " locked by {}", quoted(by)),
-                    None => Ok(()),
-                }
-            }
-            Self::RemovePrincipal(name) => write!(to, "remove principal {}", quoted(name)),
-            Self::AssignRoles { name, roles } => {
-                write!(to, "assign roles {} {}", quoted(name), Names(roles))
-            }
-            Self::SetPassword { name, password } => {
-                write!(to, "set password {} {password}", quoted(name))
-            }
-            Self::VerifyPassword { name, .. } => {
-                write!(to, "verify password {} \"…\"", quoted(name))
-            }
-            Self::Anonymous { policy, roles } => match policy {
-                AnonymousPolicy::Allow => {
-                    write!(to, "allow anonymous connections {}", Names(roles))
-                }
-                AnonymousPolicy::Deny => to.write_str("deny anonymous connections"),
-                AnonymousPolicy::Abstain => to.write_str("abstain anonymous connections"),
-            },
-            Self::TrustProperty { key, trust } => {
-                write!(to, "trust client proposed property {} if value ", quoted(key))?;
-                match trust {
-                    Trust::In(values) => write!(to, "in {}", Names(values)),
-                    Trust::Matches(expression) => write!(to, "matches {}", quoted(expression)),
-                }
-            }
-            Self::IgnoreProperty(key) => {
-                write!(to, "ignore client proposed property {}", quoted(key))
-            }
-            Self::Handlers(names) => write!(to, "set authentication handlers {}", Names(names)),
-            Self::AddToken { hash, principal, until_ms } => {
-                write!(
-                    to,
-                    "add token {} for {} until \"{until_ms}\"",
-                    quoted(hash),
-                    quoted(principal)
-                )
-            }
-            Self::RemoveTokensOf(name) => write!(to, "remove tokens of {}", quoted(name)),
-            Self::RemoveToken(hash) => write!(to, "remove token {}", quoted(hash)),
-        }
-    }
-}
-
-impl fmt::Display for Password {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Plain(_) => formatter.write_str("\"…\""),
-            Self::Hash(hash) => write!(formatter, "hash {}", quoted(hash)),
-        }
-    }
-}
-
-impl fmt::Debug for Password {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Password(…)")
     }
 }
 

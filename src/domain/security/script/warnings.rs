@@ -12,8 +12,9 @@ impl Script {
     pub fn warnings(&self) -> Vec<String> {
         let mut found =
             self.statements.iter().filter_map(|ScriptLine { line, statement, .. }| {
-                let (Statement::PathPermissions { path, .. } | Statement::Isolate(path)) =
-                    statement
+                let (Statement::PathPermissions { path, .. }
+                | Statement::Isolate(path)
+                | Statement::LimitBranches { below: path, .. }) = statement
                 else {
                     return None;
                 };
@@ -35,8 +36,9 @@ impl Script {
     }
 }
 
-/// What other brokers would take for a wildcard or a placeholder.
+/// What other brokers, or a template, would take for a wildcard or a placeholder.
 fn wildcard_in(segment: &str) -> Option<&'static str> {
-    let whole = ["#", "+"].into_iter().find(|wildcard| segment == *wildcard);
+    let whole =
+        ["#", "+", "{$Principal}", "{$Subject}"].into_iter().find(|wildcard| segment == *wildcard);
     whole.or_else(|| ["*", "%u", "%c"].into_iter().find(|wildcard| segment.contains(*wildcard)))
 }

@@ -4,9 +4,11 @@ use imbl::OrdMap;
 
 use super::{Principal, Role, SecurityStore, Token};
 use crate::limits;
+use crate::security::permission::PathPermissions;
 use crate::security::script::{
     Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
+use crate::security::template::PathTemplate;
 
 impl SecurityStore {
     /// Executes statements in order, up to the first that is refused.
@@ -83,6 +85,10 @@ impl SecurityStore {
                 if self.principals.contains_key(&name) {
                     return Err(Problem::PrincipalExists(name));
                 }
+                if let Some((provider, _)) = self.split_external(&name) {
+                    let provider = provider.to_owned();
+                    return Err(Problem::PrefixTaken { principal: name, provider });
+                }
                 check_count(self.principals.len(), limits::PRINCIPALS_MAX, "principals")?;
                 let password = hash_of(password);
                 self.principals.insert(name, Principal { password, roles, locked_by });
@@ -115,8 +121,64 @@ impl SecurityStore {
             Statement::RemoveTokensOf(name) => self.remove_tokens_of(&name, by)?,
             Statement::RemoveToken(hash) => {
                 self.tokens.remove(&hash.to_lowercase());
+                self.console_tokens.remove(&hash.to_lowercase());
+            }
+            Statement::TicketRoles { role, roles } => self.role_mut(role, by)?.ticket_roles = roles,
+            Statement::TemplatePermissions { role, template, permissions } => {
+                self.check_role(&role, by)?;
+                self.set_template(role, template, permissions)?;
+            }
+            Statement::RemoveTemplatePermissions { role, template } => {
+                self.check_role(&role, by)?;
+                if let Some(templates) = self.templates.get_mut(&role) {
+                    templates.remove(&template);
+                    if templates.is_empty() {
+                        self.templates.remove(&role);
+                    }
+                }
+            }
+            Statement::LimitBranches { below, quota } => {
+                let below = below.as_str().to_owned();
+                let others = self.quotas.len() - usize::from(self.quotas.contains_key(&below));
+                check_count(others, limits::QUOTAS_MAX, "limits of branches")?;
+                self.quotas.insert(below, quota);
+            }
+            Statement::RemoveLimit(below) => {
+                self.quotas.remove(below.as_str());
+            }
+            Statement::TrustAuthority { name, authority } => {
+                self.trust_authority(name, authority)?;
+            }
+            Statement::RemoveAuthority(name) => self.remove_authority(name)?,
+            Statement::TrustIssuer { name, issuer } => self.trust_issuer(name, issuer)?,
+            Statement::RemoveIssuer(name) => self.remove_issuer(name)?,
+            Statement::MapRoles { issuer, claim, value, roles } => {
+                self.map_roles(&issuer, (claim, value), Some(roles))?;
+            }
+            Statement::UnmapRoles { issuer, claim, value } => {
+                self.map_roles(&issuer, (claim, value), None)?;
+            }
+            Statement::MapProperty { issuer, claim, property } => {
+                self.map_property(&issuer, property, Some(claim))?;
+            }
+            Statement::UnmapProperty { issuer, property } => {
+                self.map_property(&issuer, property, None)?;
             }
         }
+        Ok(())
+    }
+
+    fn set_template(
+        &mut self,
+        role: String,
+        template: PathTemplate,
+        permissions: PathPermissions,
+    ) -> Result<(), Problem> {
+        if !self.templates.get(&role).is_some_and(|own| own.contains_key(&template)) {
+            let count = self.templates.values().map(OrdMap::len).sum();
+            check_count(count, limits::TEMPLATES_MAX, "templates")?;
+        }
+        self.templates.entry(role).or_default().insert(template, permissions);
         Ok(())
     }
 
@@ -130,6 +192,7 @@ impl SecurityStore {
     /// Refused if the principal does not exist or another principal has locked it.
     fn remove_tokens_of(&mut self, principal: &str, by: &str) -> Result<(), Problem> {
         self.principal_mut(principal, by)?;
+        self.console_tokens.remove_of(principal);
         let tokens = std::mem::take(&mut self.tokens).into_iter();
         self.tokens = tokens.filter(|(_, token)| token.principal != principal).collect();
         Ok(())
@@ -183,6 +246,6 @@ fn hash_of(password: Password) -> String {
     }
 }
 
-fn check_count(count: usize, limit: usize, what: &'static str) -> Result<(), Problem> {
+pub(super) fn check_count(count: usize, limit: usize, what: &'static str) -> Result<(), Problem> {
     if count < limit { Ok(()) } else { Err(Problem::TooMany { what, limit }) }
 }

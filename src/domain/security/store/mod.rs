@@ -1,13 +1,19 @@
 //! Who may connect, and what roles may do: everything that scripts change.
 
+mod console_tokens;
 mod execution;
+mod providers;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(crate) use self::console_tokens::ConsoleTokens;
+use self::providers::MappedIssuer;
+pub use self::providers::{Authority, Issuer};
 use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
 use super::script::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
+use super::template::PathTemplate;
 use crate::limits;
 use crate::topic::path::TopicPath;
 
@@ -57,6 +63,10 @@ pub struct SecurityStore {
     roles: OrdMap<String, Role>,
     /// What roles may do at a path, by path and role.
     paths: OrdMap<String, OrdMap<String, PathPermissions>>,
+    /// What roles may do at paths that depend on the session, by role and template.
+    templates: OrdMap<String, OrdMap<PathTemplate, PathPermissions>>,
+    /// By the path whose branches they limit.
+    quotas: OrdMap<String, Quota>,
     /// Nothing above these decides about them.
     isolated: OrdSet<String>,
     /// The groups of shared subscriptions that only these roles can join.
@@ -68,6 +78,19 @@ pub struct SecurityStore {
     trusted: OrdMap<String, Trust>,
     handlers: Vec<String>,
     tokens: OrdMap<String, Token>,
+    authorities: OrdMap<String, Authority>,
+    issuers: OrdMap<String, MappedIssuer>,
+    /// Not part of the script that makes the store.
+    console_tokens: ConsoleTokens,
+}
+
+/// The most that each branch below a path may hold. At least one limit is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Quota {
+    /// Without it, [`limits::BRANCH_TOPICS_MAX`] applies.
+    pub topics: Option<u64>,
+    /// The estimated memory of the topics, with their values and events.
+    pub bytes: Option<u64>,
 }
 
 /// What a role may do where no path decides.
@@ -76,6 +99,7 @@ pub(super) struct Role {
     pub(super) global: Option<GlobalPermissions>,
     pub(super) paths: Option<PathPermissions>,
     pub(super) includes: Vec<String>,
+    ticket_roles: Vec<String>,
     locked_by: Option<String>,
 }
 
@@ -139,11 +163,18 @@ impl SecurityStore {
                 let own = paths.filter_map(|(path, roles)| Some((path.clone(), *roles.get(name)?)));
                 own.collect()
             };
-            if store.roles.get(name) != Some(role) || assigned(self) != assigned(&store) {
+            if store.roles.get(name) != Some(role)
+                || assigned(self) != assigned(&store)
+                || self.templates.get(name) != store.templates.get(name)
+            {
                 self.check_lock("role", name, role.locked_by.as_deref(), by).map_err(end)?;
             }
         }
+        store.console_tokens = self.console_tokens.clone();
         for (name, principal) in &self.principals {
+            if !store.principals.contains_key(name) {
+                store.console_tokens.remove_of(name);
+            }
             if store.principals.get(name) != Some(principal) {
                 let locked_by = principal.locked_by.as_deref();
                 self.check_lock("principal", name, locked_by, by).map_err(end)?;
@@ -157,6 +188,7 @@ impl SecurityStore {
 
     /// The rules of an earlier version with the passwords and tokens of this one: what was revoked since stays revoked.
     /// Principals that were removed since come back only `with_removed`, with their old passwords and without tokens.
+    /// The same holds for issuers and authorities, and for their keys.
     #[must_use]
     pub fn reverted(&self, earlier: &Self, with_removed: bool) -> Self {
         let exists = |name: &String| {
@@ -174,12 +206,14 @@ impl SecurityStore {
             (name.clone(), Role { locked_by, ..role.clone() })
         });
         let tokens = self.tokens.iter().filter(|(_, token)| exists(&token.principal));
-        Self {
+        let mut store = Self {
             principals: principals.collect(),
             roles: roles.collect(),
             tokens: tokens.map(|(hash, token)| (hash.clone(), token.clone())).collect(),
             ..earlier.clone()
-        }
+        };
+        store.keep_credentials(self, with_removed);
+        store
     }
 
     /// Whether everybody exists to whom a script has given a lock in this store. Checked before the script gets into the
@@ -273,10 +307,13 @@ impl SecurityStore {
         ];
         for (name, role) in &self.roles {
             let role_name = || name.clone();
-            let is_empty =
-                role.global.is_none() && role.paths.is_none() && role.locked_by.is_none();
+            let is_empty = *role == Role::default();
             if !role.includes.is_empty() || is_empty {
                 all.push(Statement::Includes { role: role_name(), roles: role.includes.clone() });
+            }
+            if !role.ticket_roles.is_empty() {
+                let roles = role.ticket_roles.clone();
+                all.push(Statement::TicketRoles { role: role_name(), roles });
             }
             all.extend(
                 role.global
@@ -294,6 +331,15 @@ impl SecurityStore {
                 Some(Statement::PathPermissions { role, path, permissions })
             }));
         }
+        for (role, templates) in &self.templates {
+            all.extend(templates.iter().map(|(template, permissions)| {
+                let (role, template) = (role.clone(), template.clone());
+                Statement::TemplatePermissions { role, template, permissions: *permissions }
+            }));
+        }
+        all.extend(self.quotas.iter().filter_map(|(below, quota)| {
+            Some(Statement::LimitBranches { below: TopicPath::parse(below).ok()?, quota: *quota })
+        }));
         let isolated = self.isolated.iter().filter_map(|path| TopicPath::parse(path).ok());
         all.extend(isolated.map(Statement::Isolate));
         all.extend(self.reserved.iter().map(|(group, roles)| Statement::ReserveGroup {
@@ -307,6 +353,7 @@ impl SecurityStore {
             key: key.clone(),
             trust: trust.clone(),
         }));
+        self.push_providers(&mut all);
         all.extend(self.principals.iter().map(|(name, principal)| Statement::AddPrincipal {
             name: name.clone(),
             password: Password::Hash(principal.password.clone()),
@@ -336,6 +383,14 @@ impl SecurityStore {
         let mut store = Self::default();
         store.execute_all(&Script::parse(text)?, "")?;
         Ok(store)
+    }
+
+    /// Whether [`restore`](Self::restore) makes these rules from their script.
+    #[must_use]
+    pub fn is_restorable(&self) -> bool {
+        Self::restore(&self.to_script().to_string()).is_ok_and(|restored| {
+            *self == Self { console_tokens: self.console_tokens.clone(), ..restored }
+        })
     }
 
     /// A principal of this name.
@@ -385,7 +440,39 @@ impl SecurityStore {
     /// The token of a hash, in hexadecimal digits.
     #[must_use]
     pub fn token(&self, hash: &str) -> Option<&Token> {
-        self.tokens.get(hash)
+        self.tokens.get(hash).or_else(|| self.console_tokens.get(hash))
+    }
+
+    /// Whether the token of a hash belongs to a console login, and so is in no version of the rules.
+    #[must_use]
+    pub fn is_console_token(&self, hash: &str) -> bool {
+        self.console_tokens.get(hash).is_some()
+    }
+
+    pub(crate) fn console_tokens(&self) -> &ConsoleTokens {
+        &self.console_tokens
+    }
+
+    pub(super) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
+        &mut self.console_tokens
+    }
+
+    /// The roles that one role, without the roles that it includes, may give to others in tickets.
+    #[must_use]
+    pub fn ticket_roles(&self, role: &str) -> &[String] {
+        self.roles.get(role).map(|role| role.ticket_roles.as_slice()).unwrap_or_default()
+    }
+
+    /// What roles may do at paths that depend on the session, by role and template.
+    #[must_use]
+    pub fn templates(&self) -> &OrdMap<String, OrdMap<PathTemplate, PathPermissions>> {
+        &self.templates
+    }
+
+    /// The quotas, by the path whose branches they limit.
+    #[must_use]
+    pub fn quotas(&self) -> &OrdMap<String, Quota> {
+        &self.quotas
     }
 
     /// The roles of a new session, sorted; the empty principal is the anonymous one.
@@ -445,6 +532,10 @@ impl SecurityStore {
     pub fn permits_as(&self, other: &Self) -> bool {
         self.roles == other.roles
             && self.paths == other.paths
+            && self.templates == other.templates
+            // The prefix of a provider is not part of `$Subject`.
+            && self.issuers.keys().eq(other.issuers.keys())
+            && self.authorities.keys().eq(other.authorities.keys())
             && self.isolated == other.isolated
             && self.reserved == other.reserved
     }

@@ -3,6 +3,7 @@
 //! A clone is O(1) and immutable. Both orders share the topics; specifications are shared by all
 //! topics that have the same.
 
+mod branches;
 pub mod message_topics;
 pub mod remotes;
 pub mod removals;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdSet;
 
+use self::branches::BranchCounts;
 use self::message_topics::MessageTopics;
 use self::remotes::{Remote, RemoteTable};
 use self::slots::Slots;
@@ -45,6 +47,7 @@ pub struct TopicTree {
     removals: RemovalTable,
     remotes: RemoteTable,
     of_messages: MessageTopics,
+    branches: BranchCounts,
     /// Estimated memory of the topics, without their specifications.
     topic_bytes: usize,
     /// Of the values of the topics that views have made.
@@ -109,6 +112,7 @@ impl Default for TopicTree {
             removals: RemovalTable::default(),
             remotes: RemoteTable::default(),
             of_messages: MessageTopics::default(),
+            branches: BranchCounts::default(),
             topic_bytes: 0,
             reference_bytes: 0,
             of_high_priority: 0,
@@ -313,6 +317,9 @@ impl TopicTree {
         if !self.of_messages.counts(self.message_topics()) {
             return Err("the topics of messages are miscounted");
         }
+        if !self.counts_branches() {
+            return Err("the topics of a branch are miscounted");
+        }
         if self.by_id.len() != self.by_path.len() {
             return Err("the two orders hold different numbers of topics");
         }
@@ -418,6 +425,7 @@ impl TopicTree {
     pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<TopicInfo>> {
         let topic = self.by_id.remove(id.0)?;
         self.topic_bytes -= topic.bytes();
+        self.branches.follow(&topic.info.path, Some(topic.bytes()), None);
         self.reference_bytes -= reference_bytes(&topic);
         self.of_high_priority -= high_priority(&topic);
         self.removals.remove(id);
@@ -453,9 +461,11 @@ impl TopicTree {
         if let Some(topic) = self.by_id.get_mut(id.0) {
             self.sum.remove(topic.content_item());
             self.reference_bytes -= reference_bytes(topic);
-            self.topic_bytes -= topic.content_bytes();
+            let before = topic.content_bytes();
             change(topic);
-            self.topic_bytes += topic.content_bytes();
+            let after = topic.content_bytes();
+            self.topic_bytes = self.topic_bytes - before + after;
+            self.branches.follow(&topic.info.path, Some(before), Some(after));
             self.reference_bytes += reference_bytes(topic);
             self.sum.add(topic.content_item());
         }
@@ -467,6 +477,7 @@ impl TopicTree {
             self.sum.add(item);
         }
         self.topic_bytes += topic.bytes();
+        self.branches.follow(&topic.info.path, None, Some(topic.bytes()));
         self.reference_bytes += reference_bytes(&topic);
         self.of_high_priority += high_priority(&topic);
         self.by_id.insert(topic.info.id.0, topic);

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::certificates::check_authority;
 use crate::context::GatewayContext;
+use crate::session::credentials::external::check_issuer;
 use crate::session::credentials::imported_hash::ImportedHash;
 use crate::session::credentials::password::{NotHashed, Verdict, is_usable};
 use crate::session::credentials::secret::{Secret, hexadecimal};
@@ -165,7 +167,7 @@ fn check_result(
         .and_then(|()| changed.check_locks(script, store, by))
         .map_err(|error| invalid(&error))?;
     // Otherwise no node could start from a snapshot of it.
-    if SecurityStore::restore(&changed.to_script().to_string()).as_ref() != Ok(&changed) {
+    if !changed.is_restorable() {
         let text = "the rules could not be restored from their own text; nothing was changed";
         return Err(refused(ErrorCode::Internal, text, None));
     }
@@ -180,7 +182,7 @@ fn leave_out_revoked(script: &mut Script, store: &SecurityStore) {
     });
 }
 
-/// Replaces passwords by their hashes, and leaves out what was only to be verified.
+/// Checks certificates and keys, replaces passwords by their hashes, and leaves out what was only to be verified.
 async fn prepare(
     context: &Arc<GatewayContext>,
     script: &mut Script,
@@ -216,6 +218,16 @@ async fn prepare(
                     if check { "$argon2id$".to_owned() } else { hash(context, plain).await? };
                 *password = Password::Hash(hash);
             }
+            new if level < FeatureLevel::BUDGETS && new.needs_level_7() => {
+                let text = format!(
+                    "line {line}: this statement needs feature level 7; upgrade all nodes first"
+                );
+                return Err(refused(ErrorCode::FeatureLevel, &text, None));
+            }
+            Statement::TrustAuthority { authority, .. } => check_authority(&authority.certificate)
+                .map_err(|reason| problem(Problem::Unusable { what: "certificate", reason }))?,
+            Statement::TrustIssuer { issuer, .. } => check_issuer(issuer)
+                .map_err(|reason| problem(Problem::Unusable { what: "issuer", reason }))?,
             Statement::VerifyPassword { name, password } => {
                 let stored = store.principal(name).map(|principal| principal.password.as_str());
                 let supervisor = &context.supervisor;

@@ -11,7 +11,21 @@ fn change(store: &SecurityStore, script: &str) -> Result<SecurityStore, ScriptEr
 #[test]
 fn what_the_store_holds_is_bounded() {
     type Line = fn(usize) -> String;
-    let kinds: [(usize, Line); 6] = [
+    let kinds: [(usize, Line); 11] = [
+        (limits::TEMPLATES_MAX, |at| {
+            format!("set \"r{at}\" template \"a/{{T}}\" permissions []\n")
+        }),
+        (limits::QUOTAS_MAX, |at| format!("limit each branch below \"{at}\" to 1 B\n")),
+        (limits::AUTHORITIES_MAX, |at| {
+            format!("trust authority \"{at}\" certificate \"c\" roles []\n")
+        }),
+        (limits::ISSUERS_MAX, |at| {
+            format!("trust issuer \"{at}\" url \"{at}\" audience \"q\" roles []\n")
+        }),
+        (limits::CLAIM_MAPPINGS_MAX, |at| {
+            let issuer = "trust issuer \"i\" url \"u\" audience \"q\" roles []";
+            format!("{issuer}\nmap issuer \"i\" claim \"/c\" to property \"p{at}\"\n")
+        }),
         (limits::RESERVED_GROUPS_MAX, |at| format!("reserve shared group \"{at}\" for []\n")),
         (limits::STORED_ROLES_MAX, |at| format!("set \"r{at}\" permissions []\n")),
         (limits::PATH_PERMISSIONS_MAX, |at| format!("isolate path \"p/{at}\"\n")),

@@ -1,4 +1,4 @@
-//! The security store with its revisions, and the audit trail.
+//! The security store with its revisions and logins, and the audit trail.
 
 use std::sync::Arc;
 
@@ -11,8 +11,9 @@ use crate::id::Index;
 use crate::limits;
 use crate::machine::snapshot::kind;
 use crate::security::audit::{AuditAct, AuditNote, AuditRecord};
+use crate::security::logins::{KeySet, Logins, Revocation};
 use crate::security::revisions::{Revision, VersionedStore};
-use crate::security::store::SecurityStore;
+use crate::security::store::{ConsoleTokens, SecurityStore, Token};
 
 /// The security store, whose items are still coming.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct UnfinishedSecurity {
     /// The statements of the store, and of that before the oldest revision.
     rules: [String; 2],
     revisions: Vector<Revision>,
+    logins: Logins,
+    console_tokens: ConsoleTokens,
 }
 
 impl Default for UnfinishedSecurity {
@@ -33,6 +36,8 @@ impl Default for UnfinishedSecurity {
             versions: None,
             rules: Default::default(),
             revisions: Vector::new(),
+            logins: Logins::default(),
+            console_tokens: ConsoleTokens::default(),
         }
     }
 }
@@ -69,8 +74,40 @@ impl UnfinishedSecurity {
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Result<VersionedStore, RestoreError> {
-        let Self { unversioned, versions, rules: [store, base], revisions } = self;
+    /// An item of what logins depend on beside the rules.
+    pub(super) fn login_item(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        match body.kind {
+            kind::KEY_SET => {
+                let (changed_ms, issuer, url) = (body.u64()?, body.text()?, body.text()?);
+                let set = KeySet { url, keys: Arc::from(body.text()?), changed_ms };
+                self.logins.set_key_set(&issuer, Some(set));
+            }
+            kind::REVOCATION => {
+                let (before_ms, entry) = (body.u64()?, body.u64()?);
+                let is_blocked = body.flags(1, "blocked")? == 1;
+                let record = Revocation { before_ms, is_blocked, entry };
+                self.logins.set_revocation(&body.text()?, Some(record));
+            }
+            kind::CONSOLE_TOKEN => {
+                let (until_ms, hash, principal) = (body.u64()?, body.text()?, body.text()?);
+                self.console_tokens.insert(hash, Token { principal, until_ms });
+            }
+            _ => self.logins.set_last_logout(body.u64()?),
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> Result<VersionedStore, RestoreError> {
+        let logins = std::mem::take(&mut self.logins);
+        let console_tokens = std::mem::take(&mut self.console_tokens);
+        let mut security = self.finish_rules()?;
+        *security.logins_mut() = logins;
+        *security.console_tokens_mut() = console_tokens;
+        Ok(security)
+    }
+
+    fn finish_rules(self) -> Result<VersionedStore, RestoreError> {
+        let Self { unversioned, versions, rules: [store, base], revisions, .. } = self;
         let Some((version, rights_version)) = versions else {
             let mut security = VersionedStore::default();
             security.change_unversioned(|store| *store = unversioned);

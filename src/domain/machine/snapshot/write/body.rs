@@ -10,8 +10,10 @@ use crate::machine::snapshot::{VERSION_WITHOUT_LEVELS, WITH_AUTHOR};
 use crate::node::members::Member;
 use crate::outcome::Outcome;
 use crate::security::audit::AuditRecord;
+use crate::security::logins::{KeySet, Revocation};
 use crate::security::revisions::{Revision, VersionedStore};
 use crate::security::script::Statement;
+use crate::security::store::Token;
 use crate::selector::Selection;
 use crate::session::handlers::{Handler, HandlerPlace};
 use crate::session::locks::{Holder, Lock};
@@ -414,6 +416,26 @@ pub(super) fn put_passing(record: &mut BytesMut, turn: &Turn, passing: &Passing)
 pub(super) fn put_unused(record: &mut BytesMut, opened: u64, session: SessionId) {
     record.put_u64_le(opened);
     record.put_u64_le(session.0);
+}
+
+pub(super) fn put_key_set(record: &mut BytesMut, issuer: &str, set: &KeySet) {
+    record.put_u64_le(set.changed_ms);
+    put_text(record, issuer);
+    put_text(record, &set.url);
+    put_text(record, &set.keys);
+}
+
+pub(super) fn put_revocation(record: &mut BytesMut, principal: &str, revocation: Revocation) {
+    record.put_u64_le(revocation.before_ms);
+    record.put_u64_le(revocation.entry);
+    record.put_u8(u8::from(revocation.is_blocked));
+    put_text(record, principal);
+}
+
+pub(super) fn put_console_token(record: &mut BytesMut, hash: &str, token: &Token) {
+    record.put_u64_le(token.until_ms);
+    put_text(record, hash);
+    put_text(record, &token.principal);
 }
 
 pub(super) fn put_end(record: &mut BytesMut, machine: &Machine) {

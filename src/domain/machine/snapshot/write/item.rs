@@ -11,8 +11,10 @@ use crate::machine::snapshot::kind;
 use crate::node::members::Member;
 use crate::outcome::Outcome;
 use crate::security::audit::AuditRecord;
+use crate::security::logins::{KeySet, Revocation};
 use crate::security::revisions::{Revision, VersionedStore};
 use crate::security::script::Statement;
+use crate::security::store::Token;
 use crate::selector::Selection;
 use crate::session::handlers::{Handler, HandlerPlace};
 use crate::session::locks::Lock;
@@ -71,6 +73,10 @@ pub(super) enum Item<'a> {
     Queued(&'a QueuedMessage),
     WillMark(SessionId, WillMark),
     EndedMember(EndedMember),
+    KeySet(&'a str, &'a KeySet),
+    Revocation(&'a str, Revocation),
+    ConsoleToken(&'a str, &'a Token),
+    Logout(u64),
     End(&'a Machine),
 }
 
@@ -115,6 +121,10 @@ impl Item<'_> {
             Self::Queued(_) => kind::QUEUED,
             Self::WillMark(..) => kind::WILL_MARK,
             Self::EndedMember(_) => kind::ENDED_MEMBER,
+            Self::KeySet(..) => kind::KEY_SET,
+            Self::Revocation(..) => kind::REVOCATION,
+            Self::ConsoleToken(..) => kind::CONSOLE_TOKEN,
+            Self::Logout(_) => kind::LOGOUT,
             Self::End(_) => kind::END,
         }
     }
@@ -194,6 +204,10 @@ impl Item<'_> {
                 record.put_u64_le(mark.word());
             }
             Self::EndedMember(member) => body::put_ended_member(record, member),
+            Self::KeySet(issuer, set) => body::put_key_set(record, issuer, set),
+            Self::Revocation(principal, one) => body::put_revocation(record, principal, *one),
+            Self::ConsoleToken(hash, token) => body::put_console_token(record, hash, token),
+            Self::Logout(entry) => record.put_u64_le(*entry),
             Self::End(machine) => body::put_end(record, machine),
         }
     }

@@ -63,6 +63,7 @@ impl<'a> Records<'a> {
             .chain(queue_items(machine))
             .chain(machine.sessions().wills().marks().map(|(id, mark)| Item::WillMark(id, mark)))
             .chain(machine.sessions().ended_members().map(Item::EndedMember))
+            .chain(login_items(configuration.security()))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {
@@ -121,6 +122,14 @@ fn security_items(security: &VersionedStore) -> impl Iterator<Item = Item<'_>> {
             .chain(security.revisions().map(Item::Revision))
     });
     all.into_iter().flatten()
+}
+
+fn login_items(security: &VersionedStore) -> impl Iterator<Item = Item<'_>> {
+    let (logins, tokens) = (security.logins(), security.store().console_tokens());
+    (logins.key_sets().map(|(issuer, set)| Item::KeySet(issuer, set)))
+        .chain(logins.revocations().map(|(principal, one)| Item::Revocation(principal, one)))
+        .chain(tokens.iter().map(|(hash, token)| Item::ConsoleToken(hash, token)))
+        .chain(Some(logins.last_logout()).filter(|entry| *entry > 0).map(Item::Logout))
 }
 
 fn topic_items(topic: &Topic) -> impl Iterator<Item = Item<'_>> {

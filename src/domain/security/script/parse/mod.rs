@@ -1,11 +1,15 @@
 //! From a text to statements.
 
+mod providers;
+mod quota;
+
 use super::lexer::{Token, TokenKind, tokens};
 use super::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
 use crate::limits;
 use crate::security::permission::{GlobalPermission, PathPermission};
+use crate::security::template::PathTemplate;
 use crate::selector::whole_value;
 use crate::topic::path::TopicPath;
 
@@ -62,6 +66,9 @@ impl<'a> Reader<'a> {
             "ignore",
             "reserve",
             "release",
+            "limit",
+            "map",
+            "unmap",
         ];
         match self.one_of(&verbs)? {
             "set" => self.set(),
@@ -94,7 +101,14 @@ impl<'a> Reader<'a> {
                 let roles = if self.tokens.is_empty() { Vec::new() } else { self.roles()? };
                 Ok(Statement::Anonymous { policy: AnonymousPolicy::Allow, roles })
             }
-            "trust" => self.trust(),
+            "trust" => match self.one_of(&["client", "issuer", "authority"])? {
+                "issuer" => self.issuer(),
+                "authority" => self.authority(),
+                _ => self.trust(),
+            },
+            "limit" => self.limit(),
+            "map" => self.mapping(),
+            "unmap" => self.unmapping(),
             "ignore" => {
                 self.words(&["client", "proposed", "property"])?;
                 Ok(Statement::IgnoreProperty(self.property()?))
@@ -138,7 +152,8 @@ impl<'a> Reader<'a> {
 
     fn set_role(&mut self) -> Parsed<Statement> {
         let role = self.role()?;
-        match self.one_of(&["permissions", "default", "path", "topic", "includes"])? {
+        let parts = ["permissions", "default", "path", "topic", "template", "includes", "ticket"];
+        match self.one_of(&parts)? {
             "permissions" => {
                 let permissions =
                     self.permissions("for the whole cluster", GlobalPermission::named, || {
@@ -154,6 +169,16 @@ impl<'a> Reader<'a> {
                 Ok(Statement::DefaultPermissions { role, permissions })
             }
             "includes" => Ok(Statement::Includes { role, roles: self.roles()? }),
+            "ticket" => {
+                self.words(&["roles"])?;
+                Ok(Statement::TicketRoles { role, roles: self.roles()? })
+            }
+            "template" => {
+                let template = self.template()?;
+                self.words(&["permissions"])?;
+                let permissions = self.path_permissions()?.into_iter().collect();
+                Ok(Statement::TemplatePermissions { role, template, permissions })
+            }
             _ => {
                 let path = self.path()?;
                 self.words(&["permissions"])?;
@@ -167,10 +192,19 @@ impl<'a> Reader<'a> {
         if matches!(self.tokens.first(), Some(Token { kind: TokenKind::Text(_), .. })) {
             let role = self.role()?;
             self.words(&["permissions", "for"])?;
-            self.one_of(&["path", "topic"])?;
+            if self.one_of(&["path", "topic", "template"])? == "template" {
+                let template = self.template()?;
+                return Ok(Statement::RemoveTemplatePermissions { role, template });
+            }
             return Ok(Statement::RemovePathPermissions { role, path: self.path()? });
         }
-        match self.one_of(&["principal", "token", "tokens"])? {
+        match self.one_of(&["principal", "token", "tokens", "limit", "issuer", "authority"])? {
+            "limit" => {
+                self.words(&["below"])?;
+                self.path().map(Statement::RemoveLimit)
+            }
+            "issuer" => self.provider().map(Statement::RemoveIssuer),
+            "authority" => self.provider().map(Statement::RemoveAuthority),
             "principal" => self.principal().map(Statement::RemovePrincipal),
             "tokens" => {
                 self.words(&["of"])?;
@@ -210,7 +244,7 @@ impl<'a> Reader<'a> {
     }
 
     fn trust(&mut self) -> Parsed<Statement> {
-        self.words(&["client", "proposed", "property"])?;
+        self.words(&["proposed", "property"])?;
         let key = self.property()?;
         self.words(&["if", "value"])?;
         let trust = match self.one_of(&["in", "matches"])? {
@@ -230,6 +264,20 @@ impl<'a> Reader<'a> {
         let (first, rest) = self.tokens.split_first()?;
         self.tokens = rest;
         Some(first)
+    }
+
+    /// The column of the next token.
+    fn column(&self) -> usize {
+        self.tokens.first().map_or(self.end, |token| token.column)
+    }
+
+    /// Takes this keyword if it comes next.
+    fn skip(&mut self, keyword: &str) -> bool {
+        let is_next = matches!(
+            self.tokens.first(),
+            Some(Token { kind: TokenKind::Word(word), .. }) if word.eq_ignore_ascii_case(keyword)
+        );
+        is_next && self.next().is_some()
     }
 
     /// One of these keywords.
@@ -313,6 +361,11 @@ impl<'a> Reader<'a> {
         let (column, text) = self.text("a path")?;
         TopicPath::parse(&text)
             .map_err(|error| (column, Problem::Path { path: text, reason: error.to_string() }))
+    }
+
+    fn template(&mut self) -> Parsed<PathTemplate> {
+        let (column, text) = self.text("a template")?;
+        PathTemplate::parse(&text).map_err(|problem| (column, problem))
     }
 
     fn place(&mut self) -> Parsed<TopicPath> {
@@ -414,6 +467,7 @@ fn unexpected(what: &str, token: Option<&Token>, end: usize) -> (usize, Problem)
         TokenKind::Word(word) => word.clone(),
         // It may be a password.
         TokenKind::Text(_) => "a quoted text".to_owned(),
+        TokenKind::Number(_) => "a number".to_owned(),
         TokenKind::Open => "[".to_owned(),
         TokenKind::Close => "]".to_owned(),
     };

@@ -1,0 +1,168 @@
+//! Revoke the tokens or certificates of a principal that an issuer or authority vouches for.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use crate::command::archive::{Packed, StoredCommand, access, pack};
+use crate::command::rules::CommandRules;
+use crate::command::samples::Choices;
+use crate::command::target::Target;
+use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
+use crate::context::{Context, Decision};
+use crate::id::SessionId;
+use crate::limits::{PRINCIPAL_BYTES_MAX, REVOCATIONS_MAX};
+use crate::node::feature_level::FeatureLevel;
+use crate::outcome::{Outcome, Rejection};
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::logins::Revocation;
+use crate::security::permission::GlobalPermission;
+use crate::session::table::SessionTable;
+use crate::topic::tree::TopicTree;
+
+/// Change which credentials of a principal are refused. This makes no version of the rules, and closes no session.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RevokeLogins {
+    /// With the prefix of its issuer or authority.
+    pub principal: String,
+    pub change: RevocationChange,
+    /// Who has asked for it.
+    pub by: String,
+    /// From which address; empty if it is not known.
+    pub address: String,
+    /// See [`Command::asked_by`](crate::command::Command::asked_by).
+    pub asked_by: Option<SessionId>,
+}
+
+/// What happens to the record of a principal. Numbers are stored, never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum RevocationChange {
+    /// Credentials that were issued until now are refused.
+    Revoke = 1,
+    /// The same, and so are all later ones.
+    Block = 2,
+    /// Credentials that were issued after the last revocation are accepted again.
+    Unblock = 3,
+    /// The record is deleted.
+    Forget = 4,
+}
+
+impl RevocationChange {
+    const ALL: [Self; 4] = [Self::Revoke, Self::Block, Self::Unblock, Self::Forget];
+
+    fn from_code(code: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|change| *change as u8 == code)
+    }
+}
+
+#[derive(Archive, Serialize)]
+struct RevokeLoginsV1 {
+    principal: String,
+    change: u8,
+    by: String,
+    address: String,
+    asked_by: Option<u64>,
+}
+
+impl StoredCommand for RevokeLogins {
+    fn write(&self) -> Packed {
+        let Self { principal, change, by, address, asked_by } = self.clone();
+        let (change, asked_by) = (change as u8, asked_by.map(|session| session.0));
+        pack(1, &RevokeLoginsV1 { principal, change, by, address, asked_by })
+    }
+
+    fn read(_version: u16, bytes: &Bytes) -> Result<Self, CommandError> {
+        let archive: &ArchivedRevokeLoginsV1 = access(bytes)?;
+        Ok(Self {
+            principal: archive.principal.to_string(),
+            change: RevocationChange::from_code(archive.change).ok_or(CommandError::Malformed)?,
+            by: archive.by.to_string(),
+            address: archive.address.to_string(),
+            asked_by: archive.asked_by.as_ref().map(|session| SessionId(session.to_native())),
+        })
+    }
+
+    fn sample() -> Self {
+        let [principal, by, address] = ["corp:ann", "admin", "10.0.0.1"].map(str::to_owned);
+        let (change, asked_by) = (RevocationChange::Block, Some(SessionId(7)));
+        Self { principal, change, by, address, asked_by }
+    }
+
+    fn draw(choices: &mut Choices<'_>, _sender: SessionId) -> Self {
+        let principal = choices.text(&["corp:ann", "corp:bob", "ann"]);
+        let change = RevocationChange::from_code(choices.below(5));
+        let change = change.unwrap_or(RevocationChange::Revoke);
+        Self { principal, change, asked_by: None, ..Self::sample() }
+    }
+}
+
+impl CommandRules for RevokeLogins {
+    const SENDER: Sender = Sender::Cluster;
+    const LEVEL: FeatureLevel = FeatureLevel::BUDGETS;
+
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+
+    fn asked_by(&self) -> Option<SessionId> {
+        self.asked_by
+    }
+
+    fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
+        session.may_globally(GlobalPermission::ModifySecurity)
+    }
+
+    fn audit_note(&self, _: SessionId, _: &SessionTable) -> Option<AuditNote> {
+        let (principal, address) = (self.by.clone(), self.address.clone());
+        Some(AuditNote { act: AuditAct::Rules, principal, address, text: self.text(), count: 1 })
+    }
+
+    fn describe(&self, _: &TopicTree) -> String {
+        self.text()
+    }
+}
+
+impl RevokeLogins {
+    fn text(&self) -> String {
+        let verb = match self.change {
+            RevocationChange::Revoke => "revoke the credentials of",
+            RevocationChange::Block => "block",
+            RevocationChange::Unblock => "unblock",
+            RevocationChange::Forget => "forget the revocation of",
+        };
+        format!("{verb} {:?}", self.principal)
+    }
+
+    pub(crate) fn apply(&self, configuration: &mut Configuration, context: &Context) -> Decision {
+        if self.principal.len() > PRINCIPAL_BYTES_MAX || self.by.len() > PRINCIPAL_BYTES_MAX {
+            return Err(Rejection::TooMany);
+        }
+        let (logins, entry) = (configuration.logins(), context.index.entry());
+        let known = logins.revocation(&self.principal);
+        let record = match self.change {
+            RevocationChange::Forget => None,
+            RevocationChange::Unblock => {
+                known.map(|it| Revocation { is_blocked: false, entry, ..it })
+            }
+            RevocationChange::Revoke | RevocationChange::Block => {
+                if configuration.security().store().split_external(&self.principal).is_none() {
+                    return Err(Rejection::NoSuchIssuer);
+                }
+                if known.is_none() && logins.revocations_len() >= REVOCATIONS_MAX {
+                    return Err(Rejection::TooManyRevocations);
+                }
+                let known = known.unwrap_or_default();
+                Some(Revocation {
+                    // The clock of a new leader may be behind.
+                    before_ms: known.before_ms.max(context.wall_time_ms),
+                    is_blocked: known.is_blocked || self.change == RevocationChange::Block,
+                    entry,
+                })
+            }
+        };
+        configuration.logins_mut().set_revocation(&self.principal, record);
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,177 @@
+//! From statements to a text that can be parsed again.
+
+use std::fmt;
+
+use super::{AnonymousPolicy, Password, Script, Statement, Trust, UNITS, quoted};
+use crate::security::store::{Authority, Issuer, Quota};
+
+/// The statements, one per line, as they can be parsed again.
+impl fmt::Display for Script {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.statements.iter().try_for_each(|line| writeln!(formatter, "{}", line.statement))
+    }
+}
+
+struct Names<'a>(&'a [String]);
+
+impl fmt::Display for Names<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<String> = self.0.iter().map(|name| quoted(name)).collect();
+        write!(formatter, "[{}]", names.join(" "))
+    }
+}
+
+impl fmt::Display for Statement {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AnonymousRoles(roles) => {
+                write!(to, "set roles for anonymous sessions {}", Names(roles))
+            }
+            Self::NamedRoles(roles) => write!(to, "set roles for named sessions {}", Names(roles)),
+            Self::Permissions { role, permissions } => {
+                write!(to, "set {} permissions {permissions}", quoted(role))
+            }
+            Self::DefaultPermissions { role, permissions } => {
+                write!(to, "set {} default path permissions {permissions}", quoted(role))
+            }
+            Self::PathPermissions { role, path, permissions } => {
+                let (role, path) = (quoted(role), quoted(path.as_str()));
+                write!(to, "set {role} path {path} permissions {permissions}")
+            }
+            Self::RemovePathPermissions { role, path } => {
+                let (role, path) = (quoted(role), quoted(path.as_str()));
+                write!(to, "remove {role} permissions for path {path}")
+            }
+            Self::Includes { role, roles } => {
+                write!(to, "set {} includes {}", quoted(role), Names(roles))
+            }
+            Self::TicketRoles { role, roles } => {
+                write!(to, "set {} ticket roles {}", quoted(role), Names(roles))
+            }
+            Self::TemplatePermissions { role, template, permissions } => {
+                let (role, template) = (quoted(role), quoted(template.as_str()));
+                write!(to, "set {role} template {template} permissions {permissions}")
+            }
+            Self::RemoveTemplatePermissions { role, template } => {
+                let (role, template) = (quoted(role), quoted(template.as_str()));
+                write!(to, "remove {role} permissions for template {template}")
+            }
+            Self::LimitBranches { below, quota } => {
+                write!(to, "limit each branch below {} to {quota}", quoted(below.as_str()))
+            }
+            Self::RemoveLimit(below) => write!(to, "remove limit below {}", quoted(below.as_str())),
+            Self::Isolate(path) => write!(to, "isolate path {}", quoted(path.as_str())),
+            Self::Deisolate(path) => write!(to, "deisolate path {}", quoted(path.as_str())),
+            Self::ReserveGroup { group, roles } => {
+                write!(to, "reserve shared group {} for {}", quoted(group), Names(roles))
+            }
+            Self::ReleaseGroup(group) => write!(to, "release shared group {}", quoted(group)),
+            Self::LockRole { role, by } => {
+                write!(to, "lock {} role by principal {}", quoted(role), quoted(by))
+            }
+            Self::AddPrincipal { name, password, roles, locked_by } => {
+                write!(to, "add principal {} {password} {}", quoted(name), Names(roles))?;
+                match locked_by {
+                    Some(by) => write!(to, " locked by {}", quoted(by)),
+                    None => Ok(()),
+                }
+            }
+            Self::RemovePrincipal(name) => write!(to, "remove principal {}", quoted(name)),
+            Self::AssignRoles { name, roles } => {
+                write!(to, "assign roles {} {}", quoted(name), Names(roles))
+            }
+            Self::SetPassword { name, password } => {
+                write!(to, "set password {} {password}", quoted(name))
+            }
+            Self::VerifyPassword { name, .. } => {
+                write!(to, "verify password {} \"…\"", quoted(name))
+            }
+            Self::Anonymous { policy, roles } => match policy {
+                AnonymousPolicy::Allow => {
+                    write!(to, "allow anonymous connections {}", Names(roles))
+                }
+                AnonymousPolicy::Deny => to.write_str("deny anonymous connections"),
+                AnonymousPolicy::Abstain => to.write_str("abstain anonymous connections"),
+            },
+            Self::TrustProperty { key, trust } => {
+                write!(to, "trust client proposed property {} if value ", quoted(key))?;
+                match trust {
+                    Trust::In(values) => write!(to, "in {}", Names(values)),
+                    Trust::Matches(expression) => write!(to, "matches {}", quoted(expression)),
+                }
+            }
+            Self::IgnoreProperty(key) => {
+                write!(to, "ignore client proposed property {}", quoted(key))
+            }
+            Self::Handlers(names) => write!(to, "set authentication handlers {}", Names(names)),
+            Self::AddToken { hash, principal, until_ms } => {
+                write!(
+                    to,
+                    "add token {} for {} until \"{until_ms}\"",
+                    quoted(hash),
+                    quoted(principal)
+                )
+            }
+            Self::RemoveTokensOf(name) => write!(to, "remove tokens of {}", quoted(name)),
+            Self::RemoveToken(hash) => write!(to, "remove token {}", quoted(hash)),
+            Self::TrustAuthority { name, authority: Authority { certificate, roles } } => {
+                let (name, certificate, roles) = (quoted(name), quoted(certificate), Names(roles));
+                write!(to, "trust authority {name} certificate {certificate} roles {roles}")
+            }
+            Self::RemoveAuthority(name) => write!(to, "remove authority {}", quoted(name)),
+            Self::TrustIssuer { name, issuer: Issuer { url, audience, roles, keys } } => {
+                let (name, url, audience) = (quoted(name), quoted(url), quoted(audience));
+                let roles = Names(roles);
+                write!(to, "trust issuer {name} url {url} audience {audience} roles {roles}")?;
+                match keys {
+                    Some(keys) => write!(to, " keys {}", quoted(keys)),
+                    None => Ok(()),
+                }
+            }
+            Self::RemoveIssuer(name) => write!(to, "remove issuer {}", quoted(name)),
+            Self::MapRoles { issuer, claim, value, roles } => {
+                let (issuer, claim, value) = (quoted(issuer), quoted(claim), quoted(value));
+                let roles = Names(roles);
+                write!(to, "map issuer {issuer} claim {claim} value {value} to roles {roles}")
+            }
+            Self::UnmapRoles { issuer, claim, value } => {
+                let (issuer, claim, value) = (quoted(issuer), quoted(claim), quoted(value));
+                write!(to, "unmap issuer {issuer} claim {claim} value {value}")
+            }
+            Self::MapProperty { issuer, claim, property } => {
+                let (issuer, claim, property) = (quoted(issuer), quoted(claim), quoted(property));
+                write!(to, "map issuer {issuer} claim {claim} to property {property}")
+            }
+            Self::UnmapProperty { issuer, property } => {
+                write!(to, "unmap issuer {} property {}", quoted(issuer), quoted(property))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Password {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Plain(_) => formatter.write_str("\"…\""),
+            Self::Hash(hash) => write!(formatter, "hash {}", quoted(hash)),
+        }
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Password(…)")
+    }
+}
+
+impl fmt::Display for Quota {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topics = self.topics.map(|count| format!("{count} topics"));
+        let size = self.bytes.and_then(|bytes| {
+            let (name, unit) = UNITS.into_iter().find(|(_, unit)| bytes.is_multiple_of(*unit))?;
+            Some(format!("{} {name}", bytes / unit))
+        });
+        let parts: Vec<String> = topics.into_iter().chain(size).collect();
+        to.write_str(&parts.join(" "))
+    }
+}

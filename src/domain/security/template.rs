@@ -1,0 +1,91 @@
+//! Paths with placeholders, by which one rule gives each session another branch.
+
+use std::fmt;
+
+use super::script::Problem;
+use crate::topic::path::TopicPath;
+
+/// A path such as `devices/{$Subject}`. It begins with a literal segment and has at least one placeholder.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PathTemplate {
+    text: String,
+    /// The length of the literal segments before the first placeholder.
+    prefix_bytes: usize,
+    segments: Vec<TemplateSegment>,
+}
+
+/// One segment of a [`PathTemplate`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum TemplateSegment {
+    Literal(String),
+    /// `{$Principal}`
+    Principal,
+    /// `{$Subject}`: the principal without the prefix of its issuer or authority.
+    Subject,
+    /// `{Name}`: a session property that the client has not chosen.
+    Property(String),
+}
+
+impl PathTemplate {
+    /// Parses a template.
+    ///
+    /// # Errors
+    /// [`Problem::Template`] with the reason.
+    pub fn parse(text: &str) -> Result<Self, Problem> {
+        let illegal = |reason: &str| Problem::Template {
+            template: text.to_owned(),
+            reason: reason.to_owned(),
+        };
+        let path = TopicPath::parse(text).map_err(|error| illegal(&error.to_string()))?;
+        let segments: Result<Vec<_>, _> = path.segments().map(TemplateSegment::parse).collect();
+        let segments = segments.map_err(illegal)?;
+        if !matches!(segments.first(), Some(TemplateSegment::Literal(_))) {
+            return Err(illegal("its first segment must not be a placeholder"));
+        }
+        let prefix_bytes =
+            text.find("/{").ok_or_else(|| illegal("it has no placeholder, such as {$Subject}"))?;
+        Ok(Self { text: text.to_owned(), prefix_bytes, segments })
+    }
+
+    /// The template as it is written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// The path before the first placeholder.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        self.text.get(..self.prefix_bytes).unwrap_or(&self.text)
+    }
+
+    /// All segments, including the prefix.
+    #[must_use]
+    pub fn segments(&self) -> &[TemplateSegment] {
+        &self.segments
+    }
+}
+
+impl TemplateSegment {
+    fn parse(segment: &str) -> Result<Self, &'static str> {
+        let name = segment.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+        if name.unwrap_or(segment).contains(['{', '}']) {
+            return Err("a placeholder must be a whole segment");
+        }
+        match name {
+            None => Ok(Self::Literal(segment.to_owned())),
+            Some("$Principal") => Ok(Self::Principal),
+            Some("$Subject") => Ok(Self::Subject),
+            Some(name) if name.is_empty() || name.starts_with('$') => Err(
+                "a placeholder names $Principal, $Subject or a property that does not begin with $",
+            ),
+            Some(name) => Ok(Self::Property(name.to_owned())),
+        }
+    }
+}
+
+impl fmt::Display for PathTemplate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.text)
+    }
+}

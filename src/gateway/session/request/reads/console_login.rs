@@ -1,0 +1,76 @@
+//! Logins to the console. From feature level 7 on, their tokens are kept apart from the versions of the rules.
+
+use crate::context::GatewayContext;
+use crate::session::credentials::secret::{Secret, hexadecimal};
+use crate::session::open::ClientAddress;
+use crate::session::refusal::{self, OpenRefused};
+use quorate_domain::command::{Command, SetConsoleToken};
+use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::{Outcome, Rejection};
+use quorate_protocol::ErrorCode;
+
+/// Makes the token of a principal whose password was right at the entry `seen`. None: the feature level is too low, and the
+/// token must become part of the rules.
+///
+/// # Errors
+/// [`OpenRefused`].
+pub async fn log_in(
+    context: &GatewayContext,
+    client: &ClientAddress,
+    principal: &str,
+    seen: u64,
+    valid_ms: u64,
+) -> Result<Option<String>, OpenRefused> {
+    if context.replication.view().configuration().feature_level() < FeatureLevel::BUDGETS {
+        return Ok(None);
+    }
+    let secret = Secret::draw().map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?;
+    let command = SetConsoleToken {
+        hash: hexadecimal(&secret.hash()),
+        principal: principal.to_owned(),
+        address: client.remote.ip().to_string(),
+        until_ms: Some(context.clock.wall_ms().saturating_add(valid_ms)),
+        seen,
+    };
+    Box::pin(propose(context, command)).await?;
+    Ok(Some(hexadecimal(&secret.reveal())))
+}
+
+/// Removes the token of a hash. False: [`log_in`] has not made it.
+///
+/// # Errors
+/// [`OpenRefused`].
+pub async fn log_out(context: &GatewayContext, hash: &str) -> Result<bool, OpenRefused> {
+    if !context.replication.view().configuration().security().store().is_console_token(hash) {
+        return Ok(false);
+    }
+    let (hash, principal, address) = (hash.to_owned(), String::new(), String::new());
+    let command = SetConsoleToken { hash, principal, address, until_ms: None, seen: 0 };
+    Box::pin(propose(context, command)).await?;
+    Ok(true)
+}
+
+/// Returns when this node has applied the command, since the browser's next request depends on it.
+async fn propose(context: &GatewayContext, command: SetConsoleToken) -> Result<(), OpenRefused> {
+    let patience = context.limits.handshake_timeout;
+    let command = Command::SetConsoleToken(command);
+    let proposed = context.replication.propose(&command, patience).await;
+    let (outcome, index) = proposed.map_err(|error| {
+        let (code, retry_ms) = refusal::propose_error(error);
+        OpenRefused { code, text: error.to_string(), retry_ms: Some(retry_ms) }
+    })?;
+    match outcome {
+        Outcome::Rejected(Rejection::ConfigurationConflict) => {
+            let text = "the principal was changed meanwhile".to_owned();
+            Err(OpenRefused { code: ErrorCode::NotReady, text, retry_ms: Some(0) })
+        }
+        Outcome::Rejected(Rejection::TooMany) => {
+            Err(OpenRefused::new(ErrorCode::TooMany, "the cluster has too many console logins"))
+        }
+        Outcome::Rejected(reason) => Err(OpenRefused::new(refusal::code(reason), reason)),
+        _ => {
+            context.replication.applied(index.entry(), patience).await;
+            Ok(())
+        }
+    }
+}
