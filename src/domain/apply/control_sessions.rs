@@ -8,7 +8,7 @@ use rkyv::{Archive, Serialize};
 
 use super::close_session::end;
 use super::select::rejection;
-use super::withdraw::withdraw;
+use super::withdraw::{follow_binding, withdraw};
 use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
 use crate::command::rules::CommandRules;
 use crate::command::samples::{self, Choices};
@@ -188,9 +188,8 @@ impl CommandRules for ControlSessions {
     fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
         session.may_globally(GlobalPermission::ModifySession)?;
         match &self.control {
-            // An added role can permit anything. So can a removed one, which may have closed a branch.
             SessionControl::Change(change)
-                if !(change.add_roles.is_empty() && change.remove_roles.is_empty()) =>
+                if changes_rights(change, |key| session.rights.is_bound(key)) =>
             {
                 session.may_globally(GlobalPermission::ModifySecurity)
             }
@@ -239,16 +238,25 @@ impl ControlSessions {
         let count = match &self.control {
             SessionControl::Close => self.close(sessions, context, effects)?,
             SessionControl::Change(change) => {
-                let changes_roles = !change.remove_roles.is_empty() || !change.add_roles.is_empty();
+                let bound: BTreeSet<&str> =
+                    configuration.security().store().bound_properties().collect();
+                let may_revoke = changes_rights(change, |key| bound.contains(key));
                 let mut work = PageWork::new(context.work());
                 let fits = |id: &SessionId| work.admits(|| sessions.detaching_work(*id));
-                if changes_roles && !self.sessions.iter().all(fits) {
+                if may_revoke && !self.sessions.iter().all(fits) {
                     return Err(Rejection::TooExpensive);
                 }
                 // Before there were permissions, a session without a role was taken to lack the right to update.
                 let ends_wills = configuration.feature_level() < FeatureLevel::SECURITY;
+                let concerned = self.sessions.iter().filter(|_| may_revoke);
+                let before: Vec<_> = concerned
+                    .filter_map(|id| Some((*id, Arc::clone(sessions.get(*id)?.profile()))))
+                    .collect();
                 let count = self.change(change, ends_wills, sessions, effects)?;
-                if changes_roles {
+                for (id, before) in before {
+                    follow_binding(id, &before, sessions, configuration);
+                }
+                if may_revoke {
                     withdraw(&self.sessions, topics, sessions, configuration, effects);
                 }
                 count
@@ -317,6 +325,13 @@ impl ControlSessions {
         }
         Ok(count)
     }
+}
+
+/// Whether a change can give or take permissions. An added role can permit anything. So can a removed one, which may have
+/// closed a branch. A property that `is_bound` by a template chooses the branch of the session.
+fn changes_rights(change: &ProfileChange, is_bound: impl Fn(&str) -> bool) -> bool {
+    !(change.add_roles.is_empty() && change.remove_roles.is_empty())
+        || change.set.keys().chain(&change.remove).any(|key| is_bound(key))
 }
 
 /// Work of changing a scope, without its entries.

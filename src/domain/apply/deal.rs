@@ -9,8 +9,9 @@ use crate::context::Context;
 use crate::effect::{Effect, Event};
 use crate::id::{Index, Position};
 use crate::limits::COMMAND_WORK_MAX;
-use crate::security::permission::PathPermission;
-use crate::security::rights::{KnownRights, Rights};
+use crate::security::identity::Identity;
+use crate::security::permission::{PathPermission, PathPermissions};
+use crate::security::rights::{KnownRights, Rights, RoleRights};
 use crate::session::filter::FilteredSession;
 use crate::session::messaging::shares::{Group, Member, Readiness, Selecting};
 use crate::session::record::Session;
@@ -21,7 +22,9 @@ use crate::work::Work;
 
 /// Work of looking at a member for the first time.
 const SEAT_WORK: usize = 1_000;
-/// Work of looking at it for a further value.
+/// Further work for each path that templates give to it.
+const BOUND_PATH_WORK: usize = 300;
+/// Work of looking at a member for a further value.
 const KNOWN_SEAT_WORK: usize = 40;
 /// After so much of that work, the values of a command go to the same members as the value before them, if they can.
 const CHOOSING_WORK_MAX: usize = COMMAND_WORK_MAX / 4;
@@ -141,23 +144,29 @@ struct Judge<'a> {
     known_rights: &'a mut KnownRights,
     /// What the filters of mappings may still take; none once it has not sufficed.
     work: Option<Work>,
-    /// Places in `readers`.
-    by_roles: BTreeMap<&'a [String], usize>,
-    /// The rights of each set of roles, and whether they permit reading the last value that was asked about.
+    by_roles: BTreeMap<&'a [String], (RoleRights, Places)>,
+    /// The different rights of members, and whether they permit reading the last value that was asked about.
     readers: Vec<Reader>,
     /// The work of looking at members so far.
     choosing_work: usize,
 }
 
 type Reader = (Arc<Rights>, Option<(Position, bool)>);
+/// The places in [`Judge::readers`] of the members with one set of roles, by what templates assign to them.
+type Places = BTreeMap<Vec<(String, PathPermissions)>, usize>;
 
 impl Judge<'_> {
     /// None: its session has ended.
     fn seat(&mut self, member: &Member, group: &Group, above: &[&BranchMapping]) -> Option<Seat> {
         self.choosing_work += SEAT_WORK;
         let session = self.sessions.get(member.session)?;
-        let reader = *self.by_roles.entry(session.roles()).or_insert_with(|| {
-            let rights = self.known_rights.of(self.configuration.security(), session.roles());
+        let security = self.configuration.security();
+        let (of_roles, places) = self.by_roles.entry(session.roles()).or_insert_with(|| {
+            (self.known_rights.of_roles(security, session.roles()), Places::new())
+        });
+        let rights = of_roles.clone().bound_to(security.store(), Identity::of(session.profile()));
+        self.choosing_work += BOUND_PATH_WORK * rights.bound().len();
+        let reader = *places.entry(rights.bound().to_vec()).or_insert_with(|| {
             self.readers.push((rights, None));
             self.readers.len() - 1
         });

@@ -16,6 +16,7 @@ use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::identity::Identity;
 use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
 use crate::topic::headers::Headers;
@@ -102,8 +103,8 @@ impl EditEvent {
         }
         let author = sessions.principal(session);
         // Its host may not have known the event.
-        let roles = sessions.get(session).ok_or(Rejection::PermissionDenied)?.roles();
-        let rights = &*rights.of(configuration.security(), roles);
+        let profile = sessions.get(session).ok_or(Rejection::PermissionDenied)?.profile();
+        let rights = &*rights.of(configuration.security(), Identity::of(profile));
         let editor = Authorizer { rights, principal: author, topics };
         editor.edits(path, *original).map_err(|_| Rejection::PermissionDenied)?;
         let appending = Appending {

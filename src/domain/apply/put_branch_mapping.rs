@@ -19,6 +19,7 @@ use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::identity::Identity;
 use crate::security::permission::PathPermission;
 use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
@@ -111,7 +112,8 @@ impl PutBranchMapping {
         let mapping = BranchMapping::new(self.branch.clone(), &self.rows)
             .map_err(|_| Rejection::InvalidBranchMapping)?;
         let sender = sessions.get(context.origin.session);
-        let rights = sender.map(|session| rights.of(configuration.security(), session.roles()));
+        let rights =
+            sender.map(|it| rights.of(configuration.security(), Identity::of(it.profile())));
         // Its host may not have known the one that is replaced.
         let may_expose = |row: &MappingRow| {
             let target = row.target().as_str();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rkyv::{Archive, Serialize};
 
-use super::withdraw::withdraw;
+use super::withdraw::{follow_binding, withdraw};
 use crate::command::CommandError;
 use crate::command::archive::{Packed, PairV1, StoredCommand, access, pack};
 use crate::command::rules::InternalRules;
@@ -141,6 +141,7 @@ impl Reauthenticate {
         }
         profile.check_limits()?;
         sessions.reauthenticate(self.session, profile)?;
+        follow_binding(self.session, &before, sessions, configuration);
         withdraw(&[self.session].into(), topics, sessions, configuration, effects);
         if let Some(session) = sessions.get(self.session) {
             effects.push(Effect::of_session(session, SessionChange::Changed { before }));

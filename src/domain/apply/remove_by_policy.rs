@@ -17,6 +17,7 @@ use crate::removal::RemovalPolicy;
 use crate::removal::pass;
 use crate::removal::pass::{Facts, Visits};
 use crate::security::authorizer::may_remove;
+use crate::security::identity::Identity;
 use crate::security::rights::KnownRights;
 use crate::session::table::SessionTable;
 use crate::topic::info::TopicInfo;
@@ -95,7 +96,15 @@ impl RemoveByPolicy {
             None => (vec![self.topic], None),
             Some(target) => {
                 let author = record.author.as_deref();
-                let author = author.map(|it| (rights.of(configuration.security(), &it.roles), it));
+                let author = author.map(|it| {
+                    (
+                        rights.of(
+                            configuration.security(),
+                            Identity::named(&it.principal, &it.roles),
+                        ),
+                        it,
+                    )
+                });
                 let removes = |info: &TopicInfo| {
                     author
                         .as_ref()

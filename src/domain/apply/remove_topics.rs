@@ -18,6 +18,7 @@ use crate::limits::{PAGE_ITEMS_MAX, PAGE_VISITS_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied, may_remove};
+use crate::security::identity::Identity;
 use crate::security::permission::PathPermission;
 use crate::security::rights::KnownRights;
 use crate::selector::Selector;
@@ -105,8 +106,9 @@ impl RemoveTopics {
         let selector = Selector::parse(&self.selector).map_err(|_| Rejection::InvalidSelector)?;
         let sender = sessions.get(context.origin.session);
         let sender = sender.filter(|_| context.feature_level >= FeatureLevel::SECURITY);
-        let sender =
-            sender.map(|it| (rights.of(configuration.security(), it.roles()), it.principal()));
+        let sender = sender.map(|it| {
+            (rights.of(configuration.security(), Identity::of(it.profile())), it.principal())
+        });
         let removes = |info: &TopicInfo| {
             sender.as_ref().is_none_or(|(rights, principal)| may_remove(info, rights, principal))
         };

@@ -14,9 +14,11 @@ use crate::effect::{Effect, Event, SessionChange};
 use crate::id::SessionId;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::authorizer::authorize_lock;
+use crate::security::identity::Identity;
 use crate::security::rights::KnownRights;
 use crate::session::locks::{AUTHENTICATOR, WRITER};
 use crate::session::profile::Profile;
+use crate::session::record::Session;
 use crate::session::table::SessionTable;
 use crate::session::wills::Will;
 use crate::topic::tree::TopicTree;
@@ -25,6 +27,23 @@ use crate::topic::tree::TopicTree;
 pub(super) fn all_concerned(sessions: &SessionTable) -> BTreeSet<SessionId> {
     let wills = sessions.wills().iter().map(|(session, _)| session);
     wills.chain(sessions.locks().sessions()).collect()
+}
+
+/// Treats a change of a property that a template names as a change of roles: commands that were checked before it are checked
+/// again. The session itself does that if its roles or its principal have changed.
+pub(super) fn follow_binding(
+    id: SessionId,
+    before: &Profile,
+    sessions: &mut SessionTable,
+    configuration: &Configuration,
+) {
+    let has_changed = sessions.get(id).map(Session::profile).is_some_and(|now| {
+        (&now.roles, &now.principal) == (&before.roles, &before.principal)
+            && configuration.security().store().binds_otherwise(before, now)
+    });
+    if has_changed {
+        sessions.change(id, Session::void_checks);
+    }
 }
 
 /// Takes what these sessions may not have any more.
@@ -46,7 +65,7 @@ pub(super) fn withdraw(
         {
             continue;
         }
-        let rights = known.of(configuration.security(), session.roles());
+        let rights = known.of(configuration.security(), Identity::of(session.profile()));
         let locks = sessions.locks();
         for name in locks.of_session(*id) {
             let is_held = locks.get(name).is_some_and(|lock| lock.holder.session == *id);
@@ -114,7 +133,7 @@ pub(super) fn may_set_will(
     // The permission to remove its topic is needed only to leave it: without that, subscribers would keep a stale value.
     let will =
         Command::SetWill(SetWill { will: Some(Will { removes_topic: false, ..will.clone() }) });
-    let rights = known.of(configuration.security(), &profile.roles);
+    let rights = known.of(configuration.security(), Identity::of(profile));
     configuration.feature_level() < FeatureLevel::SECURITY
         || authorize(&will, &rights, &profile.principal, topics).is_ok()
 }

@@ -8,6 +8,7 @@ use crate::id::{Index, SessionId, TopicId};
 use crate::limits::PAGE_ITEMS_MAX;
 use crate::node::members::Members;
 use crate::security::authorizer::may_remove;
+use crate::security::identity::Identity;
 use crate::security::revisions::VersionedStore;
 use crate::security::rights::KnownRights;
 use crate::session::filter::FilteredSession;
@@ -233,8 +234,9 @@ impl Inspected<'_> {
         let own = topic.info();
         let Some(target) = policy.target() else { return Some(own.path.clone()) };
         let author = record.author.as_deref();
-        let author =
-            author.map(|author| (rights.of(self.security, &author.roles), &author.principal));
+        let author = author.map(|it| {
+            (rights.of(self.security, Identity::named(&it.principal, &it.roles)), &it.principal)
+        });
         let is_permitted = |info: &TopicInfo| {
             let author = author.as_ref();
             author.is_none_or(|(rights, principal)| may_remove(info, rights, principal))

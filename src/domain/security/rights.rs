@@ -1,22 +1,34 @@
-//! What a set of roles may do.
+//! What a client may do.
 //!
 //! A permission on a path is decided at the nearest path, from the path itself upwards, at which any of the roles
 //! has an assignment: what the roles are assigned there, taken together, is all they may do. A path that is isolated
 //! ends the search with nothing. Where no path decides, the default path permissions of all roles hold.
+//!
+//! A template is an assignment at the path that the client's identity fills in. If it cannot be filled, it is an empty
+//! assignment at its literal prefix.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::identity::Identity;
 use super::permission::{GlobalPermission, GlobalPermissions, PathPermission, PathPermissions};
 use super::revisions::VersionedStore;
 use super::store::SecurityStore;
+use super::template::PathTemplate;
 
-/// What the sessions of some roles may do, ready to be asked often.
+/// What a client may do, ready to be asked often.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
+    shared: Arc<Shared>,
+    /// The assignments that templates make for this client, in the order of their paths, and one for each path.
+    bound: Vec<(String, PathPermissions)>,
+}
+
+/// What is the same for all clients that have the same roles.
+#[derive(Debug, PartialEq, Eq, Default)]
+struct Shared {
     global: GlobalPermissions,
     default: PathPermissions,
     /// What the roles are assigned together, by path.
@@ -26,7 +38,18 @@ pub struct Rights {
     reserved: OrdMap<String, Vec<String>>,
     /// The groups among them that are reserved for one of these roles.
     joinable: BTreeSet<String>,
+    /// The templates of these roles.
+    templates: Vec<(PathTemplate, PathPermissions)>,
+    /// The properties that the templates of any roles name.
+    bound_properties: BTreeSet<String>,
 }
+
+/// The rights of a set of roles. They answer no question before their templates are filled.
+#[derive(Debug, Clone)]
+pub struct RoleRights(Arc<Rights>);
+
+/// The most branches that [`Rights::readable_branches_in`] lists.
+const READABLE_BRANCHES_MAX: usize = 16;
 
 /// Different sets of roles whose rights are remembered; past it all are found again.
 pub(crate) const ROLE_SETS_MAX: usize = 256;
@@ -35,43 +58,27 @@ pub(crate) const ROLE_SETS_MAX: usize = 256;
 #[derive(Debug, Clone, Default)]
 pub struct KnownRights {
     version: u32,
-    by_roles: OrdMap<Box<[String]>, Arc<Rights>>,
-}
-
-/// Why something is permitted, or not.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rule {
-    /// The roles that have the permission, included ones named themselves.
-    Global(Vec<String>),
-    /// The nearest path with an assignment, and the roles that have the permission there.
-    Path(String, Vec<String>),
-    /// The path or an ancestor is isolated, and nothing is assigned up to there.
-    Isolated(String),
-    /// No path decides; the roles that have the permission by default.
-    Default(Vec<String>),
+    by_roles: OrdMap<Box<[String]>, RoleRights>,
 }
 
 impl Rights {
     /// Everything.
     #[must_use]
     pub fn all() -> Self {
-        Self {
-            global: GlobalPermissions::all(),
-            default: PathPermissions::all(),
-            ..Self::default()
-        }
+        let (global, default) = (GlobalPermissions::all(), PathPermissions::all());
+        Self::unbound(Shared { global, default, ..Shared::default() })
     }
 
     /// Permissions that do not depend on a path.
     #[must_use]
     pub fn global(&self) -> GlobalPermissions {
-        self.global
+        self.shared.global
     }
 
     /// Whether a permission that does not depend on a path is given.
     #[must_use]
     pub fn may_globally(&self, permission: GlobalPermission) -> bool {
-        self.global.has(permission)
+        self.shared.global.has(permission)
     }
 
     /// Whether a permission is given at a path; the empty path is the whole tree.
@@ -83,33 +90,25 @@ impl Rights {
     /// Whether a permission is given at a path and at every one below it; the empty path is the whole tree.
     #[must_use]
     pub fn may_in_branch(&self, permission: PathPermission, branch: &str) -> bool {
-        let below = if branch.is_empty() { String::new() } else { format!("{branch}/") };
-        let assigned = self.assigned.range(below.clone()..);
-        let mut assigned = assigned.take_while(|(path, _)| path.starts_with(&below));
-        let isolated = self.isolated.range(below.clone()..);
-        let mut isolated = isolated.take_while(|path| path.starts_with(&below));
+        let isolated = self.shared.isolated.range(first_below(branch)..);
+        let mut isolated = isolated.take_while(|path| is_below(path, branch));
         self.may(permission, branch)
-            && assigned.all(|(_, set)| set.has(permission))
-            && isolated.all(|path| self.assigned.contains_key(path))
+            && self.assigned_below(branch).all(|(_, set)| set.has(permission))
+            && isolated.all(|path| self.assigned_at(path).is_some())
     }
 
     /// Whether a permission is given at a path or at some path below it; the empty path is the whole tree.
     #[must_use]
     pub fn may_somewhere_in(&self, permission: PathPermission, branch: &str) -> bool {
-        let below = if branch.is_empty() { String::new() } else { format!("{branch}/") };
-        let assigned = self.assigned.range(below.clone()..);
-        let mut assigned = assigned.take_while(|(path, _)| path.starts_with(&below));
-        self.may(permission, branch) || assigned.any(|(_, set)| set.has(permission))
+        self.may(permission, branch)
+            || self.assigned_below(branch).any(|(_, set)| set.has(permission))
     }
 
     /// Whether a branch has paths that may be selected and read, and none that may only be read. A subscription to all of it
     /// then receives nothing that subscriptions to those paths would not.
     #[must_use]
     pub fn may_select_readable_in(&self, branch: &str) -> bool {
-        let below = if branch.is_empty() { String::new() } else { format!("{branch}/") };
-        let assigned = self.assigned.range(below.clone()..);
-        let assigned = assigned.take_while(|(path, _)| path.starts_with(&below));
-        let all = assigned.map(|(_, set)| *set).chain([self.at(branch)]);
+        let all = self.assigned_below(branch).map(|(_, set)| set).chain([self.at(branch)]);
         let mut readable = all.filter(|set| set.has(PathPermission::ReadTopic)).peekable();
         readable.peek().is_some() && readable.all(|set| set.has(PathPermission::SelectTopic))
     }
@@ -117,50 +116,132 @@ impl Rights {
     /// Whether a permission is given at every path alike; none: it depends on the path.
     #[must_use]
     pub fn decided_everywhere(&self, permission: PathPermission) -> Option<bool> {
-        let is_same = self.assigned.is_empty() && self.isolated.is_empty();
-        is_same.then(|| self.default.has(permission))
+        let Shared { assigned, isolated, default, .. } = &*self.shared;
+        let is_same = assigned.is_empty() && isolated.is_empty() && self.bound.is_empty();
+        is_same.then(|| default.has(permission))
     }
 
     /// Paths with rules that decide otherwise than for the whole tree.
     #[must_use]
     pub fn exceptions(&self, permission: PathPermission) -> usize {
-        let is_default = self.default.has(permission);
-        let assigned = self.assigned.values().filter(|set| set.has(permission) != is_default);
-        let isolated = self.isolated.iter().filter(|path| !self.assigned.contains_key(*path));
+        let is_default = self.shared.default.has(permission);
+        let assigned = self.assigned_below("").filter(|(_, set)| set.has(permission) != is_default);
+        let isolated = self.shared.isolated.iter().filter(|path| self.assigned_at(path).is_none());
         assigned.count() + if is_default { isolated.count() } else { 0 }
     }
 
     /// Whether a permission is given at some path.
     #[must_use]
     pub fn may_anywhere(&self, permission: PathPermission) -> bool {
-        self.default.has(permission) || self.assigned.values().any(|set| set.has(permission))
+        self.may_somewhere_in(permission, "")
     }
 
     /// Whether a subscription of this name is not shared, or its group is not reserved for other roles.
     #[must_use]
     pub fn may_join(&self, subscription: &str) -> bool {
-        let is_open =
-            |group: &str| !self.reserved.contains_key(group) || self.joinable.contains(group);
-        self.reserved.is_empty() || group_of(subscription).is_none_or(is_open)
+        let Shared { reserved, joinable, .. } = &*self.shared;
+        let is_open = |group: &str| !reserved.contains_key(group) || joinable.contains(group);
+        reserved.is_empty() || group_of(subscription).is_none_or(is_open)
+    }
+
+    /// Whether a template of any role names this session property, so that its value decides about permissions.
+    #[must_use]
+    pub fn is_bound(&self, property: &str) -> bool {
+        self.shared.bound_properties.contains(property)
+    }
+
+    /// The assignments that templates make for this client. Clients with the same roles differ in nothing else.
+    #[must_use]
+    pub fn bound(&self) -> &[(String, PathPermissions)] {
+        &self.bound
+    }
+
+    /// The same with only some of the assignments that templates make. The result is wrong in the branches of the other
+    /// assignments, and right everywhere else.
+    #[must_use]
+    pub fn keeping_bound(&self, keeps: impl Fn(&str) -> bool) -> Self {
+        let bound = self.bound.iter().filter(|(path, _)| keeps(path)).cloned().collect();
+        Self { shared: Arc::clone(&self.shared), bound }
+    }
+
+    /// A few branches that contain everything that a client with templates may read in a branch; none if there is no such list.
+    #[must_use]
+    pub fn readable_branches_in(&self, branch: &str) -> Option<Vec<&str>> {
+        let read = PathPermission::ReadTopic;
+        if self.bound.is_empty() || self.may(read, branch) {
+            return None;
+        }
+        let readable = self.assigned_below(branch).filter(|(_, set)| set.has(read));
+        let paths: Vec<&str> =
+            readable.map(|(path, _)| path).take(READABLE_BRANCHES_MAX + 1).collect();
+        (paths.len() <= READABLE_BRANCHES_MAX).then_some(paths)
     }
 
     fn at(&self, path: &str) -> PathPermissions {
         for place in upwards(path) {
-            if let Some(assigned) = self.assigned.get(place) {
-                return *assigned;
+            if let Some(assigned) = self.assigned_at(place) {
+                return assigned;
             }
-            if self.isolated.contains(place) {
+            if self.shared.isolated.contains(place) {
                 return PathPermissions::default();
             }
         }
-        self.default
+        self.shared.default
+    }
+
+    /// What is assigned at exactly this path, literally and by templates.
+    fn assigned_at(&self, path: &str) -> Option<PathPermissions> {
+        match (self.shared.assigned.get(path), self.bound_at(path)) {
+            (Some(literal), bound) => Some(literal.and(bound.unwrap_or_default())),
+            (None, bound) => bound,
+        }
+    }
+
+    fn bound_at(&self, path: &str) -> Option<PathPermissions> {
+        let place = self.bound.binary_search_by(|(bound, _)| bound.as_str().cmp(path)).ok()?;
+        self.bound.get(place).map(|(_, set)| *set)
+    }
+
+    /// Each path strictly below a branch that has an assignment, with all that is assigned there.
+    fn assigned_below(&self, branch: &str) -> impl Iterator<Item = (&str, PathPermissions)> {
+        let assigned = &self.shared.assigned;
+        let literal = assigned.range(first_below(branch)..);
+        let literal = literal.take_while(move |(path, _)| is_below(path, branch));
+        let literal = literal.map(move |(path, set)| {
+            (path.as_str(), set.and(self.bound_at(path).unwrap_or_default()))
+        });
+        let bound = self.bound.iter().map(|(path, set)| (path.as_str(), *set));
+        literal.chain(
+            bound.filter(move |(path, _)| is_below(path, branch) && !assigned.contains_key(*path)),
+        )
+    }
+
+    fn unbound(shared: Shared) -> Self {
+        Self { shared: Arc::new(shared), bound: Vec::new() }
+    }
+}
+
+impl RoleRights {
+    /// The rights of a client that has these roles, by the rules from which they were found. Without templates, all such
+    /// clients share one value.
+    #[must_use]
+    pub fn bound_to(self, store: &SecurityStore, identity: Identity<'_>) -> Arc<Rights> {
+        match self.0.shared.templates.is_empty() {
+            true => self.0,
+            false => Arc::new(store.bind(Arc::clone(&self.0.shared), identity)),
+        }
     }
 }
 
 impl KnownRights {
-    /// What sessions of these roles may do.
-    pub fn of(&mut self, security: &VersionedStore, roles: &[String]) -> Arc<Rights> {
-        let compute = || Arc::new(security.store().rights(roles));
+    /// What a client may do.
+    pub fn of(&mut self, security: &VersionedStore, identity: Identity<'_>) -> Arc<Rights> {
+        self.of_roles(security, identity.roles()).bound_to(security.store(), identity)
+    }
+
+    /// The part that is remembered. It does not depend on the user, so any number of users share a few entries.
+    pub fn of_roles(&mut self, security: &VersionedStore, roles: &[String]) -> RoleRights {
+        let compute = || RoleRights(Arc::new(Rights::unbound(security.store().shared_by(roles))));
         if security.rights_version() < self.version {
             // It is older than what others have seen.
             return compute();
@@ -169,24 +250,35 @@ impl KnownRights {
             *self = Self { version: security.rights_version(), ..Self::default() };
         }
         if let Some(rights) = self.by_roles.get(roles) {
-            return Arc::clone(rights);
+            return rights.clone();
         }
         if self.by_roles.len() >= ROLE_SETS_MAX {
             self.by_roles.clear();
         }
         let rights = compute();
-        self.by_roles.insert(roles.into(), Arc::clone(&rights));
+        self.by_roles.insert(roles.into(), rights.clone());
         rights
     }
 }
 
 impl SecurityStore {
-    /// What sessions of these roles may do.
+    /// What these roles may do if no placeholder of a template has a value.
     #[must_use]
     pub fn rights(&self, roles: &[String]) -> Rights {
+        self.rights_of(Identity::named("", roles))
+    }
+
+    /// What a client may do.
+    #[must_use]
+    pub fn rights_of(&self, identity: Identity<'_>) -> Rights {
+        self.bind(Arc::new(self.shared_by(identity.roles())), identity)
+    }
+
+    fn shared_by(&self, roles: &[String]) -> Shared {
         let roles = self.closure(roles);
         let (isolated, reserved) = (self.isolated().clone(), self.reserved().clone());
-        let mut rights = Rights { isolated, reserved, ..Rights::default() };
+        let bound_properties = self.bound_properties().map(str::to_owned).collect();
+        let mut rights = Shared { isolated, reserved, bound_properties, ..Shared::default() };
         for (group, admitted) in self.reserved() {
             if admitted.iter().any(|role| roles.contains(role.as_str())) {
                 rights.joinable.insert(group.clone());
@@ -202,7 +294,28 @@ impl SecurityStore {
                 rights.assigned.insert(path.clone(), together);
             }
         }
+        for templates in roles.iter().filter_map(|role| self.templates().get(*role)) {
+            rights.templates.extend(templates.iter().map(|(it, set)| (it.clone(), *set)));
+        }
         rights
+    }
+
+    fn bind(&self, shared: Arc<Shared>, identity: Identity<'_>) -> Rights {
+        let filled =
+            shared.templates.iter().map(|(template, set)| match self.fill(template, identity) {
+                Ok(path) => (path, *set),
+                Err(_) => (template.prefix().to_owned(), PathPermissions::default()),
+            });
+        let mut bound: Vec<(String, PathPermissions)> = filled.collect();
+        bound.sort_unstable();
+        bound.dedup_by(|next, kept| {
+            let is_same = next.0 == kept.0;
+            if is_same {
+                kept.1 = kept.1.and(next.1);
+            }
+            is_same
+        });
+        Rights { shared, bound }
     }
 
     /// These roles and all that they include.
@@ -219,73 +332,16 @@ impl SecurityStore {
         }
         closed
     }
-
-    /// Whether these roles have a global permission, and why.
-    #[must_use]
-    pub fn explain_global(&self, roles: &[String], permission: GlobalPermission) -> (bool, Rule) {
-        let has = |role: &&str| {
-            self.role(role).and_then(|role| role.global).is_some_and(|set| set.has(permission))
-        };
-        let having = names(self.closure(roles).into_iter().filter(has));
-        (!having.is_empty(), Rule::Global(having))
-    }
-
-    /// Whether these roles have a permission at a path, and why.
-    #[must_use]
-    pub fn explain(
-        &self,
-        roles: &[String],
-        permission: PathPermission,
-        path: &str,
-    ) -> (bool, Rule) {
-        let roles = self.closure(roles);
-        for place in upwards(path) {
-            let assigned = self.paths().get(place).into_iter().flatten();
-            let own: Vec<_> = assigned.filter(|(role, _)| roles.contains(role.as_str())).collect();
-            if !own.is_empty() {
-                let having = own.iter().filter(|(_, set)| set.has(permission));
-                let having = names(having.map(|(role, _)| role.as_str()));
-                return (!having.is_empty(), Rule::Path(place.to_owned(), having));
-            }
-            if self.isolated().contains(place) {
-                return (false, Rule::Isolated(place.to_owned()));
-            }
-        }
-        let has = |role: &&str| {
-            self.role(role).and_then(|role| role.paths).is_some_and(|set| set.has(permission))
-        };
-        let having = names(roles.into_iter().filter(has));
-        (!having.is_empty(), Rule::Default(having))
-    }
 }
 
-impl fmt::Display for Rule {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let those = |roles: &[String]| match roles {
-            [] => "none of the roles has the permission".to_owned(),
-            [role] => format!("the role {role} has the permission"),
-            roles => format!("the roles {} have the permission", roles.join(", ")),
-        };
-        match self {
-            Self::Global(roles) => to.write_str(&those(roles)),
-            Self::Path(path, roles) => {
-                write!(to, "{path} is the nearest path with an assignment: {} there", those(roles))
-            }
-            Self::Isolated(path) => {
-                write!(
-                    to,
-                    "{path} is isolated: assignments above it do not count, and the roles have none there"
-                )
-            }
-            Self::Default(roles) => {
-                write!(to, "no path decides: {} by default", those(roles))
-            }
-        }
-    }
+/// The text that sorts directly before all paths below a branch.
+fn first_below(branch: &str) -> String {
+    if branch.is_empty() { String::new() } else { format!("{branch}/") }
 }
 
-fn names<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
-    names.map(str::to_owned).collect()
+/// Whether a path is strictly below a branch; the empty branch is the whole tree.
+fn is_below(path: &str, branch: &str) -> bool {
+    branch.is_empty() || path.strip_prefix(branch).is_some_and(|rest| rest.starts_with('/'))
 }
 
 /// The group that rules name for a subscription: `G` for `$share/G/…`, and `$queue` for `$queue/…`.
@@ -298,7 +354,7 @@ pub(super) fn group_of(subscription: &str) -> Option<&str> {
 }
 
 /// A path and its ancestors, the nearest first; nothing for the whole tree.
-fn upwards(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn upwards(path: &str) -> impl Iterator<Item = &str> {
     let ends = path.rmatch_indices('/').map(|(at, _)| at);
     let ends = (!path.is_empty()).then_some(path.len()).into_iter().chain(ends);
     ends.filter_map(|end| path.get(..end))
@@ -311,13 +367,14 @@ mod tests {
     #[test]
     fn remembered_sets_of_roles_are_bounded() {
         let (mut known, security) = (KnownRights::default(), VersionedStore::default());
-        let client = known.of(&security, &["CLIENT".to_owned()]);
-        assert!(Arc::ptr_eq(&client, &known.of(&security, &["CLIENT".to_owned()])));
+        let roles = ["CLIENT".to_owned()];
+        let client = known.of(&security, Identity::named("ann", &roles));
+        assert!(Arc::ptr_eq(&client, &known.of(&security, Identity::named("bob", &roles))));
         for number in 0..2 * ROLE_SETS_MAX {
-            let _ = known.of(&security, &[number.to_string()]);
+            let _ = known.of_roles(&security, &[number.to_string()]);
             assert!(known.by_roles.len() <= ROLE_SETS_MAX);
         }
-        assert_eq!(client, known.of(&security, &["CLIENT".to_owned()]));
+        assert_eq!(client, known.of(&security, Identity::named("ann", &roles)));
     }
 
     #[test]
@@ -333,11 +390,11 @@ mod tests {
             ("d", expose),
         ];
         let isolated = ["c/isolated", "d/isolated"].map(str::to_owned);
-        let rights = Rights {
+        let rights = Rights::unbound(Shared {
             assigned: assigned.map(|(path, set)| (path.to_owned(), set)).into(),
             isolated: isolated.into_iter().collect(),
-            ..Rights::default()
-        };
+            ..Shared::default()
+        });
         for (branch, expected) in [
             ("a", false),
             ("a/b", false),
@@ -351,9 +408,10 @@ mod tests {
             let may = rights.may_in_branch(PathPermission::ExposeBranch, branch);
             assert_eq!(may, expected, "{branch}");
         }
-        let open = Rights { default: expose, ..Rights::default() };
-        assert!(open.may_in_branch(PathPermission::ExposeBranch, ""));
-        let closed = Rights { assigned: [("a".to_owned(), nothing)].into(), ..open };
+        let open = || Shared { default: expose, ..Shared::default() };
+        assert!(Rights::unbound(open()).may_in_branch(PathPermission::ExposeBranch, ""));
+        let closed =
+            Rights::unbound(Shared { assigned: [("a".to_owned(), nothing)].into(), ..open() });
         assert!(!closed.may_in_branch(PathPermission::ExposeBranch, ""));
     }
 }

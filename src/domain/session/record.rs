@@ -330,6 +330,11 @@ impl Session {
         self.profile = Arc::new(profile);
     }
 
+    /// Makes void the checks of its commands so far, although its roles and its principal are the same.
+    pub(crate) fn void_checks(&mut self) {
+        self.role_version = self.role_version.wrapping_add(1);
+    }
+
     /// See [`SessionTable::keep_former_rights`](super::table::SessionTable::keep_former_rights).
     pub(crate) fn keep_former_rights(&mut self) {
         self.profile = Arc::new(self.profile.with_former_rights());

@@ -333,6 +333,23 @@ impl Interest {
         }
     }
 
+    /// The same for the topics that it is subscribed to. Of many users who select a whole tree and may each read one branch,
+    /// only one is then asked about a topic.
+    #[must_use]
+    pub(crate) fn wanted_prefixes(&self) -> BTreeSet<Cow<'_, str>> {
+        let Some(rights) = self.readable.as_ref().filter(|_| self.tree.is_none()) else {
+            return self.prefixes();
+        };
+        let mut wanted = BTreeSet::new();
+        for prefix in self.prefixes() {
+            match rights.readable_branches_in(&prefix) {
+                Some(branches) => wanted.extend(branches.into_iter().map(Cow::Borrowed)),
+                None => wanted.extend([prefix]),
+            }
+        }
+        wanted
+    }
+
     /// The same for the topics that the listeners are notified of.
     #[must_use]
     pub fn listened_prefixes(&self) -> BTreeSet<Cow<'_, str>> {
@@ -373,18 +390,29 @@ impl Interest {
         PathRange::in_both(&self.ranges(), &PathRange::merged(topics))
     }
 
-    /// The same for the fan-out: without a tree that leads to other topics at no path that is selected, so that sessions
-    /// with different trees form one group.
+    /// The same for the fan-out, without what makes no difference to the events: a tree that leads to other topics at no
+    /// path that is selected, and the assignments of templates to branches in which nothing is selected or listened to. The
+    /// readers of a shared topic therefore form one group, whatever their own trees and branches.
     #[must_use]
     pub(crate) fn grouped(self: &Arc<Self>) -> Arc<Self> {
-        let tree = self.tree.as_ref().filter(|_| self.former.is_none());
-        let leads_elsewhere = |tree: &Arc<SessionTree>| {
-            selected_ranges(&self.selections).iter().any(|range| tree.leads_elsewhere_in(range))
-        };
-        match tree.is_none_or(leads_elsewhere) {
-            true => Arc::clone(self),
-            false => Arc::new(Self { tree: None, ..Self::clone(self) }),
+        let binding = self.readable.as_ref().filter(|rights| !rights.bound().is_empty());
+        if self.former.is_some() || self.tree.is_none() && binding.is_none() {
+            return Arc::clone(self);
         }
+        let mut ranges = selected_ranges(&self.selections);
+        let tree = self.tree.as_ref();
+        let tree = tree.filter(|tree| ranges.iter().any(|range| tree.leads_elsewhere_in(range)));
+        let mut grouped = Self::clone(self).in_tree(tree.cloned());
+        if let Some(rights) = binding {
+            ranges.extend(self.listeners.iter().flat_map(|it| selected_ranges(&it.selections)));
+            let is_reached = |path: &str| {
+                let Ok(path) = TopicPath::parse(path) else { return true };
+                let branch = PathRange::branch(&path);
+                ranges.iter().any(|range| !range.intersection(&branch).is_empty())
+            };
+            grouped = grouped.readable_by(&Arc::new(rights.keeping_bound(is_reached)));
+        }
+        if grouped == **self { Arc::clone(self) } else { Arc::new(grouped) }
     }
 }
 
@@ -392,6 +420,8 @@ impl Hash for Interest {
     fn hash<H: Hasher>(&self, state: &mut H) {
         // Enough to distinguish nearly all.
         (&self.selections, &self.listeners, &self.except, &self.tree).hash(state);
+        // Thousands of users may differ in nothing else.
+        self.readable.as_deref().map(Rights::bound).hash(state);
     }
 }
 
@@ -417,4 +447,73 @@ fn prefixes_of<'a>(
 fn ranges_of<'a>(entries: impl Iterator<Item = &'a Selection>) -> Vec<PathRange> {
     let selecting = entries.filter(|entry| entry.select);
     PathRange::merged(selecting.flat_map(|entry| entry.selector.ranges()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_domain::security::identity::Identity;
+    use quorate_domain::security::script::Script;
+    use quorate_domain::security::store::SecurityStore;
+    use quorate_domain::selector::Selector;
+
+    const RULES: &str = r#"set "USER" path "prices" permissions [READ_TOPIC]
+        set "USER" template "users/{$Subject}" permissions [READ_TOPIC]"#;
+
+    fn selections(selector: &str) -> Arc<Selections> {
+        let mut selections = Selections::default();
+        selections.add("", true, Selector::parse(selector).unwrap()).unwrap();
+        Arc::new(selections)
+    }
+
+    fn grouped(user: &str, selected: &str, listened: Option<&str>) -> Arc<Interest> {
+        let script = Script::parse(RULES).unwrap();
+        let store = SecurityStore::defaults().changed(&script, "admin").unwrap();
+        let rights = Arc::new(store.rights_of(Identity::named(user, &["USER".to_owned()])));
+        let listeners = listened.map(|it| Listener { id: 1, selections: selections(it) });
+        let interest = Interest::new(selections(selected), listeners.into_iter().collect());
+        Arc::new(interest.readable_by(&rights)).grouped()
+    }
+
+    #[test]
+    fn the_readers_of_a_shared_topic_form_one_group() {
+        for selector in [">prices/gold", "?prices//", ">users/eve"] {
+            assert_eq!(
+                grouped("ann", selector, None),
+                grouped("bob", selector, None),
+                "{selector}"
+            );
+        }
+        // Its template cannot be filled.
+        assert_eq!(grouped("ann", "?prices//", None), grouped("a/b", "?prices//", None));
+    }
+
+    #[test]
+    fn a_branch_that_is_selected_or_listened_to_keeps_its_reader_apart() {
+        let mail = TopicPath::parse("users/ann/mail").unwrap();
+        for (selected, listened) in [
+            (">users/ann/mail", None),
+            ("?users//", None),
+            ("?.*//", None),
+            ("*.*/mail", None),
+            ("?prices//", Some("?users//")),
+        ] {
+            let [ann, bob] = ["ann", "bob"].map(|user| grouped(user, selected, listened));
+            assert!(ann.may_read(&mail) && !bob.may_read(&mail), "{selected}");
+            assert_ne!(ann, bob, "{selected}");
+        }
+    }
+
+    #[test]
+    fn a_wide_selection_is_indexed_by_the_branches_that_may_be_read() {
+        for (selector, expected) in [
+            ("?users//", &["users/ann"][..]),
+            ("?.*//", &["prices", "users/ann"][..]),
+            (">users/ann/mail", &["users/ann/mail"][..]),
+        ] {
+            let interest = grouped("ann", selector, None);
+            let prefixes: Vec<_> = interest.wanted_prefixes().into_iter().collect();
+            assert_eq!(prefixes, expected, "{selector}");
+        }
+    }
 }

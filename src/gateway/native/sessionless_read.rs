@@ -58,7 +58,7 @@ pub(crate) async fn answer(
     shown.properties.insert(CLIENT_ADDRESS.to_owned(), address.clone());
     let reader = Reader {
         session: SessionId::CLUSTER,
-        rights: context.credentials.rights.of_roles(&context.replication.view(), &shown.roles),
+        rights: context.credentials.rights.of_client(&context.replication.view(), &shown),
         principal: shown.principal.as_str().into(),
         address: address.into(),
         client: Arc::new(client.clone()),

@@ -13,6 +13,7 @@ use crate::delivery::subscriber::StartMode;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::effect::{ChangedSession, Effect, Event, SessionChange};
 use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::security::identity::is_same_identity;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::session::interests::{InterestChange, Selected};
 use quorate_domain::session::trees::{PastTree, TreeChange};
@@ -245,7 +246,7 @@ impl Missed {
         match &event.effect {
             Effect::Configuration => self.rights_changed = true,
             Effect::Session(changed) if changed.session == session => {
-                self.rights_changed |= has_other_roles(changed);
+                self.rights_changed |= has_other_identity(changed);
             }
             Effect::SelectionsChanged { session: whose, change, by_other } if *whose == session => {
                 if *by_other {
@@ -312,12 +313,12 @@ async fn selections_changed(
     Ok(Changed { opened, now, by_others, missed, past })
 }
 
-/// Its roles or its principal were changed.
-fn has_other_roles(changed: &ChangedSession) -> bool {
+/// Its roles, its principal or the properties of its credentials were changed.
+fn has_other_identity(changed: &ChangedSession) -> bool {
     let (now, SessionChange::Changed { before }) = (&changed.profile, &changed.change) else {
         return false;
     };
-    before.roles != now.roles || before.principal != now.principal
+    !is_same_identity(before, now)
 }
 
 /// Waits until this node has applied an entry.

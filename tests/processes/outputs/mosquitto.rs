@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use quorate::domain::security::identity::Identity;
 use quorate::domain::security::permission::PathPermission::{ReadTopic, UpdateTopic};
 use quorate::domain::security::script::{AnonymousPolicy, Script};
 use quorate::domain::security::store::SecurityStore;
@@ -80,7 +81,8 @@ impl Broker {
 impl Imported {
     /// Whether a principal may read and write at a path.
     fn access(&self, principal: &str, path: &str) -> [bool; 2] {
-        let rights = self.rules.rights(&self.rules.roles_of(principal));
+        let roles = self.rules.roles_of(principal);
+        let rights = self.rules.rights_of(Identity::named(principal, &roles));
         [ReadTopic, UpdateTopic].map(|permission| rights.may(permission, path))
     }
 
@@ -285,6 +287,9 @@ fn thousands_of_devices_share_assignments_and_fill_several_scripts() {
         imported.notes.contains(&"rules.txt:0 the rules continue up to rules-2.txt".to_owned())
     );
     assert_eq!(imported.rules.principals_len(), 3_000);
+    let rules = imported.rules.to_script().to_string();
+    assert_eq!(rules.matches(" template \"devices/{$Principal}\" ").count(), 1);
+    assert!(!rules.contains("devices/d2999"), "no device has an assignment to itself");
     assert_eq!(imported.access("d2999", "devices/d2999"), [true, true]);
     assert_eq!(imported.access("d2999", "devices/d299"), [false, false]);
     assert_eq!(imported.access("d2999", "news/today"), [true, false]);

@@ -5,6 +5,7 @@ use quorate::domain::command::{Command, SetByPath, Update};
 use quorate::domain::id::SessionId;
 use quorate::domain::machine::Machine;
 use quorate::domain::outcome::Outcome;
+use quorate::domain::security::identity::Identity;
 use quorate::domain::security::permission::PathPermission;
 
 use super::Violation;
@@ -42,7 +43,8 @@ fn permits(state: &Machine, command: &Replayed) -> bool {
     let (Some(topic), Some(session)) = (topic, state.session(command.origin.session)) else {
         return true;
     };
-    let rights = state.configuration().security().store().rights(session.roles());
+    let rights =
+        state.configuration().security().store().rights_of(Identity::of(session.profile()));
     rights.may(PathPermission::UpdateTopic, topic.info().path.as_str())
 }
 

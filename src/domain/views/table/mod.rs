@@ -24,8 +24,9 @@ use crate::hash::ItemSum;
 use crate::id::Index;
 use crate::limits;
 use crate::outcome::Rejection;
+use crate::security::identity::Identity;
 use crate::security::revisions::VersionedStore;
-use crate::security::rights::Rights;
+use crate::security::rights::{KnownRights, Rights};
 use crate::topic::path::TopicPath;
 use crate::work::Work;
 
@@ -162,6 +163,13 @@ pub struct ViewTable {
     entry_work: (u64, usize),
     sum: ItemSum,
     pub(super) limits: ViewLimits,
+}
+
+impl ViewDefinition {
+    /// Whose permissions the view has. The properties of the session that put it are not kept.
+    fn author(&self) -> Identity<'_> {
+        Identity::named(&self.principal, &self.roles)
+    }
 }
 
 impl View {
@@ -335,7 +343,7 @@ impl ViewTable {
         if bytes > limits::VIEWS_BYTES_MAX || is_new && self.views.len() >= limits::VIEWS_MAX {
             return Err(Rejection::TooMany);
         }
-        let rights = Arc::new(security.store().rights(&definition.roles));
+        let rights = Arc::new(security.store().rights_of(definition.author()));
         let Some(former) = former else {
             self.newest += 1;
             definition.number = self.newest;
@@ -463,13 +471,9 @@ impl ViewTable {
         }
         self.rights_version = security.rights_version();
         let changed: Vec<(u64, Arc<Rights>)> = {
-            let mut known: OrdMap<&[String], Arc<Rights>> = OrdMap::new();
+            let mut known = KnownRights::default();
             let views = self.views.iter().filter_map(|(number, view)| {
-                let roles = &*view.definition.roles;
-                let rights = known
-                    .entry(roles)
-                    .or_insert_with(|| Arc::new(security.store().rights(roles)))
-                    .clone();
+                let rights = known.of(security, view.definition.author());
                 (rights != view.rights).then_some((*number, rights))
             });
             views.collect()

@@ -59,7 +59,7 @@ impl ViewTable {
         let numbers: Vec<u64> = self.views.keys().copied().collect();
         for number in numbers {
             if let Some(view) = self.views.get_mut(&number) {
-                view.rights = Arc::new(security.store().rights(&view.definition.roles));
+                view.rights = Arc::new(security.store().rights_of(view.definition.author()));
             }
         }
     }

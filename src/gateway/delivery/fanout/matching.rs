@@ -66,7 +66,7 @@ impl SubscriberIndex {
     pub fn add(&mut self, interest: &Arc<Interest>) -> GroupId {
         self.newest += 1;
         let group = GroupId(self.newest);
-        self.selecting.add(group, interest.prefixes());
+        self.selecting.add(group, interest.wanted_prefixes());
         self.listening.add(group, interest.listened_prefixes());
         self.interests.insert(group, Arc::clone(interest));
         group
@@ -75,7 +75,7 @@ impl SubscriberIndex {
     /// Forgets a group.
     pub fn remove(&mut self, group: GroupId) {
         let Some(interest) = self.interests.remove(&group) else { return };
-        self.selecting.remove(group, interest.prefixes());
+        self.selecting.remove(group, interest.wanted_prefixes());
         self.listening.remove(group, interest.listened_prefixes());
     }
 

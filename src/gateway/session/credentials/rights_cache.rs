@@ -2,8 +2,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::session::credentials::authenticate::Authenticated;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::identity::Identity;
 use quorate_domain::security::rights::{KnownRights, Rights};
 use quorate_domain::security::store::ROLE_TOPIC_CONTROL;
 use quorate_domain::session::record::Session;
@@ -20,14 +22,25 @@ impl RightsCache {
         if is_former {
             // Nodes of older versions opened it, and the cluster will give it this role when all have been upgraded.
             let writes = ROLE_TOPIC_CONTROL.to_owned();
-            return self.of_roles(view, &[session.roles(), &[writes]].concat());
+            let roles = [session.roles(), &[writes]].concat();
+            return self.of_identity(view, Identity::named(session.principal(), &roles));
         }
-        self.of_roles(view, session.roles())
+        self.of_identity(view, Identity::of(session.profile()))
     }
 
-    /// What a session with these roles may do in this state.
-    pub(crate) fn of_roles(&self, view: &Machine, roles: &[String]) -> Arc<Rights> {
+    /// What a client that has just been authenticated may do in this state.
+    pub fn of_client(&self, view: &Machine, client: &Authenticated) -> Arc<Rights> {
+        let Authenticated { principal, roles, properties, .. } = client;
+        self.of_identity(view, Identity::granted(principal, roles, properties))
+    }
+
+    /// What an identity may do in this state.
+    pub fn of_identity(&self, view: &Machine, identity: Identity<'_>) -> Arc<Rights> {
+        let security = view.configuration().security();
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.of(view.configuration().security(), roles)
+        let of_roles = known.of_roles(security, identity.roles());
+        // Other sessions need not wait while templates are filled.
+        drop(known);
+        of_roles.bound_to(security.store(), identity)
     }
 }

@@ -6,6 +6,7 @@ use super::{Admitted, catch_up};
 use crate::context::GatewayContext;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::machine::Machine;
+use quorate_domain::security::identity::Identity;
 use quorate_domain::security::rights::Rights;
 
 /// A client whose credentials have been accepted, and which has no session yet.
@@ -32,8 +33,9 @@ pub(super) async fn check(
 ) -> Result<(), OpenRefused> {
     let ask = |is_final| {
         let view = context.replication.view();
-        let rights = context.credentials.rights.of_roles(&view, &admitted.roles);
         let principal = admitted.principal.as_str();
+        let identity = Identity::granted(principal, &admitted.roles, &admitted.given);
+        let rights = context.credentials.rights.of_identity(&view, identity);
         precondition(Candidate { principal, rights: &rights, view: &view, is_final })
     };
     if ask(false).is_ok() {

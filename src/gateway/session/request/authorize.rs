@@ -33,7 +33,7 @@ pub(super) fn rights_of(
     reader: &Reader,
 ) -> Result<Arc<Rights>, Answer> {
     Ok(match &reader.sessionless {
-        Some(client) => known.of_roles(view, &client.roles),
+        Some(client) => known.of_client(view, client),
         // It has just been authenticated.
         None if reader.session == SessionId::CLUSTER => Arc::clone(&reader.rights),
         None => known.of(view, view.session(reader.session).ok_or_else(has_ended)?),

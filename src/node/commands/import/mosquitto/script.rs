@@ -1,7 +1,8 @@
 //! The security scripts that give a new cluster the imported principals and their access.
 //!
 //! Every session gets the role `MQTT` in place of `CLIENT` or `ANONYMOUS`, which read everything. An assignment that several users
-//! need is a role that they share, because a cluster has a limit on assignments.
+//! need is a role that they share, because a cluster has a limit on assignments. If the assignments differ only
+//! in the names of the users, as the result of a pattern with `%u` does, the shared role has a template.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +11,12 @@ use super::password_file::User;
 use crate::commands::import::script_name;
 use crate::commands::import::source::Place;
 use crate::commands::import::translation::Translation;
-use quorate_domain::limits::{PATH_PERMISSIONS_MAX, ROLE_BYTES_MAX, ROLES_MAX, SCRIPT_BYTES_MAX};
+use quorate_domain::limits::{
+    PATH_PERMISSIONS_MAX, ROLE_BYTES_MAX, ROLES_MAX, SCRIPT_BYTES_MAX, TEMPLATES_MAX,
+};
 use quorate_domain::security::permission::{PathPermission, PathPermissions};
 use quorate_domain::security::script::{AnonymousPolicy, Password, Statement};
+use quorate_domain::security::template::PathTemplate;
 
 /// The role of every session. As in Mosquitto, it may subscribe to anything, and receives what its other roles may read.
 const EVERYBODY: &str = "MQTT";
@@ -31,17 +35,25 @@ pub(super) struct Account {
 struct Rules<'a> {
     /// How many accounts have each access to each branch.
     holders: BTreeMap<(&'a Branch, Access), usize>,
+    /// The same for each template, which gives a different branch to each account.
+    template_holders: BTreeMap<(PathTemplate, Access), usize>,
     /// The shared roles that have their statement.
     defined: BTreeSet<String>,
     assignments: usize,
+    templates: usize,
     statements: Vec<Statement>,
 }
 
 /// A principal follows all its permissions, so a cluster that has only the first scripts allows nothing more.
 pub(super) fn scripts(accounts: &[Account], to: &mut Translation) -> anyhow::Result<Vec<String>> {
     let mut rules = Rules::default();
-    for (branch, access) in accounts.iter().flat_map(|account| &account.grants.branches) {
-        *rules.holders.entry((branch, *access)).or_default() += 1;
+    for Account { user, grants } in accounts {
+        for (branch, access) in &grants.branches {
+            *rules.holders.entry((branch, *access)).or_default() += 1;
+            if let Some(template) = template_of(user.as_ref(), branch) {
+                *rules.template_holders.entry((template, *access)).or_default() += 1;
+            }
+        }
     }
     let (role, permissions) = (EVERYBODY.to_owned(), permissions_of(Access::NONE));
     rules.statements.extend([
@@ -90,6 +102,13 @@ impl<'a> Rules<'a> {
             roles.insert(role);
         }
         for (branch, access) in &grants.branches {
+            if roles.len() < SHARED_ROLES_MAX
+                && let Some(template) = template_of(user.as_ref(), branch)
+                && let Some(role) = self.role_with(template, *access)
+            {
+                roles.insert(role);
+                continue;
+            }
             let name = branch.join("/");
             // No topic can be at or below a path that is too long.
             let Some(path) = quorate_mqtt::path_of_name(&name) else { continue };
@@ -114,6 +133,42 @@ impl<'a> Rules<'a> {
             None => Statement::Anonymous { policy: AnonymousPolicy::Allow, roles },
         });
     }
+
+    /// The shared role that has this template, if several users need it and the cluster has room for it.
+    fn role_with(&mut self, template: PathTemplate, access: Access) -> Option<String> {
+        let role = format!("{}-own:{template}/#", word_of(access));
+        if self.defined.contains(&role) {
+            return Some(role);
+        }
+        let holders = self.template_holders.get(&(template.clone(), access));
+        if holders.is_none_or(|count| *count < 2)
+            || role.len() > ROLE_BYTES_MAX
+            || self.templates >= TEMPLATES_MAX
+        {
+            return None;
+        }
+        self.templates += 1;
+        self.defined.insert(role.clone());
+        let permissions = permissions_of(access);
+        let statement =
+            Statement::TemplatePermissions { role: role.clone(), template, permissions };
+        self.statements.push(statement);
+        Some(role)
+    }
+}
+
+/// The template that gives a user exactly the path of this branch; none unless the user's name is a segment after the first.
+fn template_of(user: Option<&User>, branch: &[String]) -> Option<PathTemplate> {
+    let name = user?.name.as_str();
+    let path = quorate_mqtt::path_of_name(&branch.join("/"))?;
+    // A template would take them for a placeholder.
+    if path.as_str().contains(['{', '}']) {
+        return None;
+    }
+    let segments: Vec<&str> = (path.segments().enumerate())
+        .map(|(place, segment)| if place > 0 && segment == name { "{$Principal}" } else { segment })
+        .collect();
+    PathTemplate::parse(&segments.join("/")).ok()
 }
 
 fn word_of(access: Access) -> &'static str {
