@@ -97,13 +97,8 @@ impl RemoveByPolicy {
             Some(target) => {
                 let author = record.author.as_deref();
                 let author = author.map(|it| {
-                    (
-                        rights.of(
-                            configuration.security(),
-                            Identity::named(&it.principal, &it.roles),
-                        ),
-                        it,
-                    )
+                    let identity = Identity::named(&it.principal, &it.roles);
+                    (rights.of(configuration.security(), identity), it)
                 });
                 let removes = |info: &TopicInfo| {
                     author
