@@ -1,4 +1,4 @@
-//! Authenticates clients: asks the handlers of the security store in order, until one decides.
+//! Authenticates clients: by a token, by a certificate, or by the handlers of the security store.
 //!
 //! The rules are those that this node has applied. Credentials that they accept cost no message to another node. Others
 //! may be newer than the rules, so the node catches up with the leader before it calls them wrong.
@@ -6,30 +6,26 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::context::GatewayContext;
-use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
-use crate::session::credentials::password::Verdict;
-use crate::session::credentials::password_gate::Login;
+use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown};
+use crate::session::credentials::external::token::{Fault, Token};
+use crate::session::credentials::external::{Identity, authority, key_updates};
 use crate::session::credentials::secret::{Secret, hexadecimal};
-use crate::session::credentials::{barrier, control_handler};
+use crate::session::credentials::{attempt, barrier, control_handler};
 use crate::session::open::ClientAddress;
 use crate::session::refusal::{self, OpenRefused};
-use quorate_domain::security::script::AnonymousPolicy;
-use quorate_domain::security::store::{SYSTEM_HANDLER, SecurityStore};
+use quorate_domain::limits::ROLES_MAX;
+use quorate_domain::security::logins::Logins;
+use quorate_domain::security::store::{Issuer, SYSTEM_HANDLER, SecurityStore};
 use quorate_domain::session::filter::{Filtered, roles_property};
-use quorate_domain::session::profile::{EXPIRY_TIME, normalized};
+use quorate_domain::session::profile::EXPIRY_TIME;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
-use quorate_protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
 use quorate_replication::ReadError;
-use quorate_runtime::telemetry::{event, metrics};
 
-/// How long a handler that is a client may take. One that has not answered then abstains.
-const HANDLER_TIME: Duration = Duration::from_secs(2);
-/// How long all of them may take, in equal parts: clients expect an answer within 3 s.
-const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
+/// When a client may show a token again whose key is not known yet, in milliseconds.
+const UNKNOWN_KEY_RETRY_MS: u32 = 1_000;
 
 /// Who a client is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,21 +57,23 @@ impl Filtered for Authenticated {
 
 /// The security rules at one entry of the log, without the rest of the state, which would keep all that changes during a
 /// check in memory.
-struct Rules {
-    store: SecurityStore,
-    seen: u64,
+pub(super) struct Rules {
+    pub(super) store: SecurityStore,
+    logins: Logins,
+    pub(super) seen: u64,
     /// The handlers that can be asked, in order.
-    served: Vec<String>,
+    pub(super) served: Vec<String>,
+    /// The time by which credentials expire, in milliseconds since 1970.
+    now_ms: u64,
 }
 
-/// A client that shows a password, or nothing.
-struct Attempt<'a> {
-    context: &'a Arc<GatewayContext>,
+/// What a client has sent.
+#[derive(Clone, Copy)]
+struct Applicant<'a> {
     client: &'a ClientAddress,
-    rules: &'a Rules,
-    /// Empty is anonymous.
-    principal: &'a str,
-    password: Option<&'a str>,
+    credentials: &'a Credentials,
+    /// The session properties that it has chosen.
+    proposed: &'a BTreeMap<String, String>,
 }
 
 /// Who a client with these credentials is, as the security rules and the handlers know it.
@@ -87,8 +85,21 @@ pub async fn authenticate(
     client: &ClientAddress,
     credentials: &Credentials,
 ) -> Result<Authenticated, OpenRefused> {
+    authenticate_proposing(context, client, credentials, &BTreeMap::new()).await
+}
+
+/// As [`authenticate`], for a client that has chosen session properties, which the handlers see.
+///
+/// # Errors
+/// As [`authenticate`].
+pub async fn authenticate_proposing(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    credentials: &Credentials,
+    proposed: &BTreeMap<String, String>,
+) -> Result<Authenticated, OpenRefused> {
     check_rules(context)?;
-    authenticate_even_if_behind(context, client, credentials).await
+    consider(context, Applicant { client, credentials, proposed }).await
 }
 
 /// Whether this node's rules are recent enough to accept credentials.
@@ -109,12 +120,21 @@ pub(crate) async fn authenticate_even_if_behind(
     client: &ClientAddress,
     credentials: &Credentials,
 ) -> Result<Authenticated, OpenRefused> {
-    let rules = Rules::of(context);
-    match rules.decide(context, client, credentials).await {
+    let proposed = BTreeMap::new();
+    consider(context, Applicant { client, credentials, proposed: &proposed }).await
+}
+
+async fn consider(
+    context: &Arc<GatewayContext>,
+    applicant: Applicant<'_>,
+) -> Result<Authenticated, OpenRefused> {
+    // Boxed, so that the tasks of connections do not reserve room for it.
+    let rules = Box::new(Rules::of(context));
+    match Box::pin(rules.decide(context, applicant)).await {
         Ok(authenticated) => Ok(authenticated),
         Err(NotAuthenticated::Undecided(refusal)) => Err(refusal),
         Err(NotAuthenticated::Denied(denial)) => {
-            Box::pin(reconsider(context, client, credentials, rules, denial)).await
+            Box::pin(reconsider(context, applicant, &rules, denial)).await
         }
     }
 }
@@ -143,20 +163,28 @@ pub async fn catch_up(context: &GatewayContext) -> Result<(), OpenRefused> {
 /// Catches up after a denial by the `former` rules, and decides again if the newest ones may decide otherwise.
 async fn reconsider(
     context: &Arc<GatewayContext>,
-    client: &ClientAddress,
-    credentials: &Credentials,
-    former: Rules,
+    applicant: Applicant<'_>,
+    former: &Rules,
     mut denial: Box<Denial>,
 ) -> Result<Authenticated, OpenRefused> {
+    let Applicant { client, credentials, .. } = applicant;
     let answer_at = context.clock.now() + denial.delay();
+    let are_keys_current = match former.issuer_lacking_key(credentials) {
+        Some(issuer) => key_updates::request(context, issuer).await,
+        None => false,
+    };
     let caught_up = catch_up(context).await;
     let rules = Rules::of(context);
-    if rules.may_decide_otherwise(&former, credentials) {
-        denial = match rules.decide(context, client, credentials).await {
+    if rules.may_decide_otherwise(former, credentials) {
+        denial = match rules.decide(context, applicant).await {
             Ok(authenticated) => return Ok(authenticated),
             Err(NotAuthenticated::Undecided(refusal)) => return Err(refusal),
             Err(NotAuthenticated::Denied(denial)) => denial,
         };
+    }
+    if !are_keys_current && rules.issuer_lacking_key(credentials).is_some() {
+        let text = "the token's key (kid) is not known, and the issuer's keys have not been read again yet";
+        denial.refusal = OpenRefused::passing(ErrorCode::Deadline, text, UNKNOWN_KEY_RETRY_MS);
     }
     // Also if it is not confirmed: guesses are recorded, delayed and limited during an outage too.
     denial.record(context, client);
@@ -175,13 +203,21 @@ impl Rules {
             *handler == SYSTEM_HANDLER || control_handler::is_served(context, handler)
         };
         let served = store.handlers().into_iter().filter(is_served).map(str::to_owned).collect();
-        Self { store, seen: view.applied(), served }
+        // Log time does not advance while the whole cluster is down, and credentials are valid by the calendar.
+        let now_ms = view.wall_time_ms().max(context.clock.wall_ms());
+        let logins = view.configuration().logins().clone();
+        Self { store, logins, seen: view.applied(), served, now_ms }
     }
 
     /// Whether credentials that the `former` rules have denied are worth a second check. For a password that takes
-    /// another hash and counts as another guess, so changes that concern others must not cause it.
+    /// another hash and counts as another guess, and a handler would be asked twice, so changes that concern others must
+    /// not cause it.
     fn may_decide_otherwise(&self, former: &Self, credentials: &Credentials) -> bool {
         let have_handlers_changed = self.served != former.served;
+        let is_for_issuer = |rules: &Self| rules.web_token(credentials).is_some();
+        if is_for_issuer(self) || is_for_issuer(former) {
+            return self.seen != former.seen;
+        }
         match credentials {
             Credentials::Anonymous => {
                 have_handlers_changed || self.store.anonymous() != former.store.anonymous()
@@ -189,36 +225,60 @@ impl Rules {
             Credentials::Password { principal, .. } => {
                 have_handlers_changed || self.hash_of(principal) != former.hash_of(principal)
             }
-            Credentials::Token(_) | Credentials::Certificate => true,
+            Credentials::Token(token) => {
+                have_handlers_changed || self.by_stored_token(token).is_some()
+            }
+            Credentials::Certificate => true,
         }
     }
 
-    fn hash_of(&self, principal: &str) -> Option<&str> {
+    pub(super) fn hash_of(&self, principal: &str) -> Option<&str> {
         self.store.principal(principal).map(|principal| &*principal.password)
     }
 
     async fn decide(
         &self,
         context: &Arc<GatewayContext>,
-        client: &ClientAddress,
-        credentials: &Credentials,
+        Applicant { client, credentials, proposed }: Applicant<'_>,
     ) -> Result<Authenticated, NotAuthenticated> {
-        let (principal, password) = match credentials {
-            Credentials::Anonymous => ("", None),
-            Credentials::Password { principal, password } => (&**principal, Some(&**password)),
-            Credentials::Token(token) => return self.by_token(context, token),
-            Credentials::Certificate => return self.by_certificate(client),
-        };
-        let attempt = Attempt { context, client, rules: self, principal, password };
-        if principal.is_empty() && password.is_some() {
-            // A directory may accept a password of nobody.
-            return Err(attempt.refuse(None).await);
+        if let Some(token) = self.web_token(credentials) {
+            return self.by_web_token(&token);
         }
-        attempt.decide().await
+        let (shown, authenticated) = match credentials {
+            Credentials::Certificate => return self.by_certificate(client),
+            Credentials::Anonymous => {
+                return attempt::by_password(context, client, self, "", None, proposed).await;
+            }
+            Credentials::Password { principal, password } => {
+                let password = Some(password.as_str());
+                let asking =
+                    attempt::by_password(context, client, self, principal, password, proposed);
+                (Shown::Password, asking.await?)
+            }
+            Credentials::Token(token) => {
+                if let Some(authenticated) = self.by_stored_token(token) {
+                    return Ok(authenticated);
+                }
+                let allowed = attempt::by_token(context, client, self, token, proposed).await?;
+                let unclaimed = || token_denial(Token::parse(token).err().unwrap_or(Fault::Issuer));
+                (Shown::Token, allowed.ok_or_else(unclaimed)?)
+            }
+        };
+        // A handler may allow any name.
+        if self.logins.revocation(&authenticated.principal).is_some_and(|it| it.is_blocked) {
+            return Err(revoked(shown, authenticated.principal).into());
+        }
+        Ok(authenticated)
     }
 
     fn by_certificate(&self, client: &ClientAddress) -> Result<Authenticated, NotAuthenticated> {
-        let text = match &client.certificate {
+        if let Some(identity) = authority::identify(&self.store, client, self.now_ms) {
+            let denial = |cause: String| {
+                Denial::explained(Shown::Certificate, ErrorCode::BadCredentials, &cause)
+            };
+            return self.vouched_for(Shown::Certificate, identity.map_err(denial)?);
+        }
+        let text = match client.certified_principal() {
             Some(principal) if self.store.principal(principal).is_some() => {
                 return Ok(self.known(principal));
             }
@@ -230,200 +290,84 @@ impl Rules {
                 "no client certificate came, or the node's client.certificates is false".to_owned()
             }
         };
-        let principal = client.certificate.clone().unwrap_or_default();
+        let principal = client.certified_principal().unwrap_or_default().to_owned();
         let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
         Err(Denial { principal, ..Denial::new(Shown::Certificate, refusal) }.into())
     }
 
-    fn by_token(
-        &self,
-        context: &GatewayContext,
-        token: &str,
-    ) -> Result<Authenticated, NotAuthenticated> {
-        let hash = Secret::read(token).map(|secret| hexadecimal(&secret.hash()));
-        let found = hash.and_then(|hash| self.store.token(&hash));
-        // Log time does not advance while the whole cluster is down, and a token is valid by the calendar.
-        let now_ms = context.replication.view().wall_time_ms().max(context.clock.wall_ms());
-        let Some(token) = found.filter(|token| token.until_ms > now_ms) else {
-            let text = "the token is not known, or no longer valid";
-            let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
-            return Err(Denial::new(Shown::Token, refusal).into());
-        };
+    fn by_stored_token(&self, token: &str) -> Option<Authenticated> {
+        let hash = hexadecimal(&Secret::read(token)?.hash());
+        let token = self.store.token(&hash).filter(|token| token.until_ms > self.now_ms)?;
         let expiry = (EXPIRY_TIME.to_owned(), token.until_ms.to_string());
-        Ok(Authenticated { properties: [expiry].into(), ..self.known(&token.principal) })
+        Some(Authenticated { properties: [expiry].into(), ..self.known(&token.principal) })
+    }
+
+    /// The JSON Web Token in the credentials, if it names a trusted issuer. It then decides alone, and is never a guess.
+    fn web_token<'a>(&self, credentials: &'a Credentials) -> Option<Token<'a>> {
+        let text = match credentials {
+            Credentials::Token(token) => token,
+            Credentials::Password { principal, password } if self.hash_of(principal).is_none() => {
+                password
+            }
+            Credentials::Password { .. } | Credentials::Anonymous | Credentials::Certificate => {
+                return None;
+            }
+        };
+        Token::parse(text)
+            .ok()
+            .filter(|token| token.issuer(&self.store).err() != Some(Fault::Issuer))
+    }
+
+    fn by_web_token(&self, token: &Token<'_>) -> Result<Authenticated, NotAuthenticated> {
+        let (name, issuer) = token.issuer(&self.store).map_err(token_denial)?;
+        token.verify(self.keys_of(name, issuer)).map_err(token_denial)?;
+        let denial = |fault: Fault| Denial {
+            principal: token.principal(name).unwrap_or_default(),
+            ..token_denial(fault)
+        };
+        let identity = token.identity(&self.store, (name, issuer), self.now_ms).map_err(denial)?;
+        self.vouched_for(Shown::Token, identity)
+    }
+
+    fn keys_of<'a>(&'a self, name: &str, issuer: &'a Issuer) -> Option<&'a str> {
+        issuer.keys.as_deref().or_else(|| self.logins.key_set(name).map(|set| &*set.keys))
+    }
+
+    /// The issuer of a token whose key is unknown, if its provider may have published that key since the last read.
+    fn issuer_lacking_key(&self, credentials: &Credentials) -> Option<&str> {
+        let token = self.web_token(credentials)?;
+        let (name, issuer) = token.issuer(&self.store).ok().filter(|(_, it)| it.keys.is_none())?;
+        (token.verify(self.keys_of(name, issuer)) == Err(Fault::UnknownKey)).then_some(name)
+    }
+
+    /// An identity of an issuer or an authority. It does not get the roles of named principals.
+    fn vouched_for(
+        &self,
+        shown: Shown,
+        Identity { principal, mut roles, mut properties, issued_ms, until_ms }: Identity,
+    ) -> Result<Authenticated, NotAuthenticated> {
+        if self.logins.refuses(&principal, Some(issued_ms)) {
+            return Err(revoked(shown, principal).into());
+        }
+        roles.sort_unstable();
+        roles.dedup();
+        roles.truncate(ROLES_MAX);
+        properties.insert(EXPIRY_TIME.to_owned(), until_ms.to_string());
+        Ok(Authenticated { principal, roles, properties, seen: self.seen })
     }
 
     /// Whom the store knows.
-    fn known(&self, principal: &str) -> Authenticated {
+    pub(super) fn known(&self, principal: &str) -> Authenticated {
         let (principal, roles) = (principal.to_owned(), self.store.roles_of(principal));
         Authenticated { principal, roles, properties: BTreeMap::new(), seen: self.seen }
     }
 }
 
-impl Attempt<'_> {
-    /// The first handler that does not abstain decides.
-    async fn decide(&self) -> Result<Authenticated, NotAuthenticated> {
-        let handlers = self.rules.store.handlers();
-        let clients = handlers.iter().filter(|handler| **handler != SYSTEM_HANDLER).count();
-        let time = HANDLER_TIME.min(HANDLERS_TIME / u32::try_from(clients.max(1)).unwrap_or(1));
-        let mut silent = None;
-        for handler in handlers {
-            if handler == SYSTEM_HANDLER {
-                match self.ask_store().await? {
-                    Some(authenticated) => return Ok(authenticated),
-                    None => continue,
-                }
-            }
-            if !control_handler::is_served(self.context, handler) {
-                continue;
-            }
-            let deadline = self.context.clock.now() + time;
-            match control_handler::ask(self.context, handler, &self.shown()?, deadline).await {
-                Some(CredentialsVerdict::Abstain) => {}
-                Some(CredentialsVerdict::Allow(allowance)) => {
-                    if let Some(password) = self.password {
-                        self.context.credentials.gate.logged_in(self.login(password));
-                    }
-                    return Ok(self.allowed(allowance));
-                }
-                Some(CredentialsVerdict::Deny(reason)) => {
-                    return Err(self.refuse(Some((handler, &reason))).await);
-                }
-                None => {
-                    metrics::authentication_handler_silent();
-                    tracing::warn!(
-                        event = event::AUTHENTICATION_HANDLER_SILENT,
-                        handler,
-                        "an authentication handler has not answered in time"
-                    );
-                    silent = Some(handler);
-                }
-            }
-        }
-        match silent {
-            // It may have allowed the client, which can try again.
-            Some(handler) => {
-                let text = format!("the authentication handler {handler} has not answered");
-                Err(OpenRefused::new(ErrorCode::Deadline, text).into())
-            }
-            // Whether one has denied it or none knows it must not be seen.
-            None => Err(self.refuse(None).await),
-        }
-    }
-
-    /// Asks the system handler; none: it abstains.
-    async fn ask_store(&self) -> Result<Option<Authenticated>, NotAuthenticated> {
-        let Some(password) = self.password else {
-            return match self.rules.store.anonymous() {
-                AnonymousPolicy::Allow => Ok(Some(self.rules.known(""))),
-                AnonymousPolicy::Deny => Err(self.refuse(None).await),
-                AnonymousPolicy::Abstain => Ok(None),
-            };
-        };
-        let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
-        match self.check(Some(hash), password).await? {
-            Verdict::Right => {
-                super::rehash::after_login(self.context, self.principal, hash, password);
-                Ok(Some(self.rules.known(self.principal)))
-            }
-            verdict => Err(self.refusal_of(verdict, None)),
-        }
-    }
-
-    /// The credentials as a client that is a handler receives them.
-    fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
-        let gate = &self.context.credentials.gate;
-        if let Some(wait) = self.password.and_then(|password| gate.waits(self.login(password))) {
-            return Err(too_often(wait));
-        }
-        Ok(ShownCredentials {
-            id: quorate_runtime::entropy::number()
-                .map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?,
-            principal: self.principal.to_owned(),
-            password: self.password.map(str::to_owned),
-            address: self.client.remote.to_string(),
-        })
-    }
-
-    fn allowed(&self, allowance: Allowance) -> Authenticated {
-        let Allowance { roles, properties, valid_ms } = allowance;
-        let properties = properties.into_iter().map(|(key, value)| {
-            let value = normalized(&key, &value);
-            (key, value)
-        });
-        let until_ms = valid_ms.map(|ms| self.context.clock.wall_ms().saturating_add(ms));
-        let expiry = until_ms.map(|until_ms| (EXPIRY_TIME.to_owned(), until_ms.to_string()));
-        Authenticated {
-            principal: self.principal.to_owned(),
-            roles: self.rules.store.roles_with(self.principal, &roles),
-            properties: properties.chain(expiry).collect(),
-            seen: self.rules.seen,
-        }
-    }
-
-    /// Refuses the client, on behalf of the handler that has decided. That takes as long as to find that a password is
-    /// wrong, and counts as much.
-    async fn refuse(&self, by: Option<(&str, &str)>) -> NotAuthenticated {
-        let Some(password) = self.password else {
-            let text = "give a principal and its password";
-            let refusal = OpenRefused::new(ErrorCode::AnonymousRefused, text);
-            return self.denial(Shown::Nothing, refusal, by).into();
-        };
-        match self.check(None, password).await {
-            Ok(verdict) => self.refusal_of(verdict, by),
-            Err(refusal) => {
-                if self.rules.served.iter().any(|handler| handler != SYSTEM_HANDLER) {
-                    // They have tried it, however many came at once.
-                    self.context.credentials.gate.count(self.login(password));
-                }
-                refusal.into()
-            }
-        }
-    }
-
-    /// Checks the password against a stored one; none: it is wrong. Fails after too many guesses.
-    async fn check(&self, stored: Option<&str>, password: &str) -> Result<Verdict, OpenRefused> {
-        let (gate, supervisor) = (&self.context.credentials.gate, &self.context.supervisor);
-        gate.check(supervisor, self.login(password), stored).await.map_err(too_often)
-    }
-
-    fn login<'a>(&'a self, password: &'a str) -> Login<'a> {
-        Login { network: self.client.network, principal: self.principal, password }
-    }
-
-    /// The answer to a password that was not found right.
-    fn refusal_of(&self, verdict: Verdict, by: Option<(&str, &str)>) -> NotAuthenticated {
-        match verdict {
-            Verdict::Busy => {
-                OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check").into()
-            }
-            Verdict::Wrong | Verdict::Right => {
-                let principal: String = self.principal.chars().take(64).collect();
-                self.denial(Shown::Password, OpenRefused::wrong_password(&principal), by).into()
-            }
-        }
-    }
-
-    /// A denial by a handler with its reason, or else by the store.
-    fn denial(&self, shown: Shown, refusal: OpenRefused, by: Option<(&str, &str)>) -> Denial {
-        let (verified, unverified) = match self.rules.store.principal(self.principal) {
-            Some(_) => (self.principal, ""),
-            None => ("", self.principal),
-        };
-        let (handler, reason) = by.unzip();
-        let unverified = [unverified, self.password.unwrap_or_default()];
-        Denial {
-            shown,
-            principal: verified.chars().take(64).collect(),
-            handler: handler.unwrap_or(SYSTEM_HANDLER).to_owned(),
-            reason: reason.and_then(|reason| loggable_reason(reason, unverified)),
-            refusal,
-        }
-    }
+fn token_denial(fault: Fault) -> Denial {
+    Denial::explained(Shown::Token, fault.code(), &fault.to_string())
 }
 
-fn too_often(wait: Duration) -> OpenRefused {
-    metrics::authentication_failed("unchecked");
-    let text = "too many wrong passwords for this principal came from this address";
-    OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
+fn revoked(shown: Shown, principal: String) -> Denial {
+    let cause = "the name is blocked, or the credentials were issued before its revocation";
+    Denial { principal, ..Denial::explained(shown, ErrorCode::CredentialsRevoked, cause) }
 }

@@ -1,7 +1,7 @@
 //! Credentials that this node's rules do not accept, and what is recorded of them.
 //!
 //! Users type tokens and passwords into the wrong field. So log lines and the audit trail get nothing that a client has
-//! sent, unless it is verified: the name of a principal that exists, or the subject of a certificate.
+//! sent, unless it is verified: the name of a principal that exists, or the subject of a certificate or of a signed token.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use crate::context::GatewayContext;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::security::store::SYSTEM_HANDLER;
+use quorate_protocol::ErrorCode;
 use quorate_runtime::telemetry::{event, metrics};
 
 /// Shortest delay of the answer to a wrong password or token.
@@ -40,7 +41,7 @@ pub(super) struct Denial {
     pub(super) principal: String,
     /// The handler that has decided.
     pub(super) handler: String,
-    /// The reason that the handler has given.
+    /// The cause, or the reason that the handler has given.
     pub(super) reason: Option<String>,
     /// The answer to the client.
     pub(super) refusal: OpenRefused,
@@ -63,6 +64,11 @@ impl Denial {
     pub(super) fn new(shown: Shown, refusal: OpenRefused) -> Self {
         let handler = SYSTEM_HANDLER.to_owned();
         Self { shown, principal: String::new(), handler, reason: None, refusal }
+    }
+
+    /// The same with a cause for both the client and the log. The cause must quote nothing that is unverified.
+    pub(super) fn explained(shown: Shown, code: ErrorCode, cause: &str) -> Self {
+        Self { reason: Some(cause.to_owned()), ..Self::new(shown, OpenRefused::new(code, cause)) }
     }
 
     /// The shortest time from the decision to the answer.

@@ -1,0 +1,108 @@
+//! Revokes the tokens or certificates of an identity of a trusted issuer or authority, and closes its sessions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::configure::{asked_by, configure, configured, not_proposed};
+use super::{Reader, refused};
+use crate::context::GatewayContext;
+use crate::session::refusal::RETRY_MS;
+use quorate_domain::command::{CloseSession, Command, RevocationChange, RevokeLogins};
+use quorate_domain::effect::CloseReason;
+use quorate_domain::id::{Index, SessionId};
+use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
+use quorate_domain::session::record::Session;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::Answer;
+use quorate_protocol::read::security::{Revocation, RevocationAction};
+
+/// Sessions whose ends are proposed at the same time.
+const CLOSED_AT_ONCE: usize = 64;
+
+/// Answers when the revocation is in the log and the sessions have ended.
+pub(super) async fn change(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    revocation: &Revocation,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    if revocation.principal.len() > PRINCIPAL_BYTES_MAX {
+        let text = format!("a principal has at most {PRINCIPAL_BYTES_MAX} bytes");
+        return Err(refused(ErrorCode::TooMany, &text, None));
+    }
+    // The sessions must end even if the reader leaves, or is one of them.
+    let changing = carry_out(Arc::clone(context), reader.clone(), revocation.clone(), patience);
+    let changed = context.supervisor.complete("revocation", Box::pin(changing)).await;
+    changed.map_err(|_| stopping())?
+}
+
+async fn carry_out(
+    context: Arc<GatewayContext>,
+    reader: Reader,
+    Revocation { principal, action }: Revocation,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    let (change, ends_sessions) = match action {
+        RevocationAction::Revoke => (RevocationChange::Revoke, true),
+        RevocationAction::Block => (RevocationChange::Block, true),
+        RevocationAction::Unblock => (RevocationChange::Unblock, false),
+        RevocationAction::Forget => (RevocationChange::Forget, false),
+    };
+    let command = Command::RevokeLogins(RevokeLogins {
+        principal: principal.clone(),
+        change,
+        by: reader.principal.to_string(),
+        address: reader.address.to_string(),
+        asked_by: asked_by(&context.replication.view(), &reader),
+    });
+    let (outcome, index) = configure(&context, &reader, &command, patience).await?;
+    let answer = configured(outcome)?;
+    if ends_sessions {
+        close_sessions(&context, principal, index, patience).await?;
+    }
+    Ok(answer)
+}
+
+/// Closes the principal's sessions that are older than its revocation. Apply opens no later one with older credentials.
+async fn close_sessions(
+    context: &GatewayContext,
+    principal: String,
+    revoked_at: Index,
+    patience: Duration,
+) -> Result<(), Answer> {
+    if !context.replication.applied(revoked_at.entry(), patience).await {
+        let text = "the credentials are revoked, but their sessions have not been closed";
+        return Err(refused(ErrorCode::Deadline, text, Some(RETRY_MS)));
+    }
+    let view = context.replication.view();
+    let search = move || -> Vec<SessionId> {
+        let is_revoked = |it: &&Session| it.principal() == principal && it.opened_at() < revoked_at;
+        view.sessions().iter().filter(is_revoked).map(Session::id).collect()
+    };
+    let sessions = context.supervisor.blocking("revoked sessions", search).await;
+    let sessions = sessions.map_err(|_| stopping())?;
+    for page in sessions.chunks(CLOSED_AT_ONCE) {
+        let mut closing = Vec::new();
+        for session in page {
+            closing.push(close(context, *session, patience));
+        }
+        join_all(closing).await.into_iter().collect::<Result<(), Answer>>()?;
+    }
+    Ok(())
+}
+
+async fn close(
+    context: &GatewayContext,
+    session: SessionId,
+    patience: Duration,
+) -> Result<(), Answer> {
+    let command =
+        Command::CloseSession(CloseSession { session, reason: CloseReason::ByController });
+    context.replication.propose(&command, patience).await.map(drop).map_err(not_proposed)
+}
+
+fn stopping() -> Answer {
+    refused(ErrorCode::Draining, "the node is stopping", Some(RETRY_MS))
+}
