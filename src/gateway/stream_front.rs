@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use quorate_transport::ConnectionPermit;
+use quorate_transport::{ConnectionPermit, DeviceChain};
 
 /// The carrier of a connection's bytes.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -19,11 +19,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A front to which other fronts hand streams. The gateway's context owns it, so it holds the context weakly.
 pub trait StreamFront: Debug + Send + Sync {
-    /// Serves one client until its connection ends.
+    /// Serves one client until its connection ends. `device` is the certificate that it has shown.
     fn serve(
         self: Arc<Self>,
         stream: Box<dyn Stream>,
         remote: SocketAddr,
+        device: Option<DeviceChain>,
         permit: &ConnectionPermit,
     ) -> BoxFuture<'_, ()>;
 

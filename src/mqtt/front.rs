@@ -15,7 +15,7 @@ use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::open::by_client_id;
 use quorate_gateway::stream_front::{Stream, StreamFront};
 use quorate_runtime::rate_limit::{Quota, RateLimiters};
-use quorate_transport::ConnectionPermit;
+use quorate_transport::{ConnectionPermit, DeviceChain};
 
 /// The MQTT front of a node.
 #[derive(Debug)]
@@ -60,11 +60,12 @@ impl StreamFront for MqttFront {
         self: Arc<Self>,
         stream: Box<dyn Stream>,
         remote: SocketAddr,
+        device: Option<DeviceChain>,
         permit: &ConnectionPermit,
     ) -> BoxFuture<'_, ()> {
         async move {
             let Some(context) = self.gateway.upgrade() else { return };
-            super::serve(&context, &self, stream, None, remote, permit).await;
+            super::serve(&context, &self, stream, None, remote, device, permit).await;
         }
         .boxed()
     }

@@ -190,7 +190,8 @@ async fn accept(
     let refusal_log = RefusalLog::of(client).after(&connect);
     let log =
         |text: &str| refusal_log.write(context, front, RefusedClient::Unverified(&connect), text);
-    let hello = hello_of(format.version, &connect, timeout_ms).inspect_err(|(_, text)| log(text));
+    let hello = hello_of(format.version, &connect, timeout_ms, client.certificate.is_some());
+    let hello = hello.inspect_err(|(_, text)| log(text));
     let hello =
         hello.map_err(|(reason, text)| (reason, OpenRefused::new(ErrorCode::Version, text)))?;
     let keep_alive_s = match u16::try_from(context.limits.mqtt.keep_alive_max.as_secs()) {
@@ -288,6 +289,7 @@ fn hello_of(
     version: Version,
     connect: &Connect,
     timeout_ms: u64,
+    has_certificate: bool,
 ) -> Result<Hello, (Reason, &'static str)> {
     if connect.properties.get(id::AUTHENTICATION_METHOD).is_some() {
         return Err((Reason::BAD_AUTHENTICATION_METHOD, "use a user name and a password"));
@@ -301,6 +303,10 @@ fn hello_of(
     let password =
         password.map_err(|_| (Reason::BAD_CREDENTIALS, "a password must be valid UTF-8"))?;
     let credentials = match (connect.user.clone().filter(|user| !user.is_empty()), password) {
+        // Many devices send a user name beside their certificate.
+        (_, password) if has_certificate && password.as_ref().is_none_or(String::is_empty) => {
+            Credentials::Certificate
+        }
         (Some(principal), password) => {
             Credentials::Password { principal, password: password.unwrap_or_default() }
         }

@@ -47,8 +47,8 @@ use quorate_gateway::stream_front::Stream;
 use quorate_gateway::tcp::{self, ListenError, TcpClient, TcpPort};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::telemetry::{event, metrics};
-use quorate_transport::ConnectionPermit;
 use quorate_transport::tls::Identity;
+use quorate_transport::{ClientCertificate, ConnectionPermit, DeviceChain};
 
 /// The path of the topic that an MQTT topic name refers to; `None` if that path is too long.
 #[must_use]
@@ -89,6 +89,7 @@ impl MqttListener {
         );
         let context = gateway.context();
         let mqtt = &context.limits.mqtt;
+        let tls = tls.map(|tls| tls.for_devices(context));
         let tls = tls.map(|tls| tls.acceptor(mqtt.tls_version_min, mqtt.tls_record_bytes));
         let (shared, front) = (Arc::clone(context), Arc::clone(front));
         let serve = move |stream, client| {
@@ -108,20 +109,25 @@ async fn serve_tcp(
     stream: std::net::TcpStream,
     client: TcpClient,
 ) {
-    let Some(stream) = tcp::register(stream) else { return };
+    let Some(stream) = Box::pin(tcp::register(&context, stream, client.remote)).await else {
+        return;
+    };
     let port = if tls.is_some() { Port::Tls } else { Port::Plain };
-    let stream: Box<dyn Stream> = match tls {
-        None => Box::new(stream),
+    let (stream, device): (Box<dyn Stream>, _) = match tls {
+        None => (Box::new(stream), None),
         Some(acceptor) => {
             let (remote, network) = (client.remote, client.permit.network());
             match Box::pin(tcp::encrypt(&context, &acceptor, stream, remote, network)).await {
-                Some(stream) => Box::new(stream),
+                Some(stream) => {
+                    let device = stream.get_ref().1.peer_certificates().and_then(DeviceChain::new);
+                    (Box::new(stream), device)
+                }
                 None => return,
             }
         }
     };
     metrics::connection_accepted(tcp::EDGE);
-    serve(&context, &front, stream, Some(port), client.remote, &client.permit).await;
+    serve(&context, &front, stream, Some(port), client.remote, device, &client.permit).await;
     drop(client.placement);
 }
 
@@ -133,16 +139,17 @@ async fn serve(
     stream: Box<dyn Stream>,
     port: Option<Port>,
     remote: SocketAddr,
+    device: Option<DeviceChain>,
     permit: &ConnectionPermit,
 ) {
     let Some((mut connection, inbox)) =
-        Box::pin(connect(context, front, stream, port, remote, permit)).await
+        Box::pin(connect(context, front, stream, port, remote, device, permit)).await
     else {
         return;
     };
     permit.authenticated();
     metrics::sessions_hosted(context.registry.len());
-    Box::pin(connection.run(inbox, permit)).await;
+    Box::pin(connection.run(inbox, permit.network_of(remote))).await;
     metrics::sessions_hosted(context.registry.len());
 }
 
@@ -153,10 +160,12 @@ async fn connect(
     stream: Box<dyn Stream>,
     port: Option<Port>,
     remote: SocketAddr,
+    device: Option<DeviceChain>,
     permit: &ConnectionPermit,
 ) -> Option<(Box<Connection>, Box<Inbox>)> {
     let (mut socket, mut stop) = (Socket::new(stream, port), context.supervisor.stop_signal());
-    let client = ClientAddress { remote, network: permit.network(), certificate: None };
+    let certificate = device.map(ClientCertificate::Device);
+    let client = ClientAddress { remote, network: permit.network_of(remote), certificate };
     let opened = tokio::select! {
         opened = handshake::open(context, front, &mut socket, &client) => opened,
         () = stop.stopped() => return None,
@@ -170,7 +179,7 @@ async fn connect(
     };
     tracing::debug!(%remote, code = %refusal.code, "no session was opened");
     metrics::session_refused(refusal.code.number());
-    let violator = permit.network().filter(|_| refusal.code == ErrorCode::Malformed);
+    let violator = client.network.filter(|_| refusal.code == ErrorCode::Malformed);
     let wait = violator.and_then(|it| front.flapping.violated(it, context.clock.now()));
     if let Some((pause, _)) = wait {
         // As an unauthenticated connection it would delay the other clients of its address.

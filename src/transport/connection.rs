@@ -18,7 +18,7 @@ use super::error::Closed;
 use super::frame_receiver::{FrameReceiver, ReceiveHalf};
 use super::frame_sender::{FrameSender, SendHalf};
 #[cfg(feature = "server")]
-use super::listening::ConnectionPermit;
+use super::listening::{ClientCertificate, ConnectionPermit};
 use super::profile::EndpointRole;
 #[cfg(feature = "simulation")]
 use super::simulated;
@@ -366,24 +366,32 @@ impl Connection {
     /// many clients share the address.
     #[must_use]
     pub fn network(&self) -> Option<IpAddr> {
-        self.permit.as_ref()?.network()
+        let permit = self.permit.as_ref()?;
+        match &self.inner {
+            Inner::WebSocket(end) => permit.network_of(end.remote()),
+            Inner::Quic(_) => permit.network(),
+            #[cfg(feature = "simulation")]
+            Inner::Simulated(_) => permit.network(),
+        }
     }
 
-    /// The DNS names in the other side's certificate; empty if it sent none. The handshake has verified
-    /// the chain.
+    /// The DNS names in the certificate of the node at the other side. The handshake has verified the chain. Empty for a
+    /// client, whose chain it may not have verified.
     #[must_use]
     pub fn certificate_names(&self) -> Vec<String> {
         #[cfg(feature = "simulation")]
         if let Inner::Simulated(end) = &self.inner {
             return end.certificate_names();
         }
-        self.certificate().map(|leaf| super::certificate::dns_names(&leaf)).unwrap_or_default()
+        let is_of_node = self.role == EndpointRole::Peer || self.permit.is_none();
+        let chain = self.chain().filter(|_| is_of_node).unwrap_or_default();
+        chain.first().map(super::certificate::dns_names).unwrap_or_default()
     }
 
-    /// The subject of the other side's certificate, if that is a client's and no node's.
+    /// The certificate that a client has shown; `None` for a node's certificate.
     #[must_use]
-    pub fn client_principal(&self) -> Option<String> {
-        self.certificate().and_then(|leaf| super::certificate::client_subject(&leaf))
+    pub fn client_certificate(&self) -> Option<ClientCertificate> {
+        self.permit.as_ref()?.classify(&self.chain()?)
     }
 
     /// The permit of a connection whose client has chosen MQTT in the handshake.
@@ -400,7 +408,7 @@ impl Connection {
         Some(tokio::io::join(receive, send))
     }
 
-    fn certificate(&self) -> Option<CertificateDer<'static>> {
+    fn chain(&self) -> Option<Vec<CertificateDer<'static>>> {
         let connection = match &self.inner {
             Inner::Quic(connection) => connection,
             Inner::WebSocket(_) => return None,
@@ -408,6 +416,6 @@ impl Connection {
             Inner::Simulated(_) => return None,
         };
         let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-        chain.first().cloned()
+        Some(*chain)
     }
 }

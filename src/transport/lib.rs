@@ -39,5 +39,9 @@ pub use error::{AcceptError, BindError, Closed, ConnectError, ReceiveError, Send
 pub use frame_receiver::{Frame, FrameReceiver};
 pub use frame_sender::{ABANDONED, FrameSender, Priority, QUEUED_BYTES_MAX};
 #[cfg(feature = "server")]
-pub use listening::{Accepting, ConnectionPermit, EndpointLimits, QueuedConnection, ResetKey};
+pub use listening::{
+    Accepting, ClientCertificate, ClientVerifier, ConnectionPermit, Device, DeviceChain,
+    DeviceRefusal, DeviceRules, EndpointLimits, ForwardedHeader, QueuedConnection, ResetKey,
+    TrustedProxies, check_device_authority,
+};
 pub use steady_socket::ReceiveFault;

@@ -146,13 +146,16 @@ pub(super) async fn run(context: Arc<WebContext>, listener: WebListener, router:
 
 /// One connection, until it ends or becomes a WebSocket.
 async fn serve(server: Arc<Server>, stream: std::net::TcpStream, client: Client) {
-    let Some(stream) = tcp::register(stream) else { return };
+    let gateway = &server.context.gateway;
+    let Some(stream) = Box::pin(tcp::register(gateway, stream, client.remote)).await else {
+        return;
+    };
     let stream = ClientWatcher::watch(stream, Arc::clone(&client.connection));
     let Some(acceptor) = &server.tls else {
         metrics::connection_accepted(EDGE);
         return Box::pin(server.http1(stream, client)).await;
     };
-    let (gateway, network) = (&server.context.gateway, client.connection.permit().network());
+    let network = client.connection.permit().network();
     let Some(stream) = tcp::encrypt(gateway, acceptor, stream, client.remote, network).await else {
         return;
     };
@@ -204,18 +207,24 @@ impl Server {
     > + Send
     + use<> {
         let router = TowerToHyperService::new(self.router.clone());
-        let gateway = Arc::clone(&self.context.gateway);
+        let web = Arc::clone(&self.context);
         service_fn(move |mut request: Request<Incoming>| {
             client.connection.begin_request(false);
             let has_host = has_one_host(&request);
             name_host(&mut request);
             socket::mqtt::redirect_from_root(&mut request);
+            // A reverse proxy sends the requests of many clients over one connection.
+            let headers = request.headers();
+            let remote =
+                tcp::forwarded_client(&web.gateway, &web.endpoint, client.remote, |name| {
+                    headers.get_all(name).into_iter().map(HeaderValue::as_bytes)
+                });
             let extensions = request.extensions_mut();
-            extensions.insert(ConnectInfo(client.remote));
+            extensions.insert(ConnectInfo(remote));
             extensions.insert(Arc::clone(&client.connection));
             let (version, connection) = (request.version(), Arc::clone(&client.connection));
-            let gateway = Arc::clone(&gateway);
-            let (remote, upgrade) = (client.remote, request.headers().get(header::UPGRADE));
+            let gateway = Arc::clone(&web.gateway);
+            let upgrade = request.headers().get(header::UPGRADE);
             let is_websocket =
                 upgrade.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
             let answering = has_host.then(|| router.call(request));
@@ -232,7 +241,7 @@ impl Server {
                 let mut response = answering.await?;
                 if is_websocket && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     let (network, status) =
-                        (connection.permit().network(), response.status().as_u16());
+                        (connection.permit().network_of(remote), response.status().as_u16());
                     tcp::log_refused_websocket(&gateway, remote, network, status);
                 }
                 if response.status() == StatusCode::PAYLOAD_TOO_LARGE {

@@ -72,7 +72,7 @@ pub(crate) async fn open(
     let client = ClientAddress {
         remote: connection.remote(),
         network: connection.network(),
-        certificate: connection.client_principal(),
+        certificate: connection.client_certificate(),
     };
     let refusal = match first {
         Ok(_) if permit.is_none() => {

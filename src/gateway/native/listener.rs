@@ -10,7 +10,9 @@ use crate::native::handshake;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_runtime::supervisor::{Placement, StopSignal};
 use quorate_runtime::telemetry::metrics;
-use quorate_transport::{Accepting, CloseCode, Connection, ConnectionPermit, Endpoint};
+use quorate_transport::{
+    Accepting, ClientCertificate, CloseCode, Connection, ConnectionPermit, Endpoint,
+};
 
 /// Accepts at the socket of one worker until `stop`.
 pub(crate) async fn run(
@@ -63,7 +65,8 @@ async fn serve_stream(
     tokio::select! {
         accepted = accepting => {
             if let (Ok(Some(stream)), Some(front)) = (accepted, context.stream_front.get()) {
-                Arc::clone(front).serve(Box::new(stream), connection.remote(), permit).await;
+                let device = connection.client_certificate().and_then(ClientCertificate::into_device);
+                Arc::clone(front).serve(Box::new(stream), connection.remote(), device, permit).await;
             }
         }
         () = stop.stopped() => {}

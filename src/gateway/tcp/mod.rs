@@ -1,5 +1,7 @@
 //! What the fronts on TCP share: a port, its TLS, and the limits of connections, which count as on the port for clients.
 
+mod forwarded;
+mod proxy_protocol;
 mod refused_handshakes;
 mod tls;
 
@@ -17,13 +19,20 @@ use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use self::forwarded::fuzz_forwarded_header;
+use self::proxy_protocol::HeaderFault;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub use self::proxy_protocol::fuzz_proxy_header;
 pub(crate) use self::refused_handshakes::RefusedHandshakes;
 pub use self::tls::PortTls;
 use crate::context::GatewayContext;
 use quorate_runtime::supervisor::Placement;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::Identity;
-use quorate_transport::{ConnectionPermit, Endpoint, QueuedConnection};
+use quorate_transport::{ConnectionPermit, Endpoint, ForwardedHeader, QueuedConnection};
 
 /// What a TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,6 +105,7 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// A connection that the limits allow.
 pub struct TcpClient {
+    /// The address in its PROXY header, if it has one.
     pub remote: SocketAddr,
     pub permit: ConnectionPermit,
     /// Counts it for its worker.
@@ -112,16 +122,20 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 ) {
     let mut stop = context.supervisor.stop_signal();
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
-    let mut queued = FuturesUnordered::new();
+    let (mut queued, mut proxied) = (FuturesUnordered::new(), FuturesUnordered::new());
     let start = |stream: TcpStream, remote: SocketAddr, permit: ConnectionPermit| {
         let Ok(stream) = stream.into_std() else { return };
         let serve = |placement| serve(stream, TcpClient { remote, permit, placement });
         context.supervisor.spawn_placed(name, 0, serve);
     };
     loop {
-        let accepted = tokio::select! {
+        let (accepted, is_named) = tokio::select! {
             () = stop.stopped() => return,
-            accepted = listener.accept() => accepted,
+            accepted = listener.accept() => (accepted, false),
+            Some(named) = proxied.next() => match named {
+                Some(named) => (Ok(named), true),
+                None => continue,
+            },
             Some(admitted) = queued.next() => {
                 match admitted {
                     Some((stream, remote, permit)) => start(stream, remote, permit),
@@ -134,6 +148,13 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        if !is_named && endpoint.trusted_proxies().sends_proxy_header(remote.ip()) {
+            match endpoint.permit_for_proxy() {
+                Some(permit) => proxied.push(read_proxy_header(&context, stream, remote, permit)),
+                None => metrics::connection_refused(EDGE),
+            }
+            continue;
+        }
         // The second half of an address's permits is for clients that have sent something.
         if !endpoint.is_half_full(remote)
             && let Some(permit) = endpoint.permit(remote)
@@ -154,6 +175,48 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
+/// The connection of a proxy with the address of its client, to which all limits apply from then on.
+async fn read_proxy_header(
+    context: &GatewayContext,
+    mut stream: TcpStream,
+    proxy: SocketAddr,
+    permit: ConnectionPermit,
+) -> Option<(TcpStream, SocketAddr)> {
+    let read = proxy_protocol::read(&mut stream, context.limits.handshake_timeout).await;
+    drop(permit);
+    let client = read.inspect_err(|fault| refuse_proxy_header(context, proxy, *fault)).ok()?;
+    Some((stream, client.unwrap_or(proxy)))
+}
+
+fn refuse_proxy_header(context: &GatewayContext, remote: SocketAddr, fault: HeaderFault) {
+    if let Some(reason) = fault.reason() {
+        metrics::handshake_failed(EDGE);
+        let log = &context.credentials.refused_handshakes;
+        log.log_proxy_header(remote, reason, context.clock.now());
+    }
+}
+
+/// The client of an HTTP request from `remote`: the address that a trusted reverse proxy has named, or else `remote`. `lines`
+/// gives the values of the header with a name, in their order.
+pub fn forwarded_client<'a, Lines: DoubleEndedIterator<Item = &'a [u8]>>(
+    context: &GatewayContext,
+    endpoint: &Endpoint,
+    remote: SocketAddr,
+    lines: impl FnOnce(&'static str) -> Lines,
+) -> SocketAddr {
+    let proxies = endpoint.trusted_proxies();
+    let Some(header) = proxies.forwarded_header(remote.ip()) else { return remote };
+    let name = match header {
+        ForwardedHeader::Forwarded => "forwarded",
+        ForwardedHeader::XForwardedFor => "x-forwarded-for",
+    };
+    let is_proxy = |address: IpAddr| proxies.forwarded_header(address) == Some(header);
+    forwarded::client_in(header, lines(name), is_proxy).unwrap_or_else(|| {
+        context.credentials.refused_handshakes.log_forwarded(remote, name, context.clock.now());
+        remote
+    })
+}
+
 /// Keeps a connection open and unread until it has its permit; `None` if that takes too long, or its client has given up. It
 /// takes no turn before its first byte, so that silent connections delay no others.
 async fn wait_in_queue(
@@ -171,14 +234,23 @@ async fn wait_in_queue(
     (!has_left).then_some((stream, remote, permit))
 }
 
-/// Registers an accepted socket with the worker of its connection, so that this one is woken for it.
-pub fn register(stream: std::net::TcpStream) -> Option<TcpStream> {
+/// Registers an accepted socket with the worker of its connection, so that this one is woken for it. `None` if that fails,
+/// or the connection begins with a PROXY header that it may not send.
+pub async fn register(
+    context: &GatewayContext,
+    stream: std::net::TcpStream,
+    remote: SocketAddr,
+) -> Option<TcpStream> {
     let Ok(stream) = TcpStream::from_std(stream) else {
         metrics::connection_refused(EDGE);
         return None;
     };
     // Without it a short message could wait for the acknowledgement of the one before.
     let _slower = stream.set_nodelay(true);
+    if proxy_protocol::is_next(&stream).await {
+        refuse_proxy_header(context, remote, HeaderFault::Unlisted);
+        return None;
+    }
     Some(stream)
 }
 

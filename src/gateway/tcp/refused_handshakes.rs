@@ -1,10 +1,10 @@
-//! The log of failed TLS and WebSocket handshakes on the TCP ports. A device rarely shows why it cannot connect.
+//! The log of failed TLS and WebSocket handshakes, and of bad proxy headers, on the TCP ports. A device rarely shows why it cannot connect.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
-use rustls::{Error, PeerIncompatible, PeerMisbehaved};
+use rustls::{CertificateError, Error, PeerIncompatible, PeerMisbehaved};
 use tokio::time::Instant;
 
 use quorate_runtime::rate_limit::{AddressRateLimiters, Quota};
@@ -73,6 +73,31 @@ impl RefusedHandshakes {
         }
     }
 
+    /// A connection from `remote` is closed because of its PROXY header.
+    pub(super) fn log_proxy_header(&self, remote: SocketAddr, reason: &str, now: Instant) {
+        match self.may_log(remote.ip(), now) {
+            true => tracing::warn!(
+                event = event::PROXY_HEADER_REFUSED,
+                %remote,
+                reason,
+                "a connection was refused because of the PROXY protocol"
+            ),
+            false => tracing::debug!(%remote, reason, "a PROXY header was refused"),
+        }
+    }
+
+    /// The reverse proxy at `remote` has written no address into this header.
+    pub(super) fn log_forwarded(&self, remote: SocketAddr, header: &str, now: Instant) {
+        if self.may_log(remote.ip(), now) {
+            tracing::warn!(
+                event = event::CLIENT_NOT_FORWARDED,
+                %remote,
+                header,
+                "a reverse proxy has not named its client"
+            );
+        }
+    }
+
     fn may_log(&self, network: IpAddr, now: Instant) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).admit(network, now)
     }
@@ -105,6 +130,12 @@ fn reason_of(error: &io::Error, has_greeted: bool) -> Option<&'static str> {
         }
         Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
             "the client's server name (SNI) is no host name; it must have no port, scheme or brackets"
+        }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "the client's certificate chain is too long"
+        }
+        Error::InvalidCertificate(_) => {
+            "the client's key does not match its certificate, or is of an unsupported kind"
         }
         Error::AlertReceived(_) => {
             "the client ended the handshake, usually because it rejects the certificate"

@@ -6,7 +6,9 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::TlsAcceptor;
 
+use crate::context::GatewayContext;
 use quorate_runtime::config::settings::TlsVersion;
+use quorate_transport::ClientVerifier;
 use quorate_transport::tls::Identity;
 
 /// The header of a record, which the library counts towards its size.
@@ -17,12 +19,20 @@ const RECORD_HEADER_BYTES: usize = 5;
 pub struct PortTls {
     identity: Identity,
     protocols: Vec<Vec<u8>>,
+    verifier: ClientVerifier,
 }
 
 impl PortTls {
     pub(super) fn new(identity: &Identity, protocols: &[&[u8]]) -> Self {
         let protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        Self { identity: identity.clone(), protocols }
+        Self { identity: identity.clone(), protocols, verifier: ClientVerifier::new(None) }
+    }
+
+    /// Asks clients for a certificate while the security rules have an authority for devices.
+    #[must_use]
+    pub fn for_devices(self, context: &Arc<GatewayContext>) -> Self {
+        self.verifier.follow(Arc::<GatewayContext>::downgrade(context));
+        self
     }
 
     /// Accepts TLS from `version_min` on, and sends records with at most `record_bytes` of plaintext. The identity is asked
@@ -37,7 +47,8 @@ impl PortTls {
         let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions)
             .expect("the provider has cipher suites for both versions");
-        let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(self.identity));
+        let builder = builder.with_client_cert_verifier(Arc::new(self.verifier));
+        let mut config = builder.with_cert_resolver(Arc::new(self.identity));
         config.alpn_protocols = self.protocols;
         config.max_fragment_size = record_bytes.map(|bytes| bytes as usize + RECORD_HEADER_BYTES);
         // As on the other ports: a resumed handshake saves little.

@@ -7,6 +7,7 @@ mod phase;
 mod responses;
 mod timers;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +29,6 @@ use quorate_gateway::session::inbox::{Inbox, wait_until};
 use quorate_gateway::session::service::{End, Response, Session};
 use quorate_protocol::ErrorCode;
 use quorate_runtime::telemetry::metrics::{self, PacketCounts};
-use quorate_transport::ConnectionPermit;
 
 /// Packets that are handled before other tasks take their turn.
 const PACKETS_PER_TURN: usize = 256;
@@ -72,8 +72,8 @@ impl Connection {
         (connection, opened.inbox)
     }
 
-    /// Serves the client until its connection ends.
-    pub(super) async fn run(&mut self, mut inbox: Box<Inbox>, permit: &ConnectionPermit) {
+    /// Serves the client, whose limits count for `network`, until its connection ends.
+    pub(super) async fn run(&mut self, mut inbox: Box<Inbox>, network: Option<IpAddr>) {
         self.session.begin(&mut self.responses);
         let (exit, end) = loop {
             // A socket that is always ready would keep the worker for many turns.
@@ -118,7 +118,7 @@ impl Connection {
         };
         // The commands for the log name the epoch.
         drop(inbox);
-        Box::pin(self.finish(exit, end, permit.network())).await;
+        Box::pin(self.finish(exit, end, network)).await;
     }
 
     /// Whether the connection neither leaves nor waits for the result of CONNECT, SUBSCRIBE or UNSUBSCRIBE.

@@ -5,8 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnet::IpNet;
+use rustls::pki_types::CertificateDer;
 
 use super::address_limits::{AddressLimits, AddressState, Carrier, network_of};
+use super::client_verifier::{ClientCertificate, ClientVerifier};
+use super::proxies::{TrustedProxies, is_listed};
 use crate::profile::PACKET_BYTES_MAX;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::rate_limit::{NetworkQueues, QueuePlace};
@@ -30,6 +33,8 @@ pub struct EndpointLimits {
     /// Addresses that many clients share (load balancers, address translation): limits per address do
     /// not apply to them.
     pub proxies: Vec<IpNet>,
+    /// Proxies that name their clients. The addresses of reverse proxies count as shared too.
+    pub trusted_proxies: TrustedProxies,
     /// The longest packet in either direction, as UDP payload: 1,200 to [`PACKET_BYTES_MAX`].
     pub packet_bytes_max: u16,
 }
@@ -41,6 +46,7 @@ impl Default for EndpointLimits {
             unvalidated_max: 64,
             unauthenticated_per_address_max: 128,
             proxies: Vec::new(),
+            trusted_proxies: TrustedProxies::default(),
             packet_bytes_max: PACKET_BYTES_MAX,
         }
     }
@@ -55,6 +61,8 @@ pub(crate) struct ConnectionLimits {
     address_limits: Mutex<AddressLimits>,
     queues: NetworkQueues,
     pub(super) clock: Clock,
+    /// Set on a port for clients.
+    pub(super) verifier: Option<Arc<ClientVerifier>>,
 }
 
 impl Default for ConnectionLimits {
@@ -72,6 +80,7 @@ impl ConnectionLimits {
             queues: NetworkQueues::new(QUEUED_PER_ADDRESS_MAX),
             limits,
             clock: Clock::system(),
+            verifier: None,
         }
     }
 
@@ -81,8 +90,8 @@ impl ConnectionLimits {
 
     /// The network that limits apply to; `None` for shared addresses.
     pub(super) fn network(&self, address: SocketAddr) -> Option<IpAddr> {
-        let is_shared =
-            self.limits.proxies.iter().any(|proxy| proxy.contains(&address.ip().to_canonical()));
+        let is_shared = is_listed(&self.limits.proxies, address.ip())
+            || self.limits.trusted_proxies.forwarded_header(address.ip()).is_some();
         (!is_shared).then(|| network_of(address))
     }
 
@@ -99,7 +108,7 @@ impl ConnectionLimits {
 
     /// A permit for a QUIC connection from this address, if the limit of the endpoint allows one.
     pub(super) fn permit(self: &Arc<Self>, address: SocketAddr) -> Option<ConnectionPermit> {
-        let mut permit = self.reserve(address, Carrier::Quic)?;
+        let mut permit = self.reserve(self.network(address), Carrier::Quic)?;
         self.half_open.fetch_add(1, Ordering::Relaxed);
         permit.half_open = true;
         permit.count_as(true);
@@ -111,7 +120,12 @@ impl ConnectionLimits {
         if self.queues.has_waiting(self.network(address)) {
             return None;
         }
-        self.reserve(address, Carrier::Tcp).filter(ConnectionPermit::try_count)
+        self.reserve(self.network(address), Carrier::Tcp).filter(ConnectionPermit::try_count)
+    }
+
+    /// A permit for a TCP connection whose address is not known yet.
+    pub(super) fn proxy_permit(self: &Arc<Self>) -> Option<ConnectionPermit> {
+        self.reserve(None, Carrier::Tcp)
     }
 
     /// A place for a TCP connection in the queue of its address.
@@ -121,21 +135,21 @@ impl ConnectionLimits {
         if self.queues.waiting() >= self.limits.connections_max.saturating_sub(open) {
             return None;
         }
-        let permit = self.reserve(address, Carrier::Tcp)?;
+        let permit = self.reserve(self.network(address), Carrier::Tcp)?;
         Some(QueuedConnection { place: self.queues.join(permit.network)?, permit })
     }
 
     /// One of the endpoint's connections, which does not count for its address yet.
     fn reserve(
         self: &Arc<Self>,
-        address: SocketAddr,
+        network: Option<IpAddr>,
         carrier: Carrier,
     ) -> Option<ConnectionPermit> {
         let taken = self.connections.fetch_add(1, Ordering::Relaxed);
         let permit = ConnectionPermit {
             connection_limits: Arc::clone(self),
             half_open: false,
-            network: self.network(address),
+            network,
             carrier,
             is_unauthenticated: AtomicBool::new(false),
         };
@@ -217,6 +231,18 @@ impl ConnectionPermit {
         self.network
     }
 
+    /// The network that the limits of a client apply to. Behind a reverse proxy it is not the connection's network.
+    #[must_use]
+    pub fn network_of(&self, client: SocketAddr) -> Option<IpAddr> {
+        self.network.or_else(|| self.connection_limits.network(client))
+    }
+
+    /// What the chain that the connection's client has shown is worth now.
+    pub(crate) fn classify(&self, chain: &[CertificateDer<'static>]) -> Option<ClientCertificate> {
+        let limits = &self.connection_limits;
+        limits.verifier.as_ref()?.classify(chain, limits.clock.wall_ms())
+    }
+
     /// A peer broke the rules.
     pub(crate) fn penalize(&self) {
         if let Some(network) = self.network {
@@ -282,6 +308,25 @@ mod tests {
         drop((open, last));
         assert_eq!(limits.connections.load(Ordering::Relaxed), 0);
         assert!(limits.tcp_permit(here).is_some());
+    }
+
+    #[test]
+    fn the_clients_of_a_reverse_proxy_have_limits_and_its_connections_do_not() {
+        let x_forwarded_for = vec!["10.0.0.0/24".parse().unwrap()];
+        let trusted_proxies = TrustedProxies { x_forwarded_for, ..TrustedProxies::default() };
+        let limits = EndpointLimits { trusted_proxies, ..EndpointLimits::default() };
+        let limits = Arc::new(ConnectionLimits::new(limits));
+        let permit = limits.tcp_permit("[::ffff:10.0.0.1]:1".parse().unwrap()).unwrap();
+        assert_eq!(permit.network(), None);
+        assert_eq!(permit.network_of("192.0.2.7:0".parse().unwrap()), "192.0.2.7".parse().ok());
+    }
+
+    #[test]
+    fn connections_that_wait_for_their_proxy_header_count_for_the_node() {
+        let limits = EndpointLimits { connections_max: 3, ..EndpointLimits::default() };
+        let limits = Arc::new(ConnectionLimits::new(limits));
+        let waiting: Vec<_> = std::iter::from_fn(|| limits.proxy_permit()).collect();
+        assert_eq!(waiting.len(), 3);
     }
 
     #[test]

@@ -9,18 +9,21 @@
 //! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
 
 mod address_limits;
+mod client_verifier;
 mod connection_ids;
 mod connection_limits;
 mod datagrams;
+mod device_certificate;
 mod initial_packets;
 mod packet_queue;
+mod proxies;
 mod server_tls;
 mod shared_port;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use quinn::crypto::HmacKey;
 use ring::hmac;
@@ -29,10 +32,13 @@ use tokio::runtime::Handle;
 use self::address_limits::AddressState;
 #[cfg(test)]
 pub(super) use self::address_limits::PENALTY;
+pub use self::client_verifier::{ClientCertificate, ClientVerifier, DeviceRules};
 use self::connection_ids::ConnectionIds;
 pub(super) use self::connection_limits::ConnectionLimits;
 pub use self::connection_limits::{ConnectionPermit, EndpointLimits, QueuedConnection};
+pub use self::device_certificate::{Device, DeviceChain, DeviceRefusal, check_device_authority};
 use self::initial_packets::InitialPacketLimiter;
+pub use self::proxies::{ForwardedHeader, TrustedProxies};
 pub use self::server_tls::ServerTls;
 use self::shared_port::SOCKETS_MAX;
 pub(super) use self::shared_port::SharedPort;
@@ -105,7 +111,9 @@ impl Endpoint {
         limits: EndpointLimits,
     ) -> Result<Self, BindError> {
         let (role, packet_bytes) = (tls.role(), limits.packet_bytes_max);
-        let connection_limits = Arc::new(ConnectionLimits::new(limits));
+        let mut connection_limits = ConnectionLimits::new(limits);
+        connection_limits.verifier = tls.client_verifier();
+        let connection_limits = Arc::new(connection_limits);
         #[cfg(feature = "simulation")]
         if let Some(network) = simulated::Network::current() {
             let mut endpoint = Self::simulated(&network, address, role, Some(tls.names()))?;
@@ -209,6 +217,26 @@ impl Endpoint {
     #[must_use]
     pub fn permit(&self, remote: SocketAddr) -> Option<ConnectionPermit> {
         self.connection_limits.tcp_permit(remote)
+    }
+
+    /// A permit for a TCP connection whose proxy has not named the client yet. It counts for no address. `None`: the node
+    /// is full.
+    #[must_use]
+    pub fn permit_for_proxy(&self) -> Option<ConnectionPermit> {
+        self.connection_limits.proxy_permit()
+    }
+
+    /// The proxies that may name their clients.
+    #[must_use]
+    pub fn trusted_proxies(&self) -> &TrustedProxies {
+        &self.connection_limits.limits.trusted_proxies
+    }
+
+    /// Lets a port for clients ask for certificates while these rules trust devices. A port for peers ignores them.
+    pub fn follow(&self, rules: Weak<dyn DeviceRules>) {
+        if let Some(verifier) = &self.connection_limits.verifier {
+            verifier.follow(rules);
+        }
     }
 
     /// Whether an address has half of the unauthenticated connections that it may have.

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use quinn::crypto::rustls::QuicServerConfig;
 use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 
+use super::client_verifier::ClientVerifier;
 use crate::authority::Verifier;
 use crate::error::TlsError;
 use crate::profile::{
@@ -21,6 +23,8 @@ use quorate_protocol::MQTT_ALPN;
 pub struct ServerTls {
     role: EndpointRole,
     config: quinn::ServerConfig,
+    /// `None` for peers.
+    clients: Option<Arc<ClientVerifier>>,
     #[cfg(feature = "simulation")]
     names: Vec<String>,
 }
@@ -32,7 +36,10 @@ impl ServerTls {
     /// # Errors
     /// [`TlsError`] if certificate and key are not usable together.
     pub fn for_clients(identity: &Identity, clients: Option<&Authority>) -> Result<Self, TlsError> {
-        Self::new(EndpointRole::Client, identity, clients)
+        let verifier = Arc::new(ClientVerifier::new(clients));
+        let tls =
+            Self::new(EndpointRole::Client, identity, Arc::<ClientVerifier>::clone(&verifier))?;
+        Ok(Self { clients: Some(verifier), ..tls })
     }
 
     /// For peers: each must show a certificate of `authority`.
@@ -40,23 +47,22 @@ impl ServerTls {
     /// # Errors
     /// [`TlsError`] if certificate, key or authority are not usable.
     pub fn for_peers(identity: &Identity, authority: &Authority) -> Result<Self, TlsError> {
-        Self::new(EndpointRole::Peer, identity, Some(authority))
+        Self::new(
+            EndpointRole::Peer,
+            identity,
+            Arc::new(Verifier::new(authority, EndpointRole::Peer)),
+        )
     }
 
     fn new(
         role: EndpointRole,
         identity: &Identity,
-        authority: Option<&Authority>,
+        verifier: Arc<dyn ClientCertVerifier>,
     ) -> Result<Self, TlsError> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
             .map_err(|source| TlsError::Versions { source })?;
-        let builder = match authority {
-            None => builder.with_no_client_auth(),
-            Some(authority) => {
-                builder.with_client_cert_verifier(Arc::new(Verifier::new(authority, role)))
-            }
-        };
+        let builder = builder.with_client_cert_verifier(verifier);
         let mut tls = builder.with_cert_resolver(Arc::new(identity.clone()));
         tls.alpn_protocols = vec![role.alpn().to_vec()];
         tls.alpn_protocols.extend((role == EndpointRole::Client).then(|| MQTT_ALPN.to_vec()));
@@ -71,6 +77,7 @@ impl ServerTls {
         Ok(Self {
             role,
             config,
+            clients: None,
             #[cfg(feature = "simulation")]
             names: identity.names(),
         })
@@ -78,6 +85,10 @@ impl ServerTls {
 
     pub(crate) fn role(&self) -> EndpointRole {
         self.role
+    }
+
+    pub(super) fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
+        self.clients.clone()
     }
 
     pub(crate) fn config(&self, packet_bytes: u16) -> quinn::ServerConfig {

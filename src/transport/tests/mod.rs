@@ -6,6 +6,7 @@
 )]
 
 mod certificates;
+mod devices;
 mod endpoints;
 mod streams;
 

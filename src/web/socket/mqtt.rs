@@ -86,7 +86,7 @@ pub(crate) async fn upgrade(
             is_answered: false,
             has_ended: false,
         });
-        front.serve(stream, remote, &connection.permit()).await;
+        front.serve(stream, remote, None, &connection.permit()).await;
     });
     switch_protocols(&headers, subprotocol)
 }

@@ -22,7 +22,10 @@ const RESTRICTIONS: [(&str, &str); 4] = [
         "bind_interface",
         "a port is bound to an address; write the interface's address after the port number",
     ),
-    ("enable_proxy_protocol", "MQTT ports do not read the PROXY protocol"),
+    (
+        "enable_proxy_protocol",
+        "the PROXY protocol needs the addresses of the proxies; list them in client.proxy_protocol",
+    ),
 ];
 /// Options with which something other than the two files decides about clients.
 const FOREIGN_DECIDERS: [&str; 5] =
@@ -262,7 +265,7 @@ impl<'a> Listener<'a> {
         }
         for option in self.options.values().filter(|option| !is_among(&option.key, FOLLOWED)) {
             let why = match is_among(&option.key, "cafile capath crlfile") {
-                true => "MQTT ports do not check client certificates",
+                true => "MQTT ports accept client certificates only under a `trust authority` rule",
                 false => NO_COUNTERPART,
             };
             option.leave_out(why, to);
@@ -290,7 +293,9 @@ fn obstacle_of(options: &Section) -> anyhow::Result<Option<&'static str>> {
         is_on(options, "use_identity_as_username")? || is_on(options, "use_subject_as_username")?;
     if is_on(options, "require_certificate")? || takes_identity && options.contains_key("certfile")
     {
-        return Ok(Some("it requires client certificates, which MQTT ports do not check"));
+        return Ok(Some(
+            "it requires client certificates, which are optional on MQTT ports; accept them with a `trust authority` rule",
+        ));
     }
     if options.get("protocol").is_some_and(|it| !is_among(it.word(), "mqtt websockets")) {
         return Ok(Some("its protocol is neither mqtt nor websockets"));
