@@ -58,7 +58,7 @@ metadata:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
 spec:
-  # A ticket is valid only on the node that issued it.
+  # Nodes of earlier releases accept only their own tickets.
   sessionAffinity: ClientIP
   selector:
     app.kubernetes.io/name: quorate

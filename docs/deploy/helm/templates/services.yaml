@@ -33,7 +33,7 @@ metadata:
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
-  # A ticket is valid only on the node that issued it.
+  # Nodes of earlier releases accept only their own tickets.
   sessionAffinity: ClientIP
   selector:
     {{- include "quorate.labels" . | nindent 4 }}
