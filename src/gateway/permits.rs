@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 
 use crate::context::GatewayLimits;
 use crate::session::network_permits::NetworkPermits;
+use crate::session::service::PublishRates;
 
 /// Large fetches that are evaluated at once.
 const FETCHES_MAX: usize = 2;
@@ -29,6 +30,8 @@ pub struct Permits {
     pub(super) expensive_fetches: Semaphore,
     pub(super) large_requests: Arc<NetworkPermits>,
     pub(super) missing_topics: Arc<Semaphore>,
+    /// For writes, if `limits.publish_rate_max` is set.
+    pub(super) publish_rates: Option<PublishRates>,
 }
 
 impl Permits {
@@ -41,6 +44,7 @@ impl Permits {
             expensive_fetches: Semaphore::new(EXPENSIVE_FETCHES_MAX),
             large_requests: NetworkPermits::new(LARGE_REQUESTS_MAX),
             missing_topics: Arc::new(Semaphore::new(MISSING_TOPICS_MAX)),
+            publish_rates: limits.configured.publish_rate_max.map(PublishRates::new),
         }
     }
 }

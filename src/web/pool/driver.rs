@@ -289,7 +289,8 @@ impl Driver {
                     self.handle(SessionEvent::Read { correlation, read })?;
                 }
             }
-            next = if self.has_room() { requests.try_recv().ok() } else { None };
+            let is_held = self.session.held_until(self.used_at).is_some();
+            next = if self.has_room() && !is_held { requests.try_recv().ok() } else { None };
         }
         self.session.submit(&mut self.responses);
         Ok(())

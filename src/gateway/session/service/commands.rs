@@ -89,6 +89,9 @@ impl Session {
             return Ok(());
         }
         let permitted = self.parse_and_permit(command, log);
+        if let Ok((parsed, _)) = &permitted {
+            self.count_command(&parsed.command, now);
+        }
         let is_decided = !matches!(permitted, Ok((_, Permission::CheckAgain)));
         let checked = permitted
             .and_then(|(parsed, _)| parsed.finish())

@@ -10,12 +10,14 @@ mod commands;
 mod end;
 mod event;
 mod permission;
+mod publish_rate;
 mod reads;
 mod response;
 mod subscriptions;
 
 pub use self::end::{Closing, End};
 pub use self::event::{RequestedCommand, SessionEvent};
+pub(crate) use self::publish_rate::PublishRates;
 pub use self::response::Response;
 pub(super) use self::subscriptions::Events;
 pub use crate::session::calls::request_job::RequestJob;
@@ -65,6 +67,8 @@ pub struct Session {
     /// `None` if the node has no local log, or the client cannot use one.
     local: Option<Box<LocalPart>>,
     rate_limiter: RateLimiter,
+    /// The end of the wait after a write over the rate of the principal.
+    limited_until: Option<Instant>,
     /// Index of the newest command that has been answered.
     answered: Index,
     reads: ReadPermits,
@@ -105,6 +109,7 @@ impl Session {
             commands,
             local,
             rate_limiter: RateLimiter::default(),
+            limited_until: None,
             answered: Index::default(),
             reads: ReadPermits {
                 all: Arc::new(Semaphore::new(READS_MAX)),
@@ -204,11 +209,12 @@ impl Session {
         self.events.heartbeat
     }
 
-    /// When requests may be read again, for a session that sent too many invalid or expensive ones;
-    /// `None` if they may be read now.
+    /// When requests may be read again, for a session that sent too many invalid or expensive ones, or whose
+    /// principal is over its publish rate; `None` if they may be read now.
     #[must_use]
     pub fn held_until(&self, now: Instant) -> Option<Instant> {
-        self.rate_limiter.waits_until(INVALID_OR_EXPENSIVE, now)
+        let limited_until = self.limited_until.filter(|until| *until > now);
+        self.rate_limiter.waits_until(INVALID_OR_EXPENSIVE, now).max(limited_until)
     }
 
     /// Answers are still to come, and can come.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::client::ScriptOptions;
 use quorate::clock::Clock;
-use quorate::config::settings::{MissingTopic, MqttSettings};
+use quorate::config::settings::{LimitSettings, MissingTopic, MqttSettings};
 use quorate::domain::topic::path::TopicPath;
 use quorate::domain::topic::specification::TopicType;
 use quorate::gateway::GatewayLimits;
@@ -161,6 +161,18 @@ async fn settings_decide_on_missing_topics_their_type_and_the_window() {
         assert_eq!(device.acknowledgement(0x50, 1).await, 0);
         assert_eq!(device.disconnected().await, 0x93);
     }
+}
+
+#[tokio::test]
+async fn the_rate_for_all_protocols_delays_messages() {
+    let limits = LimitSettings { publish_rate_max: Some(10), ..Default::default() };
+    let node = Node::start_with(limits.into()).await;
+    let mut device = Device::connect(serve_mqtt(&node).await, FIVE).await;
+    let began = Clock::system().now();
+    for _ in 0..22 {
+        assert_eq!(device.publish("a", "1", false).await, 0);
+    }
+    assert!(began.elapsed() >= Duration::from_secs(1));
 }
 
 #[tokio::test]

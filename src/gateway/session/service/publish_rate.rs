@@ -1,0 +1,103 @@
+//! The limit `limits.publish_rate_max`. A connection whose principal is over it is not read, so no write is refused.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Session;
+use quorate_domain::command::Command;
+use quorate_runtime::entropy::HashMap;
+use quorate_runtime::rate_limit::{Quota, RateLimiter};
+use quorate_runtime::telemetry::metrics;
+
+/// The longest wait after a write. A connection that waits is kept, also if its client has gone.
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How often principals that have their whole burst again are forgotten.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The writes of each principal on this node. Only principals that have written in the last three seconds take memory,
+/// so none has to be left unlimited for lack of room.
+#[derive(Debug)]
+pub(crate) struct PublishRates {
+    quota: Quota,
+    recent: Mutex<Recent>,
+}
+
+#[derive(Debug, Default)]
+struct Recent {
+    by_principal: HashMap<Arc<str>, RateLimiter>,
+    swept_at: Option<Instant>,
+}
+
+impl PublishRates {
+    /// Allows each principal so many writes a second, and as many at once.
+    pub(crate) fn new(per_s: u32) -> Self {
+        Self { quota: Quota { count: per_s, per_s }, recent: Mutex::default() }
+    }
+
+    /// Counts a write; gives the time until which its connection waits.
+    fn record(&self, principal: &Arc<str>, now: Instant) -> Option<Instant> {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
+            recent.by_principal.retain(|_, limiter| !limiter.is_idle(now));
+            recent.swept_at = Some(now);
+        }
+        let limiter = recent.by_principal.entry(Arc::clone(principal)).or_default();
+        limiter.record_at_most(self.quota, WRITE_PAUSE_MAX, now);
+        limiter.waits_until(self.quota, now)
+    }
+}
+
+impl Session {
+    /// Counts a write against the rate of the principal; see [`held_until`](Self::held_until). The session does so itself
+    /// for all commands except MQTT messages, whose front reads ahead of the commands that it submits.
+    pub fn count_write(&mut self, now: Instant) {
+        let Some(rates) = &self.context.permits.publish_rates else { return };
+        self.limited_until = rates.record(&self.principal, now);
+        if self.limited_until.is_some() {
+            metrics::publish_rate_limited();
+        }
+    }
+
+    /// Counts a command if it is a write.
+    pub(super) fn count_command(&mut self, command: &Command, now: Instant) {
+        if self.context.permits.publish_rates.is_some() && is_write(command) {
+            self.count_write(now);
+        }
+    }
+}
+
+fn is_write(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Update(_)
+            | Command::UpdateWith(_)
+            | Command::SetByPath(_)
+            | Command::SetTopic(_)
+            | Command::OpenStream(_)
+            | Command::AppendEvent(_)
+            | Command::EditEvent(_)
+            | Command::AddTopic(_)
+            | Command::RemoveTopics(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_runtime::clock::Clock;
+
+    #[test]
+    fn each_of_many_principals_has_its_rate_and_idle_ones_are_forgotten() {
+        let (rates, now) = (PublishRates::new(2), Clock::system().now());
+        let after = |ms| Some(now + Duration::from_millis(ms));
+        for number in 0..10_000 {
+            let principal: Arc<str> = format!("user {number}").into();
+            let waits = [(); 5].map(|()| rates.record(&principal, now));
+            assert_eq!(waits, [None, None, after(500), after(1_000), after(1_000)]);
+        }
+        assert_eq!(rates.record(&Arc::from("user 0"), now + Duration::from_secs(2)), None);
+        assert_eq!(rates.recent.lock().unwrap().by_principal.len(), 1);
+    }
+}
