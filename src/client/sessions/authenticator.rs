@@ -1,5 +1,6 @@
 //! Authentication handlers: clients that decide whether others may connect.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use quorate_protocol::read::{Answer, Query};
 
 /// How long a node waits for credentials before it answers that there are none.
 const WAIT: Duration = Duration::from_secs(4);
+/// The pause before an instance takes its lock again. A node of an older version never lets an instance serve.
+const INSTANCE_PAUSE: Duration = Duration::from_millis(100);
 
 /// The lock under which this session serves, and the credentials that it has received.
 type Received = (SessionLock, Result<ShownCredentials, RequestError>);
@@ -29,6 +32,7 @@ type Received = (SessionLock, Result<ShownCredentials, RequestError>);
 pub struct Authenticator {
     client: Client,
     handler: Arc<str>,
+    is_instance: bool,
     /// `None` while `receiving` holds the lock.
     lock: Option<SessionLock>,
     /// The read in progress. It is kept when a caller stops waiting, because the node sends each
@@ -76,9 +80,21 @@ impl Client {
     /// # Errors
     /// Fails for the same reasons as [`lock`](Self::lock).
     pub async fn authenticator(&self, handler: &str) -> Result<Authenticator, RequestError> {
-        let lock = Some(serve(self, handler).await?);
-        let (client, handler) = (self.clone(), handler.into());
-        Ok(Authenticator { client, handler, lock, receiving: None })
+        Authenticator::start(self, handler, false).await
+    }
+
+    /// Makes this session one of any number of instances of an authentication handler, which all serve at the same
+    /// time. A node prefers the instances that are connected to it. Unlike [`authenticator`](Self::authenticator), an
+    /// instance also receives the [tokens](AuthenticationRequest::token) that no security rule has claimed. Requires
+    /// feature level 7, and the permissions `AUTHENTICATE` and `REGISTER_HANDLER`.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`lock`](Self::lock).
+    pub async fn authenticator_instance(
+        &self,
+        handler: &str,
+    ) -> Result<Authenticator, RequestError> {
+        Authenticator::start(self, handler, true).await
     }
 }
 
@@ -98,20 +114,38 @@ impl Client {
 }
 
 /// Waits until the session serves as the handler.
-async fn serve(client: &Client, handler: &str) -> Result<SessionLock, RequestError> {
-    client.lock(format!("authenticator:{handler}").as_str(), LockScope::Connection).await
+async fn serve(
+    client: &Client,
+    handler: &str,
+    is_instance: bool,
+) -> Result<SessionLock, RequestError> {
+    let name = match is_instance {
+        true => format!("authenticator:{handler}@{}", client.session()),
+        false => format!("authenticator:{handler}"),
+    };
+    client.lock(name.as_str(), LockScope::Connection).await
 }
 
 impl Authenticator {
+    async fn start(
+        client: &Client,
+        handler: &str,
+        is_instance: bool,
+    ) -> Result<Self, RequestError> {
+        let lock = Some(serve(client, handler, is_instance).await?);
+        let (client, handler) = (client.clone(), handler.into());
+        Ok(Self { client, handler, is_instance, lock, receiving: None })
+    }
+
     /// Waits for the next client that wants to connect. This method is cancel-safe.
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the session has ended or no longer has the required permission.
     pub async fn next(&mut self) -> Result<AuthenticationRequest, RequestError> {
-        let (client, handler) = (&self.client, &self.handler);
+        let (client, handler, is_instance) = (&self.client, &self.handler, self.is_instance);
         let lock = &mut self.lock;
         let receiving = self.receiving.get_or_insert_with(|| {
-            Box::pin(receive(client.clone(), Arc::clone(handler), lock.take()))
+            Box::pin(receive(client.clone(), Arc::clone(handler), is_instance, lock.take()))
         });
         let received = receiving.await;
         self.receiving = None;
@@ -125,12 +159,13 @@ impl Authenticator {
 async fn receive(
     client: Client,
     handler: Arc<str>,
+    is_instance: bool,
     mut lock: Option<SessionLock>,
 ) -> Result<Received, RequestError> {
     loop {
         let held = match lock.take() {
             Some(held) => held,
-            None => serve(&client, &handler).await?,
+            None => serve(&client, &handler, is_instance).await?,
         };
         let wait_ms = u32::try_from(WAIT.as_millis()).unwrap_or(u32::MAX);
         let query =
@@ -138,7 +173,12 @@ async fn receive(
         match client.read(query, Level::Local.into()).await.map(|reply| reply.answer) {
             Ok(Answer::Credentials { shown: Some(shown), .. }) => return Ok((held, Ok(shown))),
             // The lock was lost with the connection.
-            Ok(Answer::Credentials { serves: false, .. }) => drop(held),
+            Ok(Answer::Credentials { serves: false, .. }) => {
+                drop(held);
+                if is_instance {
+                    tokio::time::sleep(INSTANCE_PAUSE).await;
+                }
+            }
             Ok(Answer::Credentials { .. }) | Err(RequestError::ReadTimedOut) => lock = Some(held),
             Err(error) if error.code().is_some_and(|code| code.is_transient()) => {
                 lock = Some(held);
@@ -156,16 +196,29 @@ impl fmt::Debug for Authenticator {
 }
 
 impl AuthenticationRequest {
-    /// Returns the principal that the client claims to be. It is empty for an anonymous client.
+    /// Returns the principal that the client claims to be. It is empty for an anonymous client, and with a
+    /// token.
     #[must_use]
     pub fn principal(&self) -> &str {
         &self.shown.principal
     }
 
-    /// Returns the password in plain text, or `None` for an anonymous client.
+    /// Returns the password in plain text, or `None` for an anonymous client, and with a token.
     #[must_use]
     pub fn password(&self) -> Option<&str> {
         self.shown.password.as_deref()
+    }
+
+    /// Returns the client's bearer token, if it has presented one. To accept it, call [`allow_as`](Self::allow_as).
+    #[must_use]
+    pub fn token(&self) -> Option<&str> {
+        self.shown.token.as_deref()
+    }
+
+    /// Returns the session properties that the client proposes. They are not verified.
+    #[must_use]
+    pub fn properties(&self) -> &BTreeMap<String, String> {
+        &self.shown.properties
     }
 
     /// Returns the address from which the client is connecting.
@@ -181,6 +234,20 @@ impl AuthenticationRequest {
     /// properties or roles are invalid.
     pub async fn allow(self, allowance: Allowance) -> Result<bool, RequestError> {
         self.decide(CredentialsVerdict::Allow(allowance)).await
+    }
+
+    /// Lets a client with a token connect as `principal`. The client is refused if that is the name of a principal in
+    /// the security rules. Returns `false` if the verdict came too late.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`allow`](Self::allow).
+    pub async fn allow_as(
+        self,
+        principal: &str,
+        allowance: Allowance,
+    ) -> Result<bool, RequestError> {
+        let principal = principal.to_owned();
+        self.decide(CredentialsVerdict::AllowAs { principal, allowance }).await
     }
 
     /// Rejects the client without consulting later handlers. The node logs the reason. Returns `false` if the verdict

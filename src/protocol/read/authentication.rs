@@ -43,11 +43,20 @@ pub struct ShownCredentials {
     /// The client's address.
     #[cbor(n(3), default)]
     pub address: String,
+    /// A bearer token that no rule has claimed. The principal is empty then, and there is no password. Only
+    /// instances of a handler receive tokens, because older handlers would take them for anonymous clients.
+    #[n(4)]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
+    pub token: Option<String>,
+    /// The session properties that the client proposes. Nothing has verified them.
+    #[cbor(n(5), skip_if = "BTreeMap::is_empty", decode_with = "cbor::texts::<_, PROPERTIES_MAX>")]
+    #[cfg_attr(feature = "server", serde(skip_serializing_if = "BTreeMap::is_empty"))]
+    pub properties: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for ShownCredentials {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A password is never logged.
+        // Passwords and tokens are never logged.
         write!(to, "ShownCredentials({:?} from {})", self.principal, self.address)
     }
 }
@@ -82,6 +91,16 @@ pub enum CredentialsVerdict {
     /// The client gets a session.
     #[n(2)]
     Allow(#[n(0)] Allowance),
+    /// The client gets a session of this principal. A token names nobody, so only this verdict accepts one.
+    #[n(3)]
+    AllowAs {
+        /// The owner of the token.
+        #[n(0)]
+        principal: String,
+        /// What the session is granted.
+        #[n(1)]
+        allowance: Allowance,
+    },
 }
 
 /// The roles, properties and lifetime that an authentication handler grants to a session.
@@ -130,6 +149,8 @@ mod tests {
             principal: "ann".to_owned(),
             password: Some("pw".to_owned()),
             address: "a:1".to_owned(),
+            token: None,
+            properties: BTreeMap::new(),
         };
         let handler = "ldap".to_owned();
         let call = HandlerCall { session: SessionId(3), handler, credentials, wait_ms: 9 };
@@ -154,10 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_not_shown() {
+    fn passwords_and_tokens_are_not_shown() {
         let password = Some("secret".to_owned());
         let (principal, address) = ("ann".to_owned(), String::new());
-        let shown = ShownCredentials { id: 1, principal, password, address };
+        let token = password.clone();
+        let properties = BTreeMap::from([("k".to_owned(), "secret".to_owned())]);
+        let shown = ShownCredentials { id: 1, principal, password, address, token, properties };
         assert!(!format!("{shown:?}").contains("secret"));
+        let handler = "ldap".to_owned();
+        let call = HandlerCall { session: SessionId(3), handler, credentials: shown, wait_ms: 9 };
+        assert_eq!(HandlerCall::decode(&call.encode()), Ok(call));
     }
 }

@@ -248,3 +248,74 @@ async fn log_ins_end_in_time_while_the_node_of_their_handler_dies() {
     assert!(supervisor.stop(PATIENCE).await.is_empty());
     assert!(serving.stop(PATIENCE).await.is_empty());
 }
+
+/// Serves as an instance that records its node in each session, and takes a token for the name of its owner.
+fn decide_as_instance(supervisor: &Supervisor, mut instance: Authenticator, node: &'static str) {
+    supervisor.spawn("instance", async move {
+        while let Ok(request) = instance.next().await {
+            let proposed = request.properties().get("device").cloned().unwrap_or_default();
+            let properties = [("asked".to_owned(), format!("{node} {proposed}"))].into();
+            let allowance = Allowance { properties, ..Allowance::default() };
+            let token = request.token().map(str::to_owned);
+            let _is_in_time = match token.as_deref() {
+                Some("expired") => request.deny("it is too old").await,
+                Some("nameless") | None => request.allow(allowance).await,
+                Some(owner) => request.allow_as(owner, allowance).await,
+            };
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn instances_serve_together_and_decide_on_unclaimed_tokens() {
+    let cluster = TestCluster::three().await;
+    cluster.settle().await;
+    let gateways = Gateways::open(&cluster);
+    prepare(&cluster, &gateways, "\"system\" \"staff\"").await;
+    let with_token = async |node: &str, token: &str| {
+        let change = |mut config: ClientConfig| {
+            config.credentials = Credentials::Token(token.to_owned());
+            config.properties.insert("device".to_owned(), "phone".to_owned());
+            config
+        };
+        gateways.client_with(&[node], change).await
+    };
+    let is_refused = async |token: &str| {
+        let refused = with_token("n1", token).await;
+        matches!(refused, Err(ConnectFailed::Refused { code: ErrorCode::BadCredentials, .. }))
+    };
+    // A sole handler would take a token for an anonymous client. This one never answers, and is not waited for.
+    let sole = log_in(&gateways, "n1", "helper", "helps").await.unwrap();
+    let silent = soon(sole.authenticator("staff")).await.unwrap();
+    assert!(is_refused("bob").await);
+    drop(silent);
+    soon(sole.close()).await;
+
+    let (supervisor, mut helpers) = (Supervisor::new("handlers"), Vec::new());
+    for node in ["n1", "n2"] {
+        let helper = log_in(&gateways, node, "helper", "helps").await.unwrap();
+        let instance = soon(helper.authenticator_instance("staff")).await.unwrap();
+        decide_as_instance(&supervisor, instance, node);
+        helpers.push(helper);
+    }
+    cluster.settle().await;
+    let asked = async |node: &str| {
+        let bob = with_token(node, "bob").await.unwrap();
+        let info = soon(bob.session_info()).await.unwrap();
+        assert_eq!(info.principal, "bob");
+        info.properties["asked"].clone()
+    };
+    for _ in 0..4 {
+        assert_eq!([asked("n1").await, asked("n2").await], ["n1 phone", "n2 phone"]);
+    }
+    assert!(asked("n3").await.ends_with(" phone"));
+    log_in(&gateways, "n3", "bob", "any").await.unwrap();
+    for token in ["admin", "nameless"].into_iter().chain(["expired"; 9]) {
+        assert!(is_refused(token).await, "{token}");
+    }
+
+    soon(helpers.remove(0).close()).await;
+    assert_eq!(asked("n1").await, "n2 phone");
+    soon(helpers.remove(0).close()).await;
+    assert!(supervisor.stop(PATIENCE).await.is_empty());
+}

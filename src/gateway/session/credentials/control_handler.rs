@@ -1,8 +1,9 @@
 //! Asks authentication handlers: clients, connected to any node, that decide on the credentials of others.
 //!
-//! The session that serves as the handler `NAME` holds the lock `authenticator:NAME`; those that wait for the lock take its
-//! place when it is gone. The node that authenticates finds the holder in its own state and asks the node that serves
-//! it. Credentials travel between members, and never get into the log.
+//! Any number of *instances* serve as the handler `NAME` together, each by a lock `authenticator:NAME@INSTANCE`. The holder
+//! of the lock `authenticator:NAME` serves too, but receives no tokens; those that wait for that lock take its place when
+//! it is gone. The node that authenticates finds them in its own state, and asks one of its own clients if it can.
+//! Credentials travel between members, and never get into the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,10 @@ use tokio::time::Instant;
 
 use crate::context::GatewayContext;
 use quorate_domain::id::{Index, NodeId, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::permission::GlobalPermission;
-use quorate_domain::session::locks::AUTHENTICATOR;
+use quorate_domain::session::locks::{AUTHENTICATOR, Lock};
 use quorate_domain::session::state::SessionState;
 use quorate_protocol::read::authentication::{CredentialsVerdict, HandlerCall, ShownCredentials};
 use quorate_replication::CallPurpose;
@@ -23,14 +26,28 @@ use quorate_runtime::clock::milliseconds;
 const HOLDER_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest that a node waits for the answer of a client that it serves.
 const CALL_TIME_MAX: Duration = Duration::from_secs(5);
+/// The instances of one handler that are asked. Further ones are standbys.
+const HANDLER_INSTANCES_MAX: usize = 256;
+/// Separates the name of a handler from the name of an instance.
+const INSTANCE: char = '@';
 
 /// A session that serves as a handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Holder {
     session: SessionId,
     host: NodeId,
-    /// Since when, see [`Lock::sequence`](quorate_domain::session::locks::Lock::sequence).
+    incarnation: u64,
+    /// Since when, see [`Lock::sequence`].
     sequence: Index,
+}
+
+/// How a session serves as a handler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Service {
+    Serves,
+    /// It is an instance, and some members may not know instances.
+    NeedsUpgrade,
+    DoesNotServe,
 }
 
 /// Has a handler decide. One that no connected session serves as abstains at once; if the session that does is lost, the
@@ -41,19 +58,27 @@ pub(super) async fn ask(
     shown: &ShownCredentials,
     deadline: Instant,
 ) -> Option<CredentialsVerdict> {
-    if !is_served(context, handler) {
+    let candidates = || holders(context, handler, shown.token.is_some());
+    if candidates().is_empty() {
         return Some(CredentialsVerdict::Abstain);
     }
     let asked = async {
+        let mut failed = Vec::new();
         loop {
-            if let Some(holder) = holder(context, handler) {
+            if let Some(holder) = choose(context, candidates(), &failed, shown.id) {
+                let lost = async {
+                    while candidates().contains(&holder) {
+                        tokio::time::sleep(HOLDER_INTERVAL).await;
+                    }
+                };
                 let decided = tokio::select! {
                     verdict = ask_holder(context, holder, handler, shown, deadline) => verdict,
-                    () = replaced(context, handler, holder) => continue,
+                    () = lost => continue,
                 };
                 if decided.is_some() {
                     return decided;
                 }
+                failed.push(holder);
             }
             // Its connection has ended, its node cannot be reached, or too many wait for it.
             tokio::time::sleep(HOLDER_INTERVAL).await;
@@ -64,28 +89,82 @@ pub(super) async fn ask(
 
 /// Whether a connected session serves as this handler.
 pub(super) fn is_served(context: &GatewayContext, handler: &str) -> bool {
-    holder(context, handler).is_some()
+    !holders(context, handler, false).is_empty()
 }
 
-/// The session that serves as this handler, if it is connected and still may.
-fn holder(context: &GatewayContext, handler: &str) -> Option<Holder> {
-    let view = context.replication.view();
-    let lock = view.sessions().locks().get(&[AUTHENTICATOR, handler].concat())?;
-    let session = view.session(lock.holder.session)?;
-    let may =
-        context.credentials.rights.of(&view, session).may_globally(GlobalPermission::Authenticate);
-    (may && session.state() == SessionState::Active).then(|| Holder {
-        session: session.id(),
-        host: session.host(),
-        sequence: lock.sequence,
-    })
-}
-
-/// Completes when another session serves as the handler, or this one on another node, or none.
-async fn replaced(context: &GatewayContext, handler: &str, known: Holder) {
-    while holder(context, handler) == Some(known) {
-        tokio::time::sleep(HOLDER_INTERVAL).await;
+/// Whether this session serves as this handler.
+pub(crate) fn service_of(view: &Machine, session: SessionId, handler: &str) -> Service {
+    let locks = view.sessions().locks();
+    let holds = |name: &str| locks.get(name).is_some_and(|lock| lock.holder.session == session);
+    if holds(&[AUTHENTICATOR, handler].concat()) {
+        return Service::Serves;
     }
+    if !locks.of_session(session).any(|name| is_instance(view, name, handler) && holds(name)) {
+        return Service::DoesNotServe;
+    }
+    if knows_instances(view) { Service::Serves } else { Service::NeedsUpgrade }
+}
+
+/// A member of an older version would take a handler that has only instances for one that abstains.
+fn knows_instances(view: &Machine) -> bool {
+    view.configuration().feature_level() >= FeatureLevel::BUDGETS
+}
+
+/// Whether a lock makes its holder an instance of this handler. The name of another handler may have the same form.
+fn is_instance(view: &Machine, lock: &str, handler: &str) -> bool {
+    let Some(name) = lock.strip_prefix(AUTHENTICATOR) else { return false };
+    name.rsplit_once(INSTANCE).is_some_and(|(of, _)| of == handler)
+        && !view.configuration().security().store().handlers().contains(&name)
+}
+
+/// The sessions that serve as this handler, are connected and still may.
+fn holders(context: &GatewayContext, handler: &str, is_for_token: bool) -> Vec<Holder> {
+    let view = context.replication.view();
+    let holder_of = |lock: &Lock| {
+        let session = view.session(lock.holder.session)?;
+        let rights = context.credentials.rights.of(&view, session);
+        let may = rights.may_globally(GlobalPermission::Authenticate);
+        (may && session.state() == SessionState::Active).then(|| Holder {
+            session: session.id(),
+            host: session.host(),
+            incarnation: session.incarnation(),
+            sequence: lock.sequence,
+        })
+    };
+    let locks = view.sessions().locks();
+    let mut found = Vec::new();
+    if !is_for_token {
+        found.extend(locks.get(&[AUTHENTICATOR, handler].concat()).and_then(holder_of));
+    }
+    if knows_instances(&view) {
+        let prefix = format!("{AUTHENTICATOR}{handler}{INSTANCE}");
+        let named = locks.after(Some(&prefix)).take_while(|(name, _)| name.starts_with(&prefix));
+        let instances = named.filter(|(name, _)| is_instance(&view, name, handler));
+        found.extend(instances.filter_map(|(_, lock)| holder_of(lock)).take(HANDLER_INSTANCES_MAX));
+    }
+    found
+}
+
+/// The holder to ask: among those that have `failed` least often, one on this node, or else on a node that is up.
+/// `random` spreads logins over equal ones.
+fn choose(
+    context: &GatewayContext,
+    mut holders: Vec<Holder>,
+    failed: &[Holder],
+    random: u64,
+) -> Option<Holder> {
+    let replication = &context.replication;
+    let rank = |holder: &Holder| {
+        let is_down = !replication.is_up(holder.host, holder.incarnation);
+        let failures = failed.iter().filter(|other| *other == holder).count();
+        (is_down, failures, holder.host != replication.member().id)
+    };
+    let ranks: Vec<_> = holders.iter().map(rank).collect();
+    let best = *ranks.iter().min()?;
+    let mut ranks = ranks.into_iter();
+    holders.retain(|_| ranks.next() == Some(best));
+    let at = random.checked_rem(holders.len() as u64)?;
+    holders.get(usize::try_from(at).ok()?).copied()
 }
 
 async fn ask_holder(

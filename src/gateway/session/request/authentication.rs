@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use crate::context::GatewayContext;
 use crate::session::credentials::authenticate::{Authenticated, authenticate};
+use crate::session::credentials::control_handler::{Service, service_of};
 use crate::session::refusal::OpenRefused;
 use crate::session::request::reads::configure::{configured, not_proposed};
 use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{Command, Reauthenticate};
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
 use quorate_domain::node::feature_level::FeatureLevel;
-use quorate_domain::session::locks::AUTHENTICATOR;
 use quorate_domain::session::profile::{ProfileChange, granted};
 use quorate_domain::session::record::Session;
 use quorate_protocol::ErrorCode;
@@ -35,7 +36,12 @@ pub(super) async fn next(
     loop {
         // Before the look at what has come already.
         let arrived = context.calls.pending_credentials.arrived();
-        let serves = serves(context, session, &wait.handler);
+        let service = service_of(&context.replication.view(), session, &wait.handler);
+        if service == Service::NeedsUpgrade {
+            let text = "upgrade every node of the cluster to run several instances of a handler";
+            return refused(ErrorCode::FeatureLevel, text, None);
+        }
+        let serves = service == Service::Serves;
         let shown = match serves {
             true => context.calls.pending_credentials.next(session, &wait.handler),
             false => None,
@@ -51,12 +57,6 @@ pub(super) async fn next(
             () = tokio::time::sleep_until(waits_until) => {}
         }
     }
-}
-
-fn serves(context: &GatewayContext, session: SessionId, handler: &str) -> bool {
-    let view = context.replication.view();
-    let lock = view.sessions().locks().get(&[AUTHENTICATOR, handler].concat());
-    lock.is_some_and(|lock| lock.holder.session == session)
 }
 
 /// Gives the caller's session the principal and the roles of other credentials.
@@ -93,7 +93,21 @@ pub(super) fn decide(
     session: SessionId,
     decision: &CredentialsDecision,
 ) -> Result<Answer, Answer> {
-    if let CredentialsVerdict::Allow(Allowance { roles, properties, .. }) = &decision.verdict
+    let allowance = match &decision.verdict {
+        CredentialsVerdict::AllowAs { principal, .. }
+            if principal.len() > PRINCIPAL_BYTES_MAX || principal.contains(char::is_control) =>
+        {
+            let text = format!(
+                "a principal has at most {PRINCIPAL_BYTES_MAX} bytes, and no control characters"
+            );
+            return Err(refused(ErrorCode::InvalidSessionChange, &text, None));
+        }
+        CredentialsVerdict::Allow(allowance) | CredentialsVerdict::AllowAs { allowance, .. } => {
+            Some(allowance)
+        }
+        CredentialsVerdict::Abstain | CredentialsVerdict::Deny(_) => None,
+    };
+    if let Some(Allowance { roles, properties, .. }) = allowance
         && !(roles.is_empty() && properties.is_empty())
     {
         let (set, add_roles) = (properties.clone(), roles.iter().cloned().collect());

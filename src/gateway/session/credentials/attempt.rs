@@ -1,0 +1,286 @@
+//! One login that the authentication handlers decide: they are asked in order, until one does not abstain.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::context::GatewayContext;
+use crate::session::credentials::authenticate::{Authenticated, Rules};
+use crate::session::credentials::control_handler;
+use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
+use crate::session::credentials::password::Verdict;
+use crate::session::credentials::password_gate::Login;
+use crate::session::open::ClientAddress;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::security::script::AnonymousPolicy;
+use quorate_domain::security::store::SYSTEM_HANDLER;
+use quorate_domain::session::profile::{EXPIRY_TIME, normalized};
+use quorate_protocol::ErrorCode;
+use quorate_protocol::read::authentication::{Allowance, CredentialsVerdict, ShownCredentials};
+use quorate_runtime::telemetry::{event, metrics};
+
+/// How long a handler that is a client may take. One that has not answered then abstains.
+const HANDLER_TIME: Duration = Duration::from_secs(2);
+/// How long all of them may take, in equal parts: clients expect an answer within 3 s.
+const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
+/// The longest token that is passed to handlers, in bytes.
+const HANDLER_TOKEN_BYTES_MAX: usize = 12 * 1024;
+
+/// A client that shows a password, a token, or nothing.
+struct Attempt<'a> {
+    context: &'a Arc<GatewayContext>,
+    client: &'a ClientAddress,
+    rules: &'a Rules,
+    /// Empty for an anonymous client, and with a token.
+    principal: &'a str,
+    password: Option<&'a str>,
+    token: Option<&'a str>,
+    /// The session properties that the client proposes.
+    proposed: &'a BTreeMap<String, String>,
+}
+
+/// Decides on a password, or on an anonymous client, which has an empty principal and no password.
+pub(super) async fn by_password(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    rules: &Rules,
+    principal: &str,
+    password: Option<&str>,
+    proposed: &BTreeMap<String, String>,
+) -> Result<Authenticated, NotAuthenticated> {
+    let attempt = Attempt { context, client, rules, principal, password, token: None, proposed };
+    if principal.is_empty() && password.is_some() {
+        // A directory may accept a password of nobody.
+        return Err(attempt.refuse(None).await);
+    }
+    match attempt.decide().await? {
+        Some(authenticated) => Ok(authenticated),
+        // Whether one has denied it or none knows it must not be seen.
+        None => Err(attempt.refuse(None).await),
+    }
+}
+
+/// Decides on a token that no rule has claimed; `None` if every handler abstains. A refusal never counts as a guess.
+pub(super) async fn by_token(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    rules: &Rules,
+    token: &str,
+    proposed: &BTreeMap<String, String>,
+) -> Result<Option<Authenticated>, NotAuthenticated> {
+    if !(1..=HANDLER_TOKEN_BYTES_MAX).contains(&token.len()) {
+        return Ok(None);
+    }
+    let token = Some(token);
+    let attempt =
+        Attempt { context, client, rules, principal: "", password: None, token, proposed };
+    attempt.decide().await
+}
+
+impl Attempt<'_> {
+    /// The first handler that does not abstain decides; `None` if all abstain.
+    async fn decide(&self) -> Result<Option<Authenticated>, NotAuthenticated> {
+        let handlers = self.rules.store.handlers();
+        let clients = handlers.iter().filter(|handler| **handler != SYSTEM_HANDLER).count();
+        let time = HANDLER_TIME.min(HANDLERS_TIME / u32::try_from(clients.max(1)).unwrap_or(1));
+        let mut silent = None;
+        for handler in handlers {
+            if handler == SYSTEM_HANDLER {
+                match self.ask_store().await? {
+                    Some(authenticated) => return Ok(Some(authenticated)),
+                    None => continue,
+                }
+            }
+            if !control_handler::is_served(self.context, handler) {
+                continue;
+            }
+            let deadline = self.context.clock.now() + time;
+            match control_handler::ask(self.context, handler, &self.shown()?, deadline).await {
+                Some(CredentialsVerdict::Abstain) => {}
+                Some(CredentialsVerdict::Allow(allowance)) => {
+                    return self.allow(handler, self.principal, allowance).await.map(Some);
+                }
+                Some(CredentialsVerdict::AllowAs { principal, allowance }) => {
+                    return self.allow(handler, &principal, allowance).await.map(Some);
+                }
+                Some(CredentialsVerdict::Deny(reason)) => {
+                    return Err(self.refuse(Some((handler, &reason))).await);
+                }
+                None => {
+                    metrics::authentication_handler_silent();
+                    tracing::warn!(
+                        event = event::AUTHENTICATION_HANDLER_SILENT,
+                        handler,
+                        "an authentication handler has not answered in time"
+                    );
+                    silent = Some(handler);
+                }
+            }
+        }
+        match silent {
+            // It may have allowed the client, which can try again.
+            Some(handler) => {
+                let text = format!("the authentication handler {handler} has not answered");
+                Err(OpenRefused::new(ErrorCode::Deadline, text).into())
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Asks the system handler; none: it abstains.
+    async fn ask_store(&self) -> Result<Option<Authenticated>, NotAuthenticated> {
+        if self.token.is_some() {
+            return Ok(None);
+        }
+        let Some(password) = self.password else {
+            return match self.rules.store.anonymous() {
+                AnonymousPolicy::Allow => Ok(Some(self.rules.known(""))),
+                AnonymousPolicy::Deny => Err(self.refuse(None).await),
+                AnonymousPolicy::Abstain => Ok(None),
+            };
+        };
+        let Some(hash) = self.rules.hash_of(self.principal) else { return Ok(None) };
+        match self.check(Some(hash), password).await? {
+            Verdict::Right => {
+                super::rehash::after_login(self.context, self.principal, hash, password);
+                Ok(Some(self.rules.known(self.principal)))
+            }
+            verdict => Err(self.refusal_of(verdict, None)),
+        }
+    }
+
+    /// The credentials as a client that is a handler receives them.
+    fn shown(&self) -> Result<ShownCredentials, OpenRefused> {
+        let gate = &self.context.credentials.gate;
+        if let Some(wait) = self.password.and_then(|password| gate.waits(self.login(password))) {
+            return Err(too_often(wait));
+        }
+        Ok(ShownCredentials {
+            id: quorate_runtime::entropy::number()
+                .map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?,
+            principal: self.principal.to_owned(),
+            password: self.password.map(str::to_owned),
+            address: self.client.remote.to_string(),
+            token: self.token.map(str::to_owned),
+            properties: self.proposed.clone(),
+        })
+    }
+
+    /// Accepts the client as `principal`, unless the handler may not give it that name.
+    async fn allow(
+        &self,
+        handler: &str,
+        principal: &str,
+        allowance: Allowance,
+    ) -> Result<Authenticated, NotAuthenticated> {
+        if let Some(fault) = self.fault_of_name(principal) {
+            return Err(self.refuse(Some((handler, fault))).await);
+        }
+        if let Some(password) = self.password {
+            self.context.credentials.gate.logged_in(self.login(password));
+        }
+        Ok(self.allowed(principal, allowance))
+    }
+
+    /// Why a handler cannot give this name. A handler that follows `system` decides only on names that the store does
+    /// not have, and a token must not be a way around that order.
+    fn fault_of_name(&self, principal: &str) -> Option<&'static str> {
+        let store = &self.rules.store;
+        if self.token.is_none() {
+            return (principal != self.principal)
+                .then_some("the handler named another principal than the client did");
+        }
+        if principal.is_empty() {
+            return Some("the handler allowed a token without naming a principal");
+        }
+        (store.principal(principal).is_some() || store.split_external(principal).is_some())
+            .then_some("the handler gave a token a name that belongs to the security rules")
+    }
+
+    fn allowed(&self, principal: &str, allowance: Allowance) -> Authenticated {
+        let Allowance { roles, properties, valid_ms } = allowance;
+        let properties = properties.into_iter().map(|(key, value)| {
+            let value = normalized(&key, &value);
+            (key, value)
+        });
+        let until_ms = valid_ms.map(|ms| self.context.clock.wall_ms().saturating_add(ms));
+        let expiry = until_ms.map(|until_ms| (EXPIRY_TIME.to_owned(), until_ms.to_string()));
+        Authenticated {
+            principal: principal.to_owned(),
+            roles: self.rules.store.roles_with(principal, &roles),
+            properties: properties.chain(expiry).collect(),
+            seen: self.rules.seen,
+        }
+    }
+
+    /// Refuses the client, on behalf of the handler that has decided. That takes as long as to find that a password is
+    /// wrong, and counts as much.
+    async fn refuse(&self, by: Option<(&str, &str)>) -> NotAuthenticated {
+        if self.token.is_some() {
+            let text = "the token is not known, or no longer valid";
+            let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
+            return self.denial(Shown::Token, refusal, by).into();
+        }
+        let Some(password) = self.password else {
+            let text = "give a principal and its password";
+            let refusal = OpenRefused::new(ErrorCode::AnonymousRefused, text);
+            return self.denial(Shown::Nothing, refusal, by).into();
+        };
+        match self.check(None, password).await {
+            Ok(verdict) => self.refusal_of(verdict, by),
+            Err(refusal) => {
+                if self.rules.served.iter().any(|handler| handler != SYSTEM_HANDLER) {
+                    // They have tried it, however many came at once.
+                    self.context.credentials.gate.count(self.login(password));
+                }
+                refusal.into()
+            }
+        }
+    }
+
+    /// Checks the password against a stored one; none: it is wrong. Fails after too many guesses.
+    async fn check(&self, stored: Option<&str>, password: &str) -> Result<Verdict, OpenRefused> {
+        let (gate, supervisor) = (&self.context.credentials.gate, &self.context.supervisor);
+        gate.check(supervisor, self.login(password), stored).await.map_err(too_often)
+    }
+
+    fn login<'a>(&'a self, password: &'a str) -> Login<'a> {
+        Login { network: self.client.network, principal: self.principal, password }
+    }
+
+    /// The answer to a password that was not found right.
+    fn refusal_of(&self, verdict: Verdict, by: Option<(&str, &str)>) -> NotAuthenticated {
+        match verdict {
+            Verdict::Busy => {
+                OpenRefused::new(ErrorCode::Overloaded, "too many passwords to check").into()
+            }
+            Verdict::Wrong | Verdict::Right => {
+                let principal: String = self.principal.chars().take(64).collect();
+                self.denial(Shown::Password, OpenRefused::wrong_password(&principal), by).into()
+            }
+        }
+    }
+
+    /// A denial by a handler with its reason, or else by the store.
+    fn denial(&self, shown: Shown, refusal: OpenRefused, by: Option<(&str, &str)>) -> Denial {
+        let (verified, unverified) = match self.rules.store.principal(self.principal) {
+            Some(_) => (self.principal, ""),
+            None => ("", self.principal),
+        };
+        let (handler, reason) = by.unzip();
+        let unverified = [unverified, self.password.or(self.token).unwrap_or_default()];
+        Denial {
+            shown,
+            principal: verified.chars().take(64).collect(),
+            handler: handler.unwrap_or(SYSTEM_HANDLER).to_owned(),
+            reason: reason.and_then(|reason| loggable_reason(reason, unverified)),
+            refusal,
+        }
+    }
+}
+
+fn too_often(wait: Duration) -> OpenRefused {
+    metrics::authentication_failed("unchecked");
+    let text = "too many wrong passwords for this principal came from this address";
+    OpenRefused::later(ErrorCode::TooManyRequests, text, wait)
+}
