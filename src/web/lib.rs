@@ -39,7 +39,7 @@ mod socket;
 mod unread;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,8 +51,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::credentials::log_in_cookie::LogInCookie;
+use crate::credentials::ticket_calls;
 use crate::credentials::tickets::Tickets;
 use crate::origin::{Encryption, Origins};
 use crate::pool::SessionPool;
@@ -88,7 +90,7 @@ pub(crate) struct WebContext {
     /// Where browsers reach the nodes.
     nodes: watch::Receiver<Vec<NodeAddress>>,
     /// Credentials that are valid once.
-    tickets: Tickets,
+    tickets: Arc<Tickets>,
     /// Sessions that carry out requests.
     pool: SessionPool,
     /// Pages that may use the node.
@@ -129,11 +131,14 @@ impl WebListener {
     ) {
         let encryption = self.encryption();
         let is_encrypted = encryption != Encryption::None;
+        let replication = &gateway.context().replication;
+        let tickets = Arc::new(Tickets::new(replication.member().id, gateway.context().clock));
+        ticket_calls::serve_members(replication, Arc::clone(&tickets));
         let context = Arc::new(WebContext {
             gateway: Arc::clone(gateway.context()),
             endpoint: gateway.endpoint().clone(),
             nodes: nodes.clone(),
-            tickets: Tickets::new(gateway.context().clock),
+            tickets,
             pool: SessionPool::new(),
             origins: Origins::new(origins, nodes, encryption),
             is_encrypted,
@@ -189,14 +194,26 @@ async fn open_session(
     hello: Hello,
     encoding: Encoding,
 ) -> Result<Opened, OpenRefused> {
+    let network = client.network;
+    let opening = |front, deadline| open::open(gateway, client, &hello, front, deadline);
+    open_in_turn(gateway, network, encoding, opening).await
+}
+
+/// As [`open_session`], by a function that is given the front and the deadline.
+async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
+    gateway: &GatewayContext,
+    network: Option<IpAddr>,
+    encoding: Encoding,
+    open: impl FnOnce(Front, Instant) -> F,
+) -> Result<Opened, OpenRefused> {
     let opening = async {
         let timeout = gateway.limits.handshake_timeout;
-        let permit = gateway.permits.handshakes.take_in_turn(client.network, timeout).await;
+        let permit = gateway.permits.handshakes.take_in_turn(network, timeout).await;
         let _permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
         let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
-        open::open(gateway, client, &hello, front, gateway.clock.now() + timeout).await
+        open(front, gateway.clock.now() + timeout).await
     };
     let mut stop = gateway.supervisor.stop_signal();
     tokio::select! {

@@ -35,6 +35,8 @@ pub enum CallPurpose {
     Snapshot = 7,
     /// A client of the other member is about to take over a session whose connection is here.
     Receipts = 8,
+    /// A client of the other member shows a ticket that this one has issued.
+    Ticket = 9,
 }
 
 /// Places for calls, by member, purpose and share.
@@ -46,6 +48,7 @@ impl CallPurpose {
     fn places(self) -> usize {
         match self {
             Self::Authenticate => 8,
+            Self::Ticket => 4,
             Self::Metrics
             | Self::Details
             | Self::Drain

@@ -1,6 +1,8 @@
 //! Credentials of HTTP requests: the `Authorization` header, else the [cookie](log_in_cookie) of the console.
 
 pub(super) mod log_in_cookie;
+pub(super) mod ticket_calls;
+pub(super) mod ticket_users;
 pub(super) mod tickets;
 
 use axum::http::{HeaderMap, HeaderValue, header};

@@ -1,198 +1,188 @@
 //! Tickets: credentials for browsers, which cannot set headers on a WebSocket or an event stream.
 //!
-//! A ticket opens one session or stream, within 30 s, on the node that has drawn it. It stays valid if the session is
-//! refused for a reason that passes.
+//! A ticket opens one session or stream, within 30 s. It stays valid if the session is refused for a reason that passes.
 //!
 //! An event stream is an exception: a browser repeats its request, ticket included, whenever the connection breaks. So
 //! the ticket of a stream remains valid for the same selection, while that stream is open and a minute longer. The
 //! newest stream counts, and ends the one before.
 //!
-//! The node keeps the credentials encrypted. The key is the ticket, of which it keeps the hash only.
+//! This is the table of the node that has issued them. It keeps the content of a ticket encrypted. The key is the ticket,
+//! of which it keeps the hash only. Other nodes [ask it](super::ticket_calls), and find it by the ticket's first eight
+//! bytes; the other 24 are random.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use minicbor::{Decode, Encode};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::digest::{self, Digest, SHA256};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::credentials::ticket_users::TicketUser;
 use crate::pool::Account;
 use crate::problem::Problem;
+use quorate_domain::id::NodeId;
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::entropy::HashMap;
+use quorate_runtime::telemetry::metrics;
 
 /// How long a ticket is valid until it is used.
 pub(crate) const TICKET_TIME: Duration = Duration::from_secs(30);
 /// How long the ticket of an event stream remains valid after the stream was last known to be open.
 const STREAM_TICKET_TIME: Duration = Duration::from_secs(60);
-/// Tickets that are valid at the same time. One principal has few of them.
+/// Tickets for their callers' own credentials that are kept at the same time. One principal has few of them.
 const TICKETS_MAX: usize = 16_384;
+/// Memory of the tickets for the users of backends, in bytes.
+const USER_TICKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Estimated memory of a ticket without its content, in bytes.
+const TICKET_BYTES: usize = 256;
+/// The shortest time between two searches for tickets that are no longer valid.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A ticket as its client has it.
+#[derive(Debug)]
+pub(super) struct Ticket(Secret);
 
 /// The hash of a ticket.
-type Name = [u8; 32];
+pub(super) type Name = [u8; 32];
 
-/// The tickets that this node has drawn.
+/// What a ticket gives.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct Content {
+    /// Of the client that has requested the ticket. They are checked again whenever it is used.
+    #[n(0)]
+    pub(crate) credentials: Credentials,
+    /// `None`: the session has the identity of these credentials.
+    #[n(1)]
+    pub(crate) user: Option<TicketUser>,
+}
+
+/// What is done with a ticket. The numbers are sent between members, and never reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Use {
+    /// Opens a session, and uses the ticket up.
+    #[n(0)]
+    Session,
+    /// The session was refused: the ticket is valid again for the rest of its time.
+    #[n(1)]
+    Restore,
+    /// Opens or continues an event stream whose selector has this hash.
+    #[n(2)]
+    Stream(#[cbor(n(0), with = "minicbor::bytes")] [u8; 32]),
+    /// The stream of this number is still open.
+    #[n(3)]
+    Prolong(#[n(0)] u64),
+    /// The ticket is never valid again.
+    #[n(4)]
+    Discard,
+}
+
+/// The result of a [`Use`], which is sent between members too.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Used {
+    /// The ticket is unknown, too old, or not valid for this use.
+    #[n(0)]
+    Invalid,
+    #[n(1)]
+    Done,
+    #[n(2)]
+    Redeemed {
+        /// The content, encrypted.
+        #[cbor(n(0), with = "minicbor::bytes")]
+        sealed: Vec<u8>,
+        /// How many streams have used the ticket.
+        #[n(1)]
+        number: u64,
+    },
+    /// A newer stream uses the ticket.
+    #[n(3)]
+    Superseded,
+}
+
+/// The tickets that this node has issued.
 #[derive(Debug)]
 pub(crate) struct Tickets {
+    node: NodeId,
     clock: Clock,
-    held: Mutex<HashMap<Name, Held>>,
-    /// When those that are no longer valid were looked for last.
-    swept_at: Mutex<Instant>,
+    table: Mutex<Table>,
+    /// A permit for each ticket without a user.
+    own_room: Arc<Semaphore>,
+    /// A permit for each byte of the tickets for users.
+    user_room: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct Table {
+    held: HashMap<Name, Held>,
+    swept_at: Instant,
 }
 
 /// What the node keeps of a ticket.
 #[derive(Debug)]
 struct Held {
-    /// The credentials, encrypted.
+    /// The content, encrypted.
     sealed: Vec<u8>,
     until: Instant,
-    /// The event stream that uses it.
-    stream: Option<Stream>,
-    /// Among the tickets of its principal.
-    _place: OwnedSemaphorePermit,
+    state: State,
+    /// Among the tickets of the node.
+    _room: OwnedSemaphorePermit,
+    /// Among the tickets of its principal, unless it is for a user.
+    _place: Option<OwnedSemaphorePermit>,
 }
 
-/// A ticket that has been used.
-#[derive(Debug)]
-pub(crate) struct UsedTicket {
-    name: Name,
-    held: Held,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Unused,
+    Session,
+    Stream {
+        /// The hash of its selector.
+        selector: [u8; 32],
+        /// How many streams have used the ticket.
+        uses: u64,
+    },
 }
 
-#[derive(Debug)]
-struct Stream {
-    /// Of its selector.
-    digest: Digest,
-    /// How many streams have used the ticket.
-    uses: u64,
-}
-
-/// The right of one event stream to its ticket.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct StreamTicket {
-    name: Name,
-    number: u64,
-}
-
-impl Tickets {
-    /// None are drawn yet.
-    #[must_use]
-    pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, held: Mutex::default(), swept_at: Mutex::new(clock.now()) }
+impl Ticket {
+    fn draw(issuer: NodeId) -> Option<Self> {
+        let random = Secret::draw().ok()?.reveal();
+        let bytes = [issuer.0.to_be_bytes().as_slice(), random.get(8..)?].concat();
+        Self::read(&hexadecimal(&bytes))
     }
 
-    /// A new ticket for these credentials, which are not checked here, of the principal that has this account.
-    ///
-    /// # Errors
-    /// [`Problem`]: too many are valid, or there is no randomness.
-    pub(crate) fn draw(
-        &self,
-        credentials: Credentials,
-        account: &Account,
-    ) -> Result<String, Problem> {
-        let failed = |_| Problem::of(ErrorCode::Internal);
-        let ticket = Secret::draw().map_err(failed)?;
-        let sealed = seal(&ticket, &credentials).ok_or_else(|| Problem::of(ErrorCode::Internal))?;
-        let now = self.clock.now();
-        let mut held = self.lock();
-        let mut place = account.hold_ticket();
-        if place.is_none() || held.len() >= TICKETS_MAX || self.is_sweep_due(now) {
-            held.retain(|_, held| held.until > now);
-            place = place.or_else(|| account.hold_ticket());
-        }
-        let place = place.ok_or_else(|| {
-            let text = "this principal has too many unused tickets";
-            Problem::new(ErrorCode::TooManyRequests, text)
-        })?;
-        if held.len() >= TICKETS_MAX {
-            return Err(Problem::new(
-                ErrorCode::Overloaded,
-                "the node has too many unused tickets",
-            ));
-        }
-        let until = now + TICKET_TIME;
-        held.insert(ticket.hash(), Held { sealed, until, stream: None, _place: place });
-        Ok(hexadecimal(&ticket.reveal()))
+    /// `None` if the text has not the form of a ticket.
+    pub(super) fn read(text: &str) -> Option<Self> {
+        Secret::read(text).map(Self)
     }
 
-    /// The credentials of a ticket, which is used up unless it is [restored](Self::restore); none if it is not valid.
-    #[must_use]
-    pub(crate) fn redeem(&self, ticket: &str) -> Option<(Credentials, UsedTicket)> {
-        let ticket = Secret::read(ticket)?;
-        let mut all = self.lock();
-        let held = all.get(&ticket.hash())?;
-        if held.stream.is_some() {
-            return None;
-        }
-        let held = all.remove(&ticket.hash()).filter(|held| held.until > self.clock.now())?;
-        drop(all);
-        let credentials = open(&ticket, held.sealed.clone())?;
-        Some((credentials, UsedTicket { name: ticket.hash(), held }))
+    /// The node that the ticket claims to come from.
+    pub(super) fn issuer(&self) -> NodeId {
+        let bytes = self.0.reveal();
+        NodeId(bytes.first_chunk().copied().map_or(0, u64::from_be_bytes))
     }
 
-    /// Makes a used ticket valid again for the rest of its time.
-    pub(crate) fn restore(&self, used: UsedTicket) {
-        self.lock().insert(used.name, used.held);
+    pub(super) fn name(&self) -> Name {
+        self.0.hash()
     }
 
-    /// The credentials of a ticket for an event stream of this selection, new or continued.
-    #[must_use]
-    pub(crate) fn redeem_for_stream(
-        &self,
-        ticket: &str,
-        selector: &str,
-    ) -> Option<(Credentials, StreamTicket)> {
-        let ticket = Secret::read(ticket)?;
-        let (name, now) = (ticket.hash(), self.clock.now());
-        let mut all = self.lock();
-        let held = all.get_mut(&name).filter(|held| held.until > now)?;
-        let digest = digest::digest(&SHA256, selector.as_bytes());
-        let stream = held.stream.get_or_insert(Stream { digest, uses: 0 });
-        if stream.digest.as_ref() != digest.as_ref() {
-            return None;
-        }
-        stream.uses += 1;
-        let number = stream.uses;
-        held.until = now + STREAM_TICKET_TIME;
-        let sealed = held.sealed.clone();
-        drop(all);
-        Some((open(&ticket, sealed)?, StreamTicket { name, number }))
+    fn seal(&self, content: &Content) -> Option<Vec<u8>> {
+        let mut bytes = minicbor::to_vec(content).ok()?;
+        self.key()?.seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes).ok()?;
+        bytes.shrink_to_fit();
+        Some(bytes)
     }
 
-    /// The stream of this ticket is open: it remains valid. False: a newer stream uses it, and this one ends.
-    #[must_use]
-    pub(crate) fn prolong(&self, ticket: &StreamTicket) -> bool {
-        let mut all = self.lock();
-        let Some(held) = all.get_mut(&ticket.name) else { return false };
-        let is_newest = held.stream.as_ref().is_some_and(|stream| stream.uses == ticket.number);
-        if is_newest {
-            held.until = self.clock.now() + STREAM_TICKET_TIME;
-        }
-        is_newest
+    pub(super) fn open(&self, mut sealed: Vec<u8>) -> Option<Content> {
+        let opened = self.key()?.open_in_place(nonce(), Aad::empty(), &mut sealed).ok()?;
+        minicbor::decode(opened).ok()
     }
 
-    /// Whether tickets that are no longer valid are to be dropped though there is room: the node keeps the accounts of
-    /// their principals for as long, and has few.
-    fn is_sweep_due(&self, now: Instant) -> bool {
-        let mut swept_at = self.swept_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = now >= *swept_at + TICKET_TIME;
-        if is_due {
-            *swept_at = now;
-        }
-        is_due
+    fn key(&self) -> Option<LessSafeKey> {
+        UnboundKey::new(&CHACHA20_POLY1305, &self.0.reveal()).ok().map(LessSafeKey::new)
     }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Held>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn key(ticket: &Secret) -> Option<LessSafeKey> {
-    UnboundKey::new(&CHACHA20_POLY1305, &ticket.reveal()).ok().map(LessSafeKey::new)
 }
 
 /// Every key encrypts one text.
@@ -200,83 +190,194 @@ fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }
 
-fn seal(ticket: &Secret, credentials: &Credentials) -> Option<Vec<u8>> {
-    let mut bytes = minicbor::to_vec(credentials).ok()?;
-    key(ticket)?.seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes).ok()?;
-    Some(bytes)
+impl Tickets {
+    /// None are issued yet.
+    #[must_use]
+    pub(crate) fn new(node: NodeId, clock: Clock) -> Self {
+        Self {
+            node,
+            clock,
+            table: Mutex::new(Table { held: HashMap::default(), swept_at: clock.now() }),
+            own_room: Arc::new(Semaphore::new(TICKETS_MAX)),
+            user_room: Arc::new(Semaphore::new(USER_TICKETS_BYTES_MAX)),
+        }
+    }
+
+    /// A new ticket, whose content is not checked here. `account` belongs to the principal that requests it.
+    ///
+    /// # Errors
+    /// [`Problem`]: too many are valid, or there is no randomness.
+    pub(crate) fn draw(&self, content: &Content, account: &Account) -> Result<String, Problem> {
+        let failed = || Problem::of(ErrorCode::Internal);
+        let ticket = Ticket::draw(self.node).ok_or_else(failed)?;
+        let sealed = ticket.seal(content).ok_or_else(failed)?;
+        let now = self.clock.now();
+        let mut table = self.lock(now);
+        let (room, permits, place) = if content.user.is_some() {
+            (&self.user_room, TICKET_BYTES + sealed.len(), None)
+        } else {
+            let place = account.hold_ticket().ok_or_else(|| {
+                let text = "this principal has too many unused tickets";
+                Problem::new(ErrorCode::TooManyRequests, text)
+            })?;
+            (&self.own_room, 1, Some(place))
+        };
+        let room = Arc::clone(room)
+            .try_acquire_many_owned(u32::try_from(permits).unwrap_or(u32::MAX))
+            .map_err(|_| Problem::new(ErrorCode::Overloaded, "the node has too many tickets"))?;
+        let until = now + TICKET_TIME;
+        let held = Held { sealed, until, state: State::Unused, _room: room, _place: place };
+        table.held.insert(ticket.name(), held);
+        metrics::tickets_held(table.held.len());
+        Ok(hexadecimal(&ticket.0.reveal()))
+    }
+
+    /// Uses the ticket of this name.
+    pub(super) fn apply(&self, name: &Name, asked: Use) -> Used {
+        let now = self.clock.now();
+        let mut table = self.lock(now);
+        let Some(held) = table.held.get_mut(name).filter(|held| held.until > now) else {
+            return Used::Invalid;
+        };
+        match (asked, held.state) {
+            (Use::Session, State::Unused) => {
+                held.state = State::Session;
+                Used::Redeemed { sealed: held.sealed.clone(), number: 0 }
+            }
+            (Use::Restore, State::Session) => {
+                held.state = State::Unused;
+                Used::Done
+            }
+            (Use::Stream(selector), State::Unused) => held.open_stream(selector, 1, now),
+            (Use::Stream(wanted), State::Stream { selector, uses }) if wanted == selector => {
+                held.open_stream(selector, uses + 1, now)
+            }
+            (Use::Prolong(number), State::Stream { uses, .. }) if number == uses => {
+                held.until = now + STREAM_TICKET_TIME;
+                Used::Done
+            }
+            (Use::Prolong(_), State::Stream { .. }) => Used::Superseded,
+            (Use::Discard, _) => {
+                table.held.remove(name);
+                metrics::tickets_held(table.held.len());
+                Used::Done
+            }
+            (Use::Session | Use::Restore | Use::Stream(_) | Use::Prolong(_), _) => Used::Invalid,
+        }
+    }
+
+    /// The table, without most of the tickets that are no longer valid: they keep the accounts of their principals too.
+    fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        if now >= table.swept_at + SWEEP_INTERVAL {
+            table.held.retain(|_, held| held.until > now);
+            table.swept_at = now;
+            metrics::tickets_held(table.held.len());
+        }
+        table
+    }
 }
 
-fn open(ticket: &Secret, mut sealed: Vec<u8>) -> Option<Credentials> {
-    let opened = key(ticket)?.open_in_place(nonce(), Aad::empty(), &mut sealed).ok()?;
-    minicbor::decode(opened).ok()
+impl Held {
+    fn open_stream(&mut self, selector: [u8; 32], number: u64, now: Instant) -> Used {
+        self.state = State::Stream { selector, uses: number };
+        self.until = now + STREAM_TICKET_TIME;
+        Used::Redeemed { sealed: self.sealed.clone(), number }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::pool::SessionPool;
-    use quorate_gateway::session::open::ClientAddress;
 
     const SECOND: Duration = Duration::from_secs(1);
+    const ISSUER: NodeId = NodeId(0x8000_0000_0000_0007);
+    const PRICES: Use = Use::Stream([1; 32]);
 
-    fn credentials() -> Credentials {
-        Credentials::Password { principal: "ann".to_owned(), password: "secret".to_owned() }
+    fn start() -> (Tickets, SessionPool) {
+        (Tickets::new(ISSUER, Clock::system()), SessionPool::new())
+    }
+
+    fn content() -> Content {
+        let (principal, password) = ("ann".to_owned(), "secret".to_owned());
+        Content { credentials: Credentials::Password { principal, password }, user: None }
+    }
+
+    fn draw_with(
+        tickets: &Tickets,
+        pool: &SessionPool,
+        principal: &str,
+        content: &Content,
+    ) -> Result<Ticket, Problem> {
+        let client = crate::pool::tests::client("10.0.0.1:1");
+        let text = tickets.draw(content, &pool.account(principal, &client, tickets.clock.now()))?;
+        Ok(Ticket::read(&text).unwrap())
     }
 
     /// Draws a ticket of a principal; without a name, of somebody who shares an address with many.
-    fn draw(tickets: &Tickets, pool: &SessionPool, principal: &str) -> Result<String, Problem> {
-        let remote = "10.0.0.1:1".parse().unwrap();
-        let client = ClientAddress { remote, network: None, certificate: None };
-        tickets.draw(credentials(), &pool.account(principal, &client, tickets.clock.now()))
+    fn draw(tickets: &Tickets, pool: &SessionPool, principal: &str) -> Result<Ticket, Problem> {
+        draw_with(tickets, pool, principal, &content())
+    }
+
+    /// The content of a ticket, and the number of its stream.
+    fn redeem(tickets: &Tickets, ticket: &Ticket, asked: Use) -> Option<(Content, u64)> {
+        let used = tickets.apply(&ticket.name(), asked);
+        let Used::Redeemed { sealed, number } = used else { return None };
+        Some((ticket.open(sealed).unwrap(), number))
+    }
+
+    fn count(tickets: &Tickets) -> usize {
+        tickets.table.lock().unwrap().held.len()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_is_valid_once_and_for_a_while() {
-        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let (tickets, pool) = start();
         let ticket = draw(&tickets, &pool, "ann").unwrap();
+        assert_eq!(ticket.issuer(), ISSUER);
         assert!(!format!("{tickets:?}").contains("secret"));
-        let (shown, used) = tickets.redeem(&ticket).unwrap();
-        assert_eq!(shown, credentials());
-        assert!(tickets.redeem(&ticket).is_none());
-        tickets.restore(used);
-        assert!(tickets.redeem(&ticket).is_some());
+        assert_eq!(redeem(&tickets, &ticket, Use::Session), Some((content(), 0)));
+        assert_eq!(redeem(&tickets, &ticket, Use::Session), None);
+        assert_eq!(redeem(&tickets, &ticket, PRICES), None);
+        assert_eq!(tickets.apply(&ticket.name(), Use::Restore), Used::Done);
+        assert!(redeem(&tickets, &ticket, Use::Session).is_some());
 
-        let (early, late) = (draw(&tickets, &pool, "ann"), draw(&tickets, &pool, "ann"));
+        let [early, late] = [(); 2].map(|()| draw(&tickets, &pool, "ann").unwrap());
         tokio::time::advance(TICKET_TIME - SECOND).await;
-        let early = early.unwrap();
-        let (_, used) = tickets.redeem(&early).unwrap();
-        tickets.restore(used);
+        assert!(redeem(&tickets, &early, Use::Session).is_some());
+        assert_eq!(tickets.apply(&early.name(), Use::Restore), Used::Done);
         tokio::time::advance(SECOND).await;
-        let late = late.unwrap();
-        assert_eq!(tickets.redeem_for_stream(&late, "a"), None);
-        assert!(tickets.redeem(&late).is_none() && tickets.redeem(&early).is_none());
-        for wrong in ["", "0a", &"0".repeat(64), &"ä".repeat(32)] {
-            assert!(tickets.redeem(wrong).is_none(), "{wrong}");
+        assert_eq!(redeem(&tickets, &late, PRICES), None);
+        assert_eq!(redeem(&tickets, &early, Use::Session), None);
+        for wrong in ["", "0a", &"ä".repeat(32)] {
+            assert!(Ticket::read(wrong).is_none(), "{wrong}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stream_continues_with_its_ticket() {
-        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let (tickets, pool) = start();
         let ticket = draw(&tickets, &pool, "ann").unwrap();
-        let (given, first) = tickets.redeem_for_stream(&ticket, "?a//").unwrap();
-        assert_eq!(given, credentials());
+        let apply = |asked| tickets.apply(&ticket.name(), asked);
+        assert_eq!(redeem(&tickets, &ticket, PRICES), Some((content(), 1)));
         for _ in 0..10 {
             tokio::time::advance(15 * SECOND).await;
-            assert!(tickets.prolong(&first));
+            assert_eq!(apply(Use::Prolong(1)), Used::Done);
         }
         // For nothing else, and for one stream at a time.
-        assert!(tickets.redeem(&ticket).is_none());
-        assert_eq!(tickets.redeem_for_stream(&ticket, "?b//"), None);
-        let (_, second) = tickets.redeem_for_stream(&ticket, "?a//").unwrap();
-        assert!(!tickets.prolong(&first) && tickets.prolong(&second));
+        for other in [Use::Session, Use::Restore, Use::Stream([2; 32])] {
+            assert_eq!(apply(other), Used::Invalid, "{other:?}");
+        }
+        assert_eq!(redeem(&tickets, &ticket, PRICES), Some((content(), 2)));
+        assert_eq!([1, 2].map(Use::Prolong).map(apply), [Used::Superseded, Used::Done]);
         tokio::time::advance(STREAM_TICKET_TIME).await;
-        assert_eq!(tickets.redeem_for_stream(&ticket, "?a//"), None);
+        assert_eq!(apply(PRICES), Used::Invalid);
     }
 
     #[tokio::test(start_paused = true)]
     async fn their_number_is_limited() {
-        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let (tickets, pool) = start();
         for _ in 0..TICKETS_MAX {
             assert!(draw(&tickets, &pool, "").is_ok());
         }
@@ -284,21 +385,33 @@ mod tests {
         assert_eq!((refused.code, refused.retry_ms.is_some()), (ErrorCode::Overloaded, true));
         tokio::time::advance(TICKET_TIME).await;
         assert!(draw(&tickets, &pool, "").is_ok());
-        assert_eq!(tickets.lock().len(), 1);
+        assert_eq!(count(&tickets), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tickets_for_users_are_limited_by_their_size_and_leave_room_for_others() {
+        const BYTES: usize = 32 * 1024;
+        let (tickets, pool) = start();
+        let credentials = Credentials::Token("t".repeat(BYTES));
+        let content = Content { credentials, user: Some(TicketUser::default()) };
+        let drawn = (0..).take_while(|_| draw_with(&tickets, &pool, "shop", &content).is_ok());
+        let most = USER_TICKETS_BYTES_MAX / BYTES;
+        assert!((most * 9 / 10..most).contains(&drawn.take(2 * most).count()));
+        assert!(draw(&tickets, &pool, "shop").is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn tickets_that_are_over_do_not_keep_the_accounts_of_their_principals() {
-        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let (tickets, pool) = start();
         assert!(draw(&tickets, &pool, "ann").is_ok());
         tokio::time::advance(TICKET_TIME).await;
         assert!(draw(&tickets, &pool, "bob").is_ok());
-        assert_eq!(tickets.lock().len(), 1, "that of bob");
+        assert_eq!(count(&tickets), 1, "only bob's is left");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_principal_leaves_tickets_for_others() {
-        let (tickets, pool) = (Tickets::new(Clock::system()), SessionPool::new());
+        let (tickets, pool) = start();
         let mut drawn = Vec::new();
         let refused = loop {
             match draw(&tickets, &pool, "ann") {
@@ -309,12 +422,12 @@ mod tests {
         assert!(drawn.len() <= TICKETS_MAX / 32, "{}", drawn.len());
         assert_eq!((refused.status.as_u16(), refused.retry_ms.is_some()), (429, true));
         assert!(draw(&tickets, &pool, "bob").is_ok());
-        // One that is used up makes room, and so do those that are no longer valid.
-        assert!(tickets.redeem(&drawn[0]).is_some());
+        // One that is discarded makes room, and so do those that are no longer valid.
+        assert_eq!(tickets.apply(&drawn[0].name(), Use::Discard), Used::Done);
         assert!(draw(&tickets, &pool, "ann").is_ok());
         assert!(draw(&tickets, &pool, "ann").is_err());
         // Requests for a stream prolong a ticket, whether one opens or not.
-        assert!(tickets.redeem_for_stream(&drawn[1], "a").is_some());
+        assert!(redeem(&tickets, &drawn[1], PRICES).is_some());
         tokio::time::advance(TICKET_TIME).await;
         for _ in 1..drawn.len() {
             assert!(draw(&tickets, &pool, "ann").is_ok());

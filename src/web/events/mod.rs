@@ -21,7 +21,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::client_stream::ClientConnection;
-use crate::credentials::credentials_of;
+use crate::credentials::tickets::Content;
+use crate::credentials::{credentials_of, ticket_calls};
 use crate::events::stream::Asked;
 use crate::problem::Problem;
 use crate::rest::target::Parameters;
@@ -70,23 +71,20 @@ async fn listen(
     let last = [last, in_address.as_deref()].into_iter().flatten().find(|last| !last.is_empty());
     let after = parameters.one::<String>("after")?;
     let from = last.or(after.as_deref()).map(start).transpose()?;
-    let (credentials, ticket) = match parameters.one::<String>("ticket")? {
+    let (Content { credentials, user }, ticket) = match parameters.one::<String>("ticket")? {
         None => {
             let shown = credentials_of(&headers, context.log_in_cookie())?;
-            (shown.unwrap_or(Credentials::Anonymous), None)
+            (Content { credentials: shown.unwrap_or(Credentials::Anonymous), user: None }, None)
         }
         Some(ticket) => {
-            let found = context.tickets.redeem_for_stream(&ticket, &selector);
-            let (credentials, ticket) = found.ok_or_else(|| {
-                Problem::new(
-                    ErrorCode::BadCredentials,
-                    "the ticket is no longer valid; request a new one",
-                )
-            })?;
-            (credentials, Some(ticket))
+            match Box::pin(ticket_calls::redeem(&context, &ticket, Some(&selector))).await {
+                Ok((content, ticket)) => (content, Some(ticket)),
+                Err(refusal) => return refuse(refusal.into()),
+            }
         }
     };
-    let asked = Asked { client: context.client(remote), credentials, ticket, selector, from };
+    let user = user.map(Box::new);
+    let asked = Asked { client: context.client(remote), credentials, user, ticket, selector, from };
     let (begun, begins) = oneshot::channel();
     let (sender, parts) = mpsc::channel(PARTS_MAX);
     let run = stream::run(Arc::clone(&context), asked, begun, sender);
@@ -99,12 +97,17 @@ async fn listen(
             Ok(events(first, Some((parts, connection))))
         }
         // The client may have shown wrong credentials too often: it remains an unknown one.
-        Err(problem) if problem.code.is_transient() => {
-            let wait_ms = problem.retry_ms.unwrap_or_default().max(RETRY_MS);
-            Ok(events(last_event("parked", problem.code, &problem.detail, wait_ms), None))
-        }
-        Err(problem) => Err(problem),
+        Err(problem) => refuse(problem),
     }
+}
+
+/// Refuses a stream; one that may begin later is parked.
+fn refuse(problem: Problem) -> Result<Response, Problem> {
+    if !problem.code.is_transient() {
+        return Err(problem);
+    }
+    let wait_ms = problem.retry_ms.unwrap_or_default().max(RETRY_MS);
+    Ok(events(last_event("parked", problem.code, &problem.detail, wait_ms), None))
 }
 
 /// An answer of events: the first part, and those that follow if the client has a session.

@@ -7,14 +7,15 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
-use crate::credentials::tickets::StreamTicket;
+use crate::credentials::ticket_calls::Redeemed;
+use crate::credentials::ticket_users::TicketUser;
 use crate::events::record::RECORDS;
 use crate::events::text::EventText;
 use crate::events::writer::EventWriter;
 use crate::events::{RETRY_MS, last_event};
 use crate::pool::{STREAMS_MAX, Taken, TopicRoom};
 use crate::problem::Problem;
-use crate::{WebContext, http_hello, open_session};
+use crate::{WebContext, http_hello, open_in_turn, open_session};
 use quorate_domain::id::Position;
 use quorate_domain::session::record::Session as Record;
 use quorate_gateway::session::open::{ClientAddress, Opened};
@@ -44,8 +45,10 @@ const READS_OTHERS: &[u8] = b"id: 0:0\nevent: reset\ndata: {\"reason\":\"selecti
 pub(super) struct Asked {
     pub(super) client: ClientAddress,
     pub(super) credentials: Credentials,
+    /// The user whose session it is, if the credentials are those of a backend.
+    pub(super) user: Option<Box<TicketUser>>,
     /// By which the credentials came, if they did.
-    pub(super) ticket: Option<StreamTicket>,
+    pub(super) ticket: Option<Redeemed>,
     pub(super) selector: String,
     /// Events after this position; none: the current values first. With a lineage it is the `id` of an event, after
     /// which a page continues.
@@ -133,7 +136,11 @@ async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRe
         features: Some(if is_page { HEADERS | CONTINUES } else { HEADERS }),
         ..http_hello("web events", asked.credentials.clone(), COMMENT_INTERVAL)
     };
-    open_session(&context.gateway, asked.client.clone(), hello, RECORDS).await
+    let Some(user) = &asked.user else {
+        return open_session(&context.gateway, asked.client.clone(), hello, RECORDS).await;
+    };
+    let opening = |front, deadline| user.open(context, &asked.client, &hello, front, deadline);
+    open_in_turn(&context.gateway, asked.client.network, RECORDS, opening).await
 }
 
 /// Serves an open session; an error if the stream has not begun.
@@ -168,6 +175,7 @@ async fn serve(
     let mut comments = tokio::time::interval_at(first, COMMENT_INTERVAL);
     comments.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut handled = stream.select(request, asked.selector);
+    let mut superseded = Box::pin(superseded(context, asked.ticket));
     let end = loop {
         if let Err(end) = handled.and_then(|()| stream.respond()) {
             break end;
@@ -178,11 +186,30 @@ async fn serve(
             event = inbox.next(awaits_answers, true) => stream.handle(event),
             () = gone.closed() => Err(End::Goodbye),
             () = finished(&mut stream.writer) => Err(End::Goodbye),
-            _ = comments.tick() => stream.comment(asked.ticket.as_ref()),
+            _ = comments.tick() => {
+                stream.comment();
+                Ok(())
+            }
+            // The browser has opened the stream again.
+            () = &mut superseded => Err(End::Goodbye),
         };
     };
     drop(inbox);
+    // The rules know nothing of a backend's user, so only this keeps the browser from returning after a revocation.
+    if let Some(ticket) = asked.ticket.filter(|_| asked.user.is_some())
+        && matches!(&end, End::Ended(ending) if !ending.code.is_transient())
+    {
+        Box::pin(ticket.discard(context)).await;
+    }
     stream.finish(end).await
+}
+
+/// Keeps the ticket of a stream valid; completes when a newer stream uses it.
+async fn superseded(context: &WebContext, ticket: Option<Redeemed>) {
+    match ticket {
+        Some(ticket) => ticket.prolong(context).await,
+        None => std::future::pending().await,
+    }
 }
 
 /// Whether the principal of a session may have one more stream, and the room for its topics.
@@ -280,15 +307,10 @@ impl EventStream {
         }
     }
 
-    /// Shows that the connection is alive, and keeps its ticket valid.
-    fn comment(&mut self, ticket: Option<&StreamTicket>) -> Result<(), End> {
-        if ticket.is_some_and(|ticket| !self.context.tickets.prolong(ticket)) {
-            // The browser has opened the stream again.
-            return Err(End::Goodbye);
-        }
+    /// Shows that the connection is alive.
+    fn comment(&self) {
         // While something waits to be sent there is no need for it.
         let _ = self.parts.try_send(Bytes::from_static(b":\n\n"));
-        Ok(())
     }
 
     /// Ends the session, and says why if the client may come again.

@@ -13,7 +13,8 @@ use tokio::sync::Semaphore;
 
 use crate::WebContext;
 use crate::credentials::credentials_of;
-use crate::credentials::tickets::TICKET_TIME;
+use crate::credentials::ticket_users::TicketUser;
+use crate::credentials::tickets::{Content, TICKET_TIME};
 use crate::pool::Taken;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
@@ -34,7 +35,7 @@ use quorate_runtime::clock::milliseconds;
 
 /// How long the console stays logged in.
 const LOG_IN_TIME: Duration = Duration::from_secs(12 * 3_600);
-/// Bytes of a log-in.
+/// Bytes of a log-in, and of a request for a ticket.
 const LOG_IN_BYTES_MAX: usize = 8 * 1024;
 
 /// A principal and its password.
@@ -57,22 +58,36 @@ struct LoggedIn<'a> {
 struct Ticket {
     ticket: String,
     expires_in_ms: u64,
+    /// Of the session, if the ticket is for a user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    principal: Option<String>,
 }
 
-/// Draws a ticket for the credentials of the request.
+/// Draws a ticket for the user that the body names, or else for the credentials of the request.
 pub(super) async fn ticket(
     State(context): State<Arc<WebContext>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
+    body: Body,
 ) -> Result<Response, Problem> {
+    let gateway = &context.gateway;
+    let until = gateway.clock.now() + gateway.limits.head_timeout;
+    let body = whole(until, body, LOG_IN_BYTES_MAX).await?;
+    let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
+    let user = TicketUser::read(&body, remote, gateway.clock.wall_ms())?;
     let shown = credentials_of(&headers, context.log_in_cookie())?;
     let credentials = shown.unwrap_or(Credentials::Anonymous);
     let client = context.client(remote);
-    let shown = check(&context, &client, &credentials, Taken::Ticket).await?;
-    let now = context.gateway.clock.now();
-    let account = context.pool.account(&shown.principal, &client, now);
-    let ticket = context.tickets.draw(credentials, &account)?;
-    let ticket = json(&Ticket { ticket, expires_in_ms: milliseconds(TICKET_TIME) });
+    // A backend requests a ticket for every visitor.
+    let taken = if user.is_some() { Taken::Request } else { Taken::Ticket };
+    let shown = check(&context, &client, &credentials, taken).await?;
+    let principal = match &user {
+        Some(user) => Some(user.identify(&context, &shown).await?.principal),
+        None => None,
+    };
+    let account = context.pool.account(&shown.principal, &client, gateway.clock.now());
+    let ticket = context.tickets.draw(&Content { credentials, user }, &account)?;
+    let ticket = json(&Ticket { ticket, expires_in_ms: milliseconds(TICKET_TIME), principal });
     Ok(([(header::CACHE_CONTROL, "no-store")], ticket).into_response())
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::WebContext;
-use crate::credentials::tickets::UsedTicket;
+use crate::credentials::ticket_calls;
 use crate::encode::JSON;
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
@@ -38,18 +38,29 @@ pub(super) async fn open(
         let text = "too many handshakes are in progress";
         return Err(OpenRefused::new(ErrorCode::Overloaded, text));
     };
-    let (hello, ticket) = hello_of(web, *hello, shown)?;
+    let (mut hello, ticket) = hello_of(*hello, shown)?;
+    let (mut user, mut redeemed) = (None, None);
+    if let Some(ticket) = ticket {
+        let (content, ticket) = Box::pin(ticket_calls::redeem(web, &ticket, None)).await?;
+        (hello.credentials, user, redeemed) = (content.credentials, content.user, Some(ticket));
+    }
     let front = Front { encoding: JSON, message_bytes_max: MESSAGE_BYTES_MAX };
+    let opening = async {
+        match &user {
+            Some(user) => Box::pin(user.open(web, client, &hello, front, deadline)).await,
+            None => open::open_movable(context, client.clone(), &hello, front, deadline).await,
+        }
+    };
     let opened = tokio::select! {
-        opened = open::open_movable(context, client.clone(), &hello, front, deadline) => opened,
+        opened = opening => opened,
         // Without a quorum the log gives no session; another node may.
         () = stop.stopped() => Err(stopping()),
     };
-    let mut opened = opened.inspect_err(|refusal| {
-        if let Some(ticket) = ticket.filter(|_| refusal.code.is_transient()) {
-            web.tickets.restore(ticket);
-        }
-    })?;
+    if let Some(ticket) = redeemed {
+        let refusal = opened.as_ref().err().map(|refusal| refusal.code);
+        Box::pin(ticket.settle(web, refusal)).await;
+    }
+    let mut opened = opened?;
     opened.welcome.nodes = web.node_addresses();
     Ok((opened, lines))
 }
@@ -79,34 +90,23 @@ async fn first_line(socket: &mut LineSocket) -> Result<(Box<HelloLine>, Lines), 
     }
 }
 
-/// The hello with the credentials that count, and with what this front can do. The ticket by which they came is used.
+/// The hello with the credentials that count and with what this front can do, and the ticket that replaces them.
 fn hello_of(
-    web: &WebContext,
     line: HelloLine,
     shown: Option<Credentials>,
-) -> Result<(Hello, Option<UsedTicket>), OpenRefused> {
+) -> Result<(Hello, Option<String>), OpenRefused> {
     let HelloLine { mut hello, ticket, has_credentials } = line;
     if hello.version != VERSION {
         let text = format!("this node speaks version {VERSION}, not {}", hello.version);
         return Err(OpenRefused::new(ErrorCode::Version, text));
     }
-    let refused = || {
-        let text = "the ticket is not valid: a ticket works only once, for a short time, on the node that issued it";
-        OpenRefused::new(ErrorCode::BadCredentials, text)
-    };
-    let mut used = None;
-    match (ticket, shown) {
-        // It shows its secret.
-        _ if hello.resume.is_some() => {}
-        (Some(ticket), _) => {
-            let (credentials, ticket) = web.tickets.redeem(&ticket).ok_or_else(refused)?;
-            (hello.credentials, used) = (credentials, Some(ticket));
-        }
-        (None, Some(shown)) if !has_credentials => hello.credentials = shown,
-        (None, _) => {}
+    if let Some(shown) = shown.filter(|_| hello.resume.is_none() && !has_credentials) {
+        hello.credentials = shown;
     }
+    // A client that resumes shows its secret.
+    let ticket = ticket.filter(|_| hello.resume.is_none());
     // Lines have headers always, and neither deltas nor events of a second log.
     let asked = hello.features.unwrap_or_default();
     hello.features = Some((asked & (CALLS | LATER_VALUES)) | HEADERS);
-    Ok((hello, used))
+    Ok((hello, ticket))
 }

@@ -19,7 +19,7 @@ use crate::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, RE
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::{StartMode, Subscriber};
 use crate::log::Log;
-use crate::session::credentials::authenticate::{Authenticated, authenticate};
+use crate::session::credentials::authenticate::{Authenticated, authenticate_proposing};
 use crate::session::credentials::secret::{self, Secret};
 use crate::session::detach;
 use crate::session::inbox::Inbox;
@@ -106,6 +106,37 @@ pub async fn open(
         }
     };
     let claimed = claimed?;
+    Box::pin(connect(context, &client, hello, front, claimed)).await
+}
+
+/// Opens a new session for a client that its front has authenticated. The credentials in `hello` do not count.
+///
+/// # Errors
+/// As [`open`].
+pub async fn open_as(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    hello: &Hello,
+    who: Authenticated,
+    front: Front,
+    deadline: Instant,
+) -> Result<Opened, OpenRefused> {
+    check_node(context)?;
+    let admitted = Admitted::of(context, who);
+    let timeout_max = context.limits.configured.session_reconnect_timeout_max;
+    let claimed =
+        Box::pin(open_new(context, client, hello, admitted, timeout_max, deadline)).await?;
+    connect(context, client, hello, front, claimed).await
+}
+
+/// Attaches a claimed session to the local log, if its client wants that, and to this connection.
+async fn connect(
+    context: &Arc<GatewayContext>,
+    client: &ClientAddress,
+    hello: &Hello,
+    front: Front,
+    claimed: Claimed,
+) -> Result<Opened, OpenRefused> {
     let local = match hello.features.unwrap_or_default() & LOCAL_LOGS {
         0 => None,
         _ => {
@@ -116,7 +147,7 @@ pub async fn open(
             local_log::attach(context, claimed.session, resume).await
         }
     };
-    attach(context, &client, hello, front, local, claimed)
+    attach(context, client, hello, front, local, claimed)
 }
 
 /// Whether this node takes one more session.
@@ -142,16 +173,23 @@ struct Admitted {
     seen: u64,
 }
 
+impl Admitted {
+    fn of(context: &GatewayContext, who: Authenticated) -> Self {
+        let Authenticated { principal, roles, properties: given, seen } = who;
+        let cluster = context.replication.view().configuration().feature_level();
+        let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };
+        Self { principal, roles, given, seen }
+    }
+}
+
 async fn admit(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,
 ) -> Result<Admitted, OpenRefused> {
-    let Authenticated { principal, roles, properties: given, seen } =
-        authenticate(context, client, &hello.credentials).await?;
-    let cluster = context.replication.view().configuration().feature_level();
-    let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };
-    Ok(Admitted { principal, roles, given, seen })
+    let who =
+        authenticate_proposing(context, client, &hello.credentials, &hello.properties).await?;
+    Ok(Admitted::of(context, who))
 }
 
 async fn open_new(

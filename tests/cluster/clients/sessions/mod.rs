@@ -4,3 +4,4 @@ mod control;
 mod ended;
 mod locks;
 mod selections;
+mod tickets;
