@@ -1,7 +1,7 @@
-// The check that `quorate.mjs` is what `quorate.d.ts` declares: a line here is an error if it is not.
+// The check that the source of the client is what `quorate.d.ts` declares: a line here is an error if it is not.
 
 import type * as Declared from '../../../clients/javascript/quorate.d.ts';
-import type * as Source from '../../../clients/javascript/quorate.mjs';
+import type * as Source from '../../../clients/javascript/src/index.mjs';
 
 type Fits<Type extends Wanted, Wanted> = Type;
 

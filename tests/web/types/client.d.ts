@@ -1,4 +1,4 @@
-// Types inside of `quorate.mjs`. They are global, so that the served file imports nothing.
+// Types inside of `clients/javascript/src`. They are global, so that its comments need no imports.
 
 import type * as Declared from '../../../clients/javascript/quorate.d.ts';
 

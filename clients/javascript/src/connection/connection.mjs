@@ -1,0 +1,130 @@
+// One WebSocket, and its lines.
+
+import { QuorateError } from '../errors.mjs';
+
+/** Time for a connection, and for the answer to a hello. */
+const ATTEMPT_MS = 5_000;
+/** A socket does not report the look-up of its host name, so it gets this much more time while a node is needed. */
+const LOOKUP_MS = 30_000;
+
+/** @type {(text: string) => Wire.Line} */
+function parse(text) {
+  const line = JSON.parse(text);
+  if (line.initial?.request > Number.MAX_SAFE_INTEGER) {
+    // A number does not keep all digits.
+    line.initial.request = BigInt(/** @type {string[]} */ (/"request":"?(\d+)/.exec(text))[1]);
+  }
+  return line;
+}
+
+/** A connection to one node. Its lines wait while nobody takes them. */
+export class Connection {
+  /** @type {((line: Wire.Line) => void) | undefined} */
+  take;
+  /** @type {((close?: Wire.Refusal) => void) | undefined} */
+  ended;
+  /** @type {((error: Error) => void) | undefined} */
+  overdue;
+  /** @type {Wire.Line[]} */
+  lines = [];
+  bytes = 0;
+  silence = 0;
+  isAwaited = false;
+  isSilent = false;
+  isSuspended = false;
+  /** @type {number | undefined} */
+  pinged;
+  /** @type {Timer} */
+  suspicion;
+  /** Those of the welcome; nothing is sent before it. @type {Wire.Limits} */
+  limits = { in_flight_max: 0, reads_max: 0, beat_ms: 0 };
+  /** @type {Own.Socket | undefined} */
+  #socket;
+
+  /** @param {string} url @param {Own.SocketClass} Socket @param {() => boolean} isNeeded */
+  constructor(url, Socket, isNeeded) {
+    this.url = url;
+    /** @type {Promise<void>} */
+    this.opened = new Promise((resolve, reject) => {
+      const failure = (reason = 'no connection') => new QuorateError(0, `${url}: ${reason}`, 'Unreachable');
+      /** @param {string} [reason] */
+      const end = (reason) => {
+        clearInterval(timer);
+        this.close();
+        reject(failure(reason));
+        this.ended?.();
+      };
+      let waited = 0;
+      const timer = setInterval(() => {
+        this.overdue?.(failure('no answer in time'));
+        waited += ATTEMPT_MS;
+        if (waited > LOOKUP_MS || !isNeeded()) end();
+      }, ATTEMPT_MS);
+      this.#socket = new Socket(`${url.replace(/^http/, 'ws')}v1/ws`, ['quorate.json.1']);
+      this.#socket.onopen = () => {
+        clearInterval(timer);
+        resolve();
+      };
+      this.#socket.onerror = ({ message }) => end(message);
+      this.#socket.onclose = () => end();
+      this.#socket.onmessage = ({ data }) => this.#receive(data);
+    });
+  }
+
+  /** @param {string} data */
+  #receive(data) {
+    this.bytes += data.length;
+    try {
+      for (const text of data.split('\n')) if (text) this.lines.push(parse(text));
+      this.reason = this.lines.at(-1)?.close;
+      this.pump();
+    } catch (error) {
+      this.close();
+      this.ended?.({ code: 103, text: /** @type {Error} */ (error).message });
+    }
+  }
+
+  pump() {
+    const lines = this.lines;
+    let count = 0;
+    try {
+      while (this.take && count < lines.length) {
+        count += 1;
+        this.take(lines[count - 1]);
+      }
+    } finally {
+      lines.splice(0, count);
+    }
+  }
+
+  /** @returns {Promise<Wire.Line | undefined>} */
+  first() {
+    return new Promise((resolve) => {
+      /** @param {Wire.Line} [line] */
+      const take = (line) => {
+        clearTimeout(timer);
+        this.take = undefined;
+        resolve(line);
+      };
+      const timer = setTimeout(() => take(), ATTEMPT_MS);
+      this.take = take;
+      this.ended = () => take();
+      this.pump();
+      // It may have ended before its turn.
+      if (this.isClosed) take();
+    });
+  }
+
+  /** @param {string} text */
+  send(text) {
+    if (!this.isClosed) this.#socket?.send(text);
+  }
+
+  close() {
+    // A socket may report its close as an error.
+    if (this.isClosed) return;
+    this.isClosed = true;
+    this.take = undefined;
+    this.#socket?.close();
+  }
+}

@@ -1,0 +1,4 @@
+// What the package exports. `../quorate.d.ts` declares it.
+
+export { QuorateError } from './errors.mjs';
+export { Session, connect } from './session.mjs';

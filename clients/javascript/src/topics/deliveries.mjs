@@ -1,0 +1,220 @@
+// The event stream: `docs/internals/protocol.md`, §6 to §8.
+
+import { higher, indexOf, lower, rank } from '../positions.mjs';
+import { decode } from '../values.mjs';
+
+/** From this request number on, `initial` ends changes by others. */
+const BY_OTHERS = 2n ** 62n;
+
+/** Which topics the session is subscribed to, and which events have arrived. */
+export class Deliveries {
+  /** @type {string | undefined} */
+  lineage;
+  /** @type {Position | undefined} */
+  newest;
+  /** @type {Map<string, Own.Topic>} */
+  topics = new Map();
+  /** Every event up to here has arrived. @type {Position | undefined} */
+  #complete;
+  /** Where the first event stream began. @type {Position | undefined} */
+  #first;
+  /** @type {Position | undefined} */
+  #answered;
+  /** Unfinished changes of selections, by request number. 0: a reset. @type {Map<number, Own.Change>} */
+  #changes = new Map();
+  /** Until everything has arrived anew, there is no position to continue from. */
+  isResetting = false;
+  #byOthers = 0;
+  /** Unsubscribed for slowness, of which only this node knows. @type {Set<string>} */
+  #tooSlow = new Set();
+  /** Topics before a reset. @type {Map<string, Own.Topic>} */
+  #before = new Map();
+  /** Requests whose initial values are arriving: several may have them in common. @type {(number | bigint)[]} */
+  #announced = [];
+  #hasEvents = false;
+  #emit;
+
+  /** @param {Own.Emit} emit */
+  constructor(emit) {
+    this.#emit = emit;
+  }
+
+  /** For a hello; true until the next line is taken. */
+  resume() {
+    const changes = [...this.#changes.values()];
+    const held = changes.reduce((position, { begun = this.#first }) => lower(position, begun), this.#complete);
+    const isKnown = !this.isResetting && this.#tooSlow.size === 0;
+    return {
+      lineage: this.lineage,
+      position: isKnown ? held : undefined,
+      initial_missing: changes.length > 0,
+      seen: higher(this.#answered, this.newest && indexOf(this.newest)),
+      selected_by_others: this.#byOthers || undefined,
+    };
+  }
+
+  /** @param {Wire.Welcome} welcome @param {Own.Resume} [resume] */
+  welcome({ lineage, last_request: last, verdict: { reset } }, resume) {
+    if (lineage !== this.lineage) {
+      // Indexes of another lineage may never be reached in this one.
+      [this.lineage, this.#answered, this.newest] = [lineage, undefined, reset?.position];
+    }
+    this.#announced = [];
+    for (const [request, change] of this.#changes) {
+      change.isCovered = Boolean(resume?.initial_missing || reset) && request <= last;
+    }
+    if (reset) this.isResetting = true;
+  }
+
+  /** @param {number} request */
+  changing(request) {
+    this.#changes.set(request, { begun: this.#complete });
+  }
+
+  /** Without an index the command was refused. @param {number | undefined} request @param {Position} [index] */
+  answered(request, index) {
+    this.#answered = higher(this.#answered, index);
+    if (request === undefined) return;
+    const change = this.#changes.get(request);
+    if (!change) return;
+    change.index = index;
+    if (!index || change.isDelivered) this.#changes.delete(request);
+  }
+
+  /** @param {Wire.Event} line */
+  take(line) {
+    const position = line.p;
+    if (line.item) {
+      this.#introduce(line.item, this.#now, line);
+    } else if (line.bulk_end) {
+      for (const request of this.#announced.splice(0)) this.#delivered(request);
+    } else if (line.events) {
+      this.#announced = [];
+      if (!this.#complete) [this.lineage, this.newest, this.#complete] = [line.events.lineage, position, position];
+      this.#first ??= position;
+    } else if (line.initial) {
+      this.#advance(position, true);
+      const { request, bulk } = line.initial;
+      if (bulk || this.#announced.length > 0) this.#announced.push(request);
+      else this.#delivered(request);
+    } else if (line.reset) {
+      this.#reset(position, line.reset);
+    } else if (line.unsub || /selected$/.test(line.note?.change ?? '') || rank(position) >= rank(this.newest)) {
+      // A node repeats the first two if it cannot know that they have arrived.
+      this.#advance(position, line.last || line.progress);
+      this.#happened(position, line);
+    }
+  }
+
+  /** Initial values come after an event with a position. */
+  get #now() {
+    return /** @type {Position} */ (this.newest);
+  }
+
+  /** @param {Position} position @param {boolean} [isWhole] */
+  #advance(position, isWhole) {
+    this.#hasEvents = true;
+    this.newest = higher(this.newest, position);
+    if (isWhole) this.#complete = higher(this.#complete, position);
+  }
+
+  /** @param {Position} position @param {Wire.Event} line */
+  #happened(position, { sub, unsub, note, lagged, ...line }) {
+    if (sub) {
+      this.#introduce(sub, position);
+    } else if (unsub) {
+      const topic = this.topics.get(unsub.t);
+      this.topics.delete(unsub.t);
+      this.#tooSlow.delete(unsub.t);
+      if (!topic) return;
+      if (unsub.reason === 'back_pressure') this.#tooSlow.add(unsub.t);
+      this.#emit({ type: 'unsubscribed', path: topic.path, position, reason: unsub.reason }, topic);
+    } else if (note) {
+      this.#emit({ ...note, type: 'notified', topicType: note.type, position });
+    } else if (lagged) {
+      this.#emit({ type: 'lagged', position, skipped: lagged.skipped });
+    } else if (line.t !== undefined) {
+      const topic = this.topics.get(line.t);
+      // Of an unknown topic the initial values follow, or it has been removed since.
+      if (topic && rank(position) > rank(topic.until)) this.#value(topic, position, line, false);
+    }
+  }
+
+  /** @param {Wire.Topic} topic @param {Position} position @param {Wire.Event} [item] */
+  #introduce({ t: id, path, type: topicType, properties = {} }, position, item) {
+    // Initial values may be ahead of the events.
+    if (this.topics.has(id)) return;
+    /** @type {Own.Topic['introduction']} */
+    const introduction = { type: 'subscribed', path, position, topicType, properties };
+    /** @type {Own.Topic} */
+    const topic = { path, introduction, handlers: new Set() };
+    this.topics.set(id, topic);
+    this.#tooSlow.delete(id);
+    this.#emit(introduction, topic);
+    if (item?.v === undefined) return;
+    this.#value(topic, item.version, item, true);
+    // One command can set a topic more than once; an initial value is the last one.
+    topic.until = `${item.version}.${2 ** 32 - 1}`;
+  }
+
+  /** @param {Own.Topic} topic @param {Position} position @param {Wire.Value} line @param {boolean} initial */
+  #value(topic, position, { v, h: headers, transient = false }, initial) {
+    const { path, topicType, properties } = topic.introduction;
+    const [value, version] = [decode(topicType, v), indexOf(position)];
+    /** @type {Own.Topic['newest']} */
+    const event = { type: 'value', path, value, version, position, initial, transient, headers };
+    topic.until = position;
+    if (!transient && properties.DONT_RETAIN_VALUE !== 'true') topic.newest = event;
+    this.#emit(event, topic);
+  }
+
+  /** @param {Position} position @param {Wire.Reset} reset */
+  #reset(position, { reason, lineage }) {
+    // Without events before, nothing becomes invalid.
+    const isNews = reason !== 'asked' || this.#hasEvents;
+    for (const topic of this.topics.values()) this.#before.set(topic.path, topic);
+    this.topics.clear();
+    this.#tooSlow.clear();
+    [this.lineage, this.newest, this.#complete, this.#first] = [lineage, position, position, position];
+    this.isResetting = this.#hasEvents = true;
+    for (const change of this.#changes.values()) {
+      change.isCovered ||= change.index !== undefined && rank(change.index) <= rank(position);
+      change.begun = undefined;
+    }
+    this.#changes.set(0, { index: position, isQuiet: !isNews });
+    if (isNews) this.#emit({ type: 'reset', position, reason });
+  }
+
+  /** The initial values of this change have arrived, or (0) of everything. @param {number | bigint} request */
+  #delivered(request) {
+    if (request >= BY_OTHERS) this.#byOthers = Number(BigInt(request) - BY_OTHERS);
+    if (request === 0 || !this.#changes.has(0)) this.isResetting = false;
+    let isAwaited = false;
+    for (const [number, change] of this.#changes) {
+      if ((change.isCovered ? 0 : number) !== request) continue;
+      change.isDelivered = true;
+      isAwaited ||= !change.isQuiet;
+      if (change.index) this.#changes.delete(number);
+    }
+    if (!this.isResetting) this.#compare();
+    if (isAwaited) this.#emit({ type: 'initial', position: this.#now });
+  }
+
+  /** Informs handlers of topics, or their values, that were there before a reset only. */
+  #compare() {
+    for (const { path, newest } of this.topics.values()) {
+      if (newest || !this.#before.get(path)?.newest) this.#before.delete(path);
+    }
+    for (const { path, handlers } of this.#before.values()) {
+      for (const handler of handlers) handler({ type: 'unsubscribed', path, position: this.#now, reason: 'reset' });
+    }
+    this.#before.clear();
+  }
+
+  /** @param {Own.Handler} handler */
+  forget(handler) {
+    for (const topics of [this.topics, this.#before]) {
+      for (const topic of topics.values()) topic.handlers.delete(handler);
+    }
+  }
+}

@@ -1,0 +1,46 @@
+// Values and messages in the JSON of the protocol.
+
+import { QuorateError } from './errors.mjs';
+
+const MESSAGE_BYTES_MAX = 2_000_000;
+
+/** A node would end the session for a longer message. @param {string} text */
+export function checked(text) {
+  if (text.length > MESSAGE_BYTES_MAX / 3 && new Blob([text]).size > MESSAGE_BYTES_MAX) throw new QuorateError(308);
+  return text;
+}
+
+/** JSON.stringify drops the sign of zero, which `encode` has made a text. @param {object} command */
+export const lineOf = (command) =>
+  checked(JSON.stringify(command).replace(/^(\{"set_topic":\{"value":\{"double":)"-0"/, '$1-0.0'));
+
+/** @param {Api.TopicType} type @param {unknown} value */
+export function encode(type, value) {
+  if (value === undefined || value === null) return { [type]: null };
+  if (type === 'binary') {
+    const view = /** @type {ArrayBuffer & Partial<DataView>} */ (value);
+    const bytes = new Uint8Array(view.buffer ?? view, view.byteOffset ?? 0, view.byteLength);
+    let text = '';
+    for (const byte of bytes) text += String.fromCharCode(byte);
+    return { binary: btoa(text) };
+  }
+  if (type === 'int64') return { int64: Number.isSafeInteger(Number(value)) ? Number(value) : String(value) };
+  if (type === 'double' && Object.is(value, -0)) return { double: '-0' };
+  if (type === 'double' && !Number.isFinite(value)) return { double: String(value) };
+  return { [type]: value };
+}
+
+/** @param {unknown} value */
+export function typeOf(value) {
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return 'binary';
+  return typeof value === 'bigint' ? 'int64' : 'json';
+}
+
+/** @param {Api.TopicType} type @param {unknown} value */
+export function decode(type, value) {
+  if (typeof value !== 'string') return value;
+  if (type === 'int64') return BigInt(value);
+  if (type === 'double') return Number(value);
+  if (type === 'binary') return Uint8Array.from(atob(value), (letter) => letter.charCodeAt(0));
+  return value;
+}
