@@ -15,13 +15,16 @@ export type Properties = Record<string, string>;
 /** A place in the log of the cluster, such as `78.3`. Equal on all nodes. */
 export type Position = string;
 
+/** Returns a current token, for example from your backend or from the library of an identity provider. */
+export type TokenSource = () => string | Promise<string>;
+
 export interface Options {
   /** Who connects. Without credentials the browser's cookie counts, and then the client is anonymous. */
   principal?: string;
   password?: string;
-  /** Instead of a password: a token, or a ticket. */
-  token?: string;
-  /** Of `POST /v1/tickets`, valid once and on the node that drew it: the first address has to be that node's. */
+  /** Instead of a password. A function is called to connect, and again before each of its tokens expires. */
+  token?: string | TokenSource;
+  /** Instead of a password: a ticket from `POST /v1/tickets`, which is valid once. */
   ticket?: string;
   /** Properties of the session, for others to find it by. */
   properties?: Record<string, string>;
@@ -93,6 +96,10 @@ export interface SessionEvents {
   lagged: { position: Position; skipped: number };
   /** The session is over. Without an error the program has closed it. */
   closed: { error?: QuorateError };
+  /** The session has a new token from the `token` function. */
+  renewed: object;
+  /** The `token` function has failed, or its token was refused. It is called again until the old token expires. */
+  renewalFailed: { error: unknown };
   /** For listeners that were registered by the command `listen`. May be repeated after `reconnected`. */
   notified: {
     position: Position;
@@ -114,6 +121,120 @@ export interface Topic {
   version?: Position;
 }
 
+export interface RequestOptions {
+  /** The type of the value, with the same default as in `set`. */
+  type?: TopicType;
+  /** Milliseconds until the request fails with `RequestTimeout`, at most 300,000. Default: 10,000. */
+  timeout?: number;
+}
+
+/** A request, as its handler sees it. */
+export interface Request {
+  /** The handler's path, or a path below it. */
+  path: string;
+  type: TopicType;
+  /** The identifier of the session that waits for the reply. */
+  sender: string;
+  /** The sender's session properties that the handler has asked for. */
+  properties: Record<string, string>;
+}
+
+/** Returns the reply, or a promise of it. If it throws, the sender receives the message with `RequestRejected`. */
+export type RequestHandler = (value: Value, request: Request) => Value;
+
+export interface HandlerOptions {
+  /** Requests of other types fail with `IncompatibleType`. */
+  type?: TopicType;
+  /** The type of the replies, with the same default as in `set`. */
+  replyType?: TopicType;
+}
+
+/** A handler. It lasts until it is closed or the session ends, and moves with the session to other nodes. */
+export interface Registration {
+  close(): Promise<void>;
+}
+
+/** A session has selected topics, and none of them exists. */
+export interface MissingTopics {
+  selector: string;
+  /** The path that the selector begins with. */
+  prefix: string;
+  session: string;
+  /** The properties of that session that the handler has asked for. */
+  properties: Record<string, string>;
+  node: string;
+}
+
+/** A client that wants to connect. Nothing here is verified, except the address. */
+export interface Login {
+  /** Empty for an anonymous client, and with a token. */
+  principal: string;
+  password?: string;
+  /** A bearer token that no security rule has claimed. */
+  token?: string;
+  /** The session properties that the client proposes. */
+  properties: Record<string, string>;
+  address: string;
+}
+
+export interface Allowance {
+  /** Who the client is. Required for a token, and not allowed otherwise. */
+  principal?: string;
+  /** In addition to the roles that every named or anonymous session has. */
+  roles?: string[];
+  properties?: Record<string, string>;
+  /** Milliseconds after which the session is closed. */
+  validFor?: number;
+}
+
+/** `deny` has a reason for the node's log. With `undefined`, the next handler decides. */
+export type Verdict = { allow: Allowance } | { deny: string } | undefined;
+
+/** Until when a lock is held that is not released: the end of the session, or the loss of the connection. */
+export type LockScope = 'session' | 'connection';
+
+export interface LockOptions {
+  /** Default: `session`. */
+  scope?: LockScope;
+  /** Ends the wait. `AbortSignal.timeout(ms)` gives it a limit. */
+  signal?: AbortSignal;
+}
+
+/** A lock can be lost unnoticed. Pass it to each `set` that only its holder may make. */
+export interface Lock {
+  readonly name: string;
+  /** Each later holder has a later position, so this can be a fencing token. */
+  readonly sequence: Position;
+  /** Whether the session still holds the lock, as far as its node knows. */
+  isHeld(): Promise<boolean>;
+  /** False if the session no longer held it. Call it for a lost lock too: other callers of this session wait for it. */
+  release(): Promise<boolean>;
+}
+
+export interface SessionInfo {
+  id: string;
+  principal: string;
+  roles: string[];
+  properties: Record<string, string>;
+  node: string;
+}
+
+export interface SessionChange {
+  /** `present`: the session existed when the watch began. */
+  type: 'present' | 'opened' | 'disconnected' | 'reconnected' | 'failed_over' | 'changed' | 'closed';
+  /** As it was after the change. */
+  session: SessionInfo;
+  position: Position;
+  /** For `closed`: the reason, a number of `docs/errors.md`, or 0 if its client has closed it. */
+  code?: number;
+}
+
+/** One session identifier, several, or all sessions that match a session filter, except the caller's own. */
+export type Sessions = string | string[] | { filter: string };
+
+/** The selector of all topics below a path. The path may contain any characters, such as `+` and `.`. */
+export function below(path: string): string;
+
 /** What a node or the client refused. */
 export class QuorateError extends Error {
   /** Such as `NoSuchTopic`; `QuorateError` for codes without a name. */
@@ -129,15 +250,26 @@ export function connect(urls?: string | string[], options?: Options): Promise<Se
 export class Session extends EventTarget {
   private constructor();
 
+  /** The identifier of the session, which is the same on every node. */
+  readonly id: string;
+
   /**
    * Selects topics, and calls `receive` with each of their values, the current ones first. A topic that is removed has
    * the value `undefined`. Returns a function that ends it. Without `failed` a refusal is an uncaught error.
+   * `loaded` is called once, when the current values have arrived.
    */
   on(
     selector: string,
     receive: (path: string, value: Value | undefined, event: ValueEvent | UnsubscribedEvent) => void,
     failed?: (error: QuorateError) => void,
+    loaded?: () => void,
   ): () => void;
+
+  /**
+   * Calls back once, as soon as all events of the current position have been delivered. One change can affect many
+   * topics; a callback of `on` can use this to draw them together.
+   */
+  whenConsistent(callback: () => void): void;
 
   /** All events of the session, after the current values of selected topics. Read them, or the node waits. */
   events(): AsyncGenerator<ValueEvent | SubscribedEvent | UnsubscribedEvent | SessionEvent, void, void>;
@@ -151,7 +283,7 @@ export class Session extends EventTarget {
    *
    * `type` is by default `binary` for bytes, `int64` for a bigint, and otherwise `json`. `ifVersion`: only if the topic
    * still has this version. `ifMissing`: only if there is no topic. `create`: whether to add it, which is the default
-   * unless there is `ifVersion`. `properties`: of a topic that is added.
+   * unless there is `ifVersion`. `properties`: of a topic that is added. `lock`: only while this lock is held.
    */
   set(
     path: string,
@@ -162,6 +294,7 @@ export class Session extends EventTarget {
       ifMissing?: boolean;
       create?: boolean;
       properties?: Properties;
+      lock?: Pick<Lock, 'name' | 'sequence'>;
     },
   ): Promise<{ version?: Position; created: boolean }>;
 
@@ -179,6 +312,81 @@ export class Session extends EventTarget {
     path: string,
     options?: { from?: Position | Date | number; newestFirst?: boolean; limit?: number },
   ): Promise<{ version: Position; time: Date; value: Value; headers?: Record<string, string> }[]>;
+
+  /**
+   * Sends a request to the handler of a path, at most once, and returns the reply. `session`: to this session instead.
+   * `spread`: to the handlers of the path in turn.
+   */
+  request(path: string, value: Value, options?: RequestOptions & { session?: string; spread?: boolean }): Promise<Value>;
+
+  /** Sends a request to each connected session that matches a session filter. Each has a reply or an error. */
+  requestAll(
+    filter: string,
+    path: string,
+    value: Value,
+    options?: RequestOptions,
+  ): Promise<{ session: string; value?: Value; error?: QuorateError }[]>;
+
+  /** Answers the requests to a path and below it. `properties`: which of the sender's, such as `$Principal`. */
+  handleRequests(
+    path: string,
+    receive: RequestHandler,
+    options?: HandlerOptions & { properties?: string[] },
+  ): Promise<Registration>;
+
+  /** Answers the requests that are addressed to this session, at a path and below it. */
+  handleSessionRequests(path: string, receive: RequestHandler, options?: HandlerOptions): Promise<Registration>;
+
+  /** Calls `receive` when a session selects topics at or below a path and none of them exists. */
+  handleMissingTopics(
+    path: string,
+    receive: (missing: MissingTopics) => unknown,
+    options?: { properties?: string[] },
+  ): Promise<Registration>;
+
+  /**
+   * Serves as the authentication handler of this name. If `decide` throws, the client is refused. `failed` receives that
+   * error, or the one that has ended the handler; without `failed` they are uncaught errors.
+   */
+  handleAuthentication(
+    name: string,
+    decide: (login: Login) => Verdict | Promise<Verdict>,
+    failed?: (error: unknown) => void,
+  ): Promise<Registration>;
+
+  /** Waits until the session holds a lock. Several callers of one session take turns too. */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+
+  /** Acquires a lock if nobody holds it. */
+  tryLock(name: string, options?: { scope?: LockScope }): Promise<Lock | undefined>;
+
+  /** Waits until the session is the only one that can update the topics at and below a path. */
+  exclusiveWriter(branch: string, options?: LockOptions): Promise<Lock>;
+
+  /** The principal, roles and properties of this session. */
+  info(): Promise<SessionInfo>;
+
+  /** Logs in again and keeps the session. These credentials replace a `token` function too, unless they are refused. */
+  reauthenticate(credentials: Pick<Options, 'principal' | 'password' | 'token'>): Promise<void>;
+
+  /** Lists the sessions that match a session filter, by default all. */
+  sessions(filter?: string): Promise<(SessionInfo & { connected: boolean })[]>;
+
+  /** The sessions that match a session filter, and then their changes, until the signal aborts or `close` is called. */
+  watchSessions(filter?: string, options?: { signal?: AbortSignal }): AsyncGenerator<SessionChange, void, void>;
+
+  /** Closes other sessions; returns how many. */
+  closeSessions(sessions: Sessions): Promise<number>;
+
+  /** Sets and removes properties and roles of sessions; returns how many have changed. */
+  changeSessions(
+    sessions: Sessions,
+    change: { set?: Record<string, string>; remove?: string[]; addRoles?: string[]; removeRoles?: string[] },
+  ): Promise<number>;
+
+  /** Subscribes other sessions to topics, or unsubscribes them; returns how many have changed. */
+  selectFor(sessions: Sessions, selector: string, options?: { scope?: string }): Promise<number>;
+  deselectFor(sessions: Sessions, selector: string, options?: { scope?: string }): Promise<number>;
 
   /** Sends a query of `docs/internals/protocol.md`, §5, such as `'session_info'`, and returns its answer's content. */
   read(

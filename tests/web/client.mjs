@@ -78,7 +78,7 @@ const withRefusedUpdate = (code, change, answer, run) =>
 
 describe('client', { concurrency: true }, () => {
   test('it is small', () => {
-    assert.ok(gzipSync(readFileSync(CLIENT), { level: 9 }).length <= 15.5 * 1024);
+    assert.ok(gzipSync(readFileSync(CLIENT), { level: 9 }).length <= 18.5 * 1024);
   });
 
   test('a socket that reports its close as an error is closed once', async () => {
@@ -128,7 +128,7 @@ describe('client', { concurrency: true }, () => {
     await assert.rejects(connect(node.url, { connectTimeout: 200 }), { name: 'Unreachable', message: /ECONNREFUSED/ });
   });
 
-  test('a ticket is given to the first node only, also if that is not ready', async () => {
+  test('only the first node's refusal of a ticket is final', async () => {
     const refuse = (link) => link.send({ refused: { code: 402, text: 'the ticket is not known here' } });
     const [given, named] = [await FakeNode.start(refuse), await FakeNode.start(refuse)];
     const busy = { refused: { code: 504, text: 'not ready', nodes: [{ name: 'n3', address: named.url }] } };
@@ -140,6 +140,14 @@ describe('client', { concurrency: true }, () => {
     const session = await connect([node.url, given.url], { ticket: 'once' });
     assert.equal(tries, 3);
     for (const each of [node, given, named]) each.stop();
+    await session.close();
+  });
+
+  test('a ticket is given to the next node if the first is down', async () => {
+    const [down, node] = [await FakeNode.start((link) => link.cut()), await FakeNode.start((link) => link.welcome())];
+    const session = await connect([down.url, node.url], { ticket: 'once' });
+    assert.equal(session.id, WELCOME.session);
+    for (const each of [down, node]) each.stop();
     await session.close();
   });
 

@@ -5,7 +5,7 @@ quorate=$(realpath "${1:?the program}")
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 dir=$(mktemp -d)
 # Below 32768: Linux gives higher ports to outgoing connections, which hold them for a minute after their end.
-base=$((20000 + RANDOM % 120 * 100))
+base=${QUORATE_BASE_PORT:-$((20000 + RANDOM % 120 * 100))}
 dev=
 
 # Starts the cluster, with these options.

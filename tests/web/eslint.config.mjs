@@ -12,6 +12,7 @@ export default [
   { rules: { 'no-unused-vars': ['error', { ignoreRestSiblings: true }] } },
   { files: ['src/**/*.mjs', 'clients/**/*.mjs'], languageOptions: { globals: browser } },
   { files: ['clients/**/*.mjs'], languageOptions: { globals: { Buffer: 'readonly' } } },
+  { files: ['clients/javascript/bundle.mjs'], languageOptions: { globals: node } },
   { files: ['tests/**/*.mjs'], languageOptions: { globals: node } },
   // These have functions that run in the page.
   { files: ['tests/web/console/{load,run,values}.mjs'], languageOptions: { globals: { ...browser, axe: 'readonly' } } },

@@ -7,10 +7,13 @@ export const ENDED = [201, 206, 222];
 
 /** @type {Record<number, string>} */
 const NAMES = {
-  201: 'NoSuchSession', 221: 'ClosedByController', 222: 'Expired', 225: 'CredentialsExpired', 301: 'NoSuchTopic',
-  302: 'ExistsMismatch', 303: 'InvalidPath', 305: 'IncompatibleValue', 306: 'UnsatisfiedConstraint',
-  308: 'ValueTooLarge', 309: 'InvalidSelector', 313: 'ExclusiveWriter', 401: 'PermissionDenied',
-  402: 'BadCredentials', 403: 'AnonymousRefused', 506: 'Deadline', 603: 'RequestLost',
+  201: 'NoSuchSession', 213: 'InvalidSessionChange', 214: 'InvalidFilter', 221: 'ClosedByController', 222: 'Expired',
+  225: 'CredentialsExpired', 301: 'NoSuchTopic', 302: 'ExistsMismatch', 303: 'InvalidPath', 305: 'IncompatibleValue',
+  306: 'UnsatisfiedConstraint', 308: 'ValueTooLarge', 309: 'InvalidSelector', 312: 'HistoryPurged',
+  313: 'ExclusiveWriter', 314: 'OverlappingWriter', 401: 'PermissionDenied', 402: 'BadCredentials',
+  403: 'AnonymousRefused', 408: 'TokenExpired', 409: 'CredentialsRevoked', 506: 'Deadline', 601: 'HandlerExists',
+  602: 'NoHandler', 603: 'RequestLost', 604: 'RequestTimeout', 605: 'RequestRejected', 606: 'NoRequestStream',
+  607: 'HandlerBusy', 608: 'IncompatibleType', 609: 'NotConnected',
 };
 
 /** `code` is a number of `docs/errors.md`, or 0 if no node has sent it. */
@@ -30,3 +33,11 @@ export const throwLater = (error) =>
   queueMicrotask(() => {
     throw error;
   });
+
+const REASON_LETTERS_MAX = 1_024;
+
+/** What was thrown, as a text that a node can read: short, and without half characters. @param {unknown} error */
+export function reasonOf(error) {
+  const text = String(error instanceof Error ? error.message : error);
+  return text.slice(0, REASON_LETTERS_MAX).replace(/\p{Cs}/gu, '\ufffd');
+}

@@ -2,3 +2,4 @@
 
 export { QuorateError } from './errors.mjs';
 export { Session, connect } from './session.mjs';
+export { below } from './topics/selectors.mjs';

@@ -10,3 +10,14 @@ export function within(ms, promise) {
   const limit = new Promise((resolve) => (timer = setTimeout(resolve, ms)));
   return Promise.race([promise, limit]).finally(() => clearTimeout(timer));
 }
+
+/** Stops waiting when the signal aborts. @type {<T>(promise: Promise<T>, signal?: AbortSignal) => Promise<T>} */
+export function abortable(promise, signal) {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    if (signal.aborted) abort();
+    signal.addEventListener('abort', abort);
+    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+  });
+}

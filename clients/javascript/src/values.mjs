@@ -44,3 +44,9 @@ export function decode(type, value) {
   if (type === 'binary') return Uint8Array.from(atob(value), (letter) => letter.charCodeAt(0));
   return value;
 }
+
+/** A value with its type, as requests and replies have it. @param {Wire.Typed} typed */
+export function untyped(typed) {
+  const [[type, value]] = /** @type {[Api.TopicType, unknown][]} */ (Object.entries(typed));
+  return { type, value: decode(type, value) };
+}

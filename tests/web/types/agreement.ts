@@ -9,6 +9,7 @@ export type Agreement = [
   Fits<keyof typeof Source, keyof typeof Declared>,
   Fits<keyof typeof Declared, keyof typeof Source>,
   Fits<typeof Source.connect, typeof Declared.connect>,
+  Fits<typeof Source.below, typeof Declared.below>,
   Fits<keyof Source.Session, keyof Declared.Session>,
   Fits<Source.Session, Declared.Session>,
   Fits<keyof Source.QuorateError, keyof Declared.QuorateError>,

@@ -8,6 +8,17 @@ declare global {
 
   /** What `quorate.d.ts` declares. */
   namespace Api {
+    type Allowance = Declared.Allowance;
+    type Lock = Declared.Lock;
+    type LockScope = Declared.LockScope;
+    type Registration = Declared.Registration;
+    type SessionChange = Declared.SessionChange;
+    type SessionInfo = Declared.SessionInfo;
+    type Sessions = Declared.Sessions;
+    type TokenSource = Declared.TokenSource;
+    type Verdict = Declared.Verdict;
+    type Below = typeof Declared.below;
+    type Decide = Parameters<Session['handleAuthentication']>[1];
     type Connect = typeof Declared.connect;
     type Error = Declared.QuorateError;
     type Options = Declared.Options;
@@ -30,6 +41,12 @@ declare global {
       nodes?: { address: string }[];
       cluster?: string;
       lineage?: string;
+    }
+
+    interface Credentials {
+      password?: { principal: string; password?: string };
+      token?: string;
+      ticket?: string;
     }
 
     interface Limits {
@@ -93,6 +110,8 @@ declare global {
       refused?: Refusal;
       topic?: { created: boolean };
       removed?: { count: number; next?: string };
+      lock?: { sequence?: Position };
+      sessions?: { count: number };
     }
 
     /** The answer to a command. */
@@ -109,6 +128,40 @@ declare global {
       reply: { index: Position; answer: { refused?: Refusal } };
     }
 
+    interface Throttled {
+      first: number;
+      retry_ms: number;
+    }
+
+    /** A value under the name of its type. */
+    type Typed = Partial<Record<Api.TopicType, unknown>>;
+
+    interface Request {
+      path: string;
+      value: Typed;
+      sender: string;
+      properties?: Record<string, string>;
+      /** Missing if the request is for the session itself. */
+      handler?: string;
+    }
+
+    type MissingTopics = Declared.MissingTopics & { handler: string };
+
+    interface Call {
+      call: number;
+      asked: { request?: Request; missing_topics?: MissingTopics };
+    }
+
+    /** Credentials that an authentication handler has to check. */
+    type Shown = Partial<Declared.Login> & { id: string; address: string };
+
+    type SessionInfo = Partial<Omit<Declared.SessionInfo, 'id'>> & { session: string; node: string };
+
+    interface SessionEvents {
+      events?: { position: Position; change: string | object; session: SessionInfo }[];
+      next: Position;
+    }
+
     /** Any line. Its members tell which kind it is. */
     interface Line extends Partial<Event> {
       welcome?: Welcome;
@@ -116,7 +169,8 @@ declare global {
       ok?: [first: number, count: number, index: Position];
       n?: number;
       r?: number;
-      throttled?: { first: number; retry_ms: number };
+      call?: number;
+      throttled?: Throttled;
       suspended?: Refusal;
       resumed?: boolean;
       close?: Refusal;
@@ -143,6 +197,18 @@ declare global {
 
   /** The state of a session. */
   namespace Own {
+    type Channel = import('../../../clients/javascript/src/connection/channel.mjs').Channel;
+    type Connection = import('../../../clients/javascript/src/connection/connection.mjs').Connection;
+    type Reads = import('../../../clients/javascript/src/connection/reads.mjs').Reads;
+    type Deliveries = import('../../../clients/javascript/src/topics/deliveries.mjs').Deliveries;
+    type Locks = import('../../../clients/javascript/src/services/locks.mjs').Locks;
+
+    /** A method of `Session` as a function, which takes the part that it works with first. */
+    type With<Part, Method extends (...given: any[]) => unknown> = (part: Part, ...given: Parameters<Method>) => ReturnType<Method>;
+
+    type Receiver = Declared.HandlerOptions & { properties?: string[]; receive(...given: any[]): unknown };
+    type Receivers = Record<'requests' | 'missing_topics' | 'session', Map<string, Receiver>>;
+
     type Handler = (event: Api.TopicEvent & { value?: unknown }) => void;
     type Selects = (path: string) => boolean;
     type Emit = (event: Api.Event, topic?: Topic) => void;
@@ -176,6 +242,7 @@ declare global {
       isCovered?: boolean;
       isDelivered?: boolean;
       isQuiet?: boolean;
+      done?(): void;
     }
 
     interface Resume {
@@ -206,6 +273,8 @@ declare global {
     /** A command until it is answered for good. */
     interface Entry extends Sequels {
       text: string;
+      /** Under which it was sent last. */
+      number: number;
       /** The first update of its path, which adds the topic if there is none. */
       isFirst?: boolean;
       refused?: Wire.Refusal;
@@ -219,7 +288,7 @@ declare global {
       text: string;
       isRequest: unknown;
       isSent?: boolean;
-      resolve(answer: object): void;
+      resolve(reply: Wire.ReadAnswer['reply']): void;
       reject(error: unknown): void;
     }
   }

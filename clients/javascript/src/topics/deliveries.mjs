@@ -32,6 +32,8 @@ export class Deliveries {
   /** Requests whose initial values are arriving: several may have them in common. @type {(number | bigint)[]} */
   #announced = [];
   #hasEvents = false;
+  /** Whether the newest line was the last one of its position. */
+  #isBetween = true;
   #emit;
 
   /** @param {Own.Emit} emit */
@@ -71,6 +73,18 @@ export class Deliveries {
     this.#changes.set(request, { begun: this.#complete });
   }
 
+  /** For an answered change: calls back when its initial values have arrived. @param {number} request @param {() => void} done */
+  whenDelivered(request, done) {
+    const change = this.#changes.get(request);
+    if (change) change.done = done;
+    else done();
+  }
+
+  /** Whether the topics are as they were at one position of the log. */
+  get isConsistent() {
+    return this.#isBetween && !this.isResetting && this.#announced.length === 0;
+  }
+
   /** Without an index the command was refused. @param {number | undefined} request @param {Position} [index] */
   answered(request, index) {
     this.#answered = higher(this.#answered, index);
@@ -84,6 +98,8 @@ export class Deliveries {
   /** @param {Wire.Event} line */
   take(line) {
     const position = line.p;
+    // Initial values come between the lines of the event stream.
+    if (position && !line.events) this.#isBetween = Boolean(line.last || line.progress || line.initial);
     if (line.item) {
       this.#introduce(line.item, this.#now, line);
     } else if (line.bulk_end) {
@@ -195,6 +211,7 @@ export class Deliveries {
       change.isDelivered = true;
       isAwaited ||= !change.isQuiet;
       if (change.index) this.#changes.delete(number);
+      change.done?.();
     }
     if (!this.isResetting) this.#compare();
     if (isAwaited) this.#emit({ type: 'initial', position: this.#now });

@@ -38,3 +38,8 @@ function expression(text, end) {
     throw new QuorateError(309, /** @type {Error} */ (error).message);
   }
 }
+
+/** @type {Api.Below} */
+export function below(path) {
+  return `?${path.replace(/^\/|\/$/g, '').replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')}/`;
+}

@@ -1,0 +1,61 @@
+// Types of `quorate/react`.
+
+import type { ReactElement, ReactNode } from 'react';
+
+import type { Options, QuorateError, Session, Value } from 'quorate';
+
+export interface ProviderProps extends Omit<Options, 'ticket'> {
+  /** The addresses of one or more nodes, by default the server of the page. A change opens a new session. */
+  url?: string | string[];
+  children?: ReactNode;
+}
+
+/**
+ * Keeps a session open for the hooks below it, and opens a new one if the session expires. To log in as another user,
+ * give it another `key`.
+ */
+export function QuorateProvider(props: ProviderProps): ReactElement;
+
+export interface SessionState {
+  /**
+   * `connecting`: there is no session yet, or a new one is being opened. `reconnecting`: the session is moving to
+   * another node. `closed`: the credentials were refused, or the session was closed; no new one is opened.
+   */
+  status: 'connecting' | 'connected' | 'reconnecting' | 'closed';
+  /** Why the last session has ended, or the last attempt has failed. */
+  error?: Error;
+}
+
+export function useSessionState(): SessionState;
+
+/** The session, for `set`, `request` and the like. Undefined while the status is `connecting` or `closed`. */
+export function useSession(): Session | undefined;
+
+export interface Loading {
+  /** The current values have not arrived yet. */
+  loading: boolean;
+  /** Why the subscription was refused. */
+  error?: QuorateError;
+}
+
+/** The value of one topic, undefined if there is none. Without a path, nothing is subscribed. */
+export function useTopic<Type = Value>(path: string | undefined): Loading & { value: Type | undefined };
+
+/** The values of the topics that match a selector, by path. Without a selector, nothing is subscribed. */
+export function useTopics<Type = Value>(selector: string | undefined): Loading & { values: ReadonlyMap<string, Type> };
+
+/** A session that is online. A user with two open pages has two. */
+export interface Member<Type = Value> {
+  user: string;
+  session: string;
+  value: Type;
+}
+
+/**
+ * Who is online in a branch. With `own`, this session is a member too: it keeps the topic `BRANCH/USER/SESSION` with the
+ * JSON value `own.value`, until the component is unmounted or the session ends.
+ */
+export function usePresence<Type = Value>(
+  branch: string,
+  own?: { user: string; value: Type },
+): Loading & { members: readonly Member<Type>[] };

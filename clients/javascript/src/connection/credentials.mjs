@@ -1,0 +1,100 @@
+// What a session logs in with, and the renewal of its token.
+
+import { QuorateError } from '../errors.mjs';
+import { within } from '../time.mjs';
+import { READ_MS } from './reads.mjs';
+
+/** A token is renewed when half of its remaining time has passed, but not earlier than this before its end. */
+const RENEWAL_LEAD_MS = 5 * 60_000;
+const RENEWAL_PAUSE_MS_MIN = 500;
+/** After a failure. No timer is longer either: timers stop while a computer sleeps, and its clock does not. */
+const RENEWAL_PAUSE_MS_MAX = 10_000;
+
+/** @param {Api.Options} options @param {number} timeout @returns {Promise<Wire.Credentials | undefined>} */
+export async function credentialsOf({ principal, password, token, ticket }, timeout) {
+  if (ticket) return { ticket };
+  if (typeof token === 'function') return { token: await askForToken(token, timeout) };
+  if (token) return { token };
+  return principal === undefined ? undefined : { password: { principal, password } };
+}
+
+/** @param {Api.TokenSource} source @param {number} timeout */
+async function askForToken(source, timeout) {
+  const given = await within(timeout, (async () => ({ token: await source() }))());
+  if (!given) throw new QuorateError(0, 'the token callback has not returned in time', 'NoToken');
+  // Otherwise the session would be anonymous.
+  if (typeof given.token !== 'string' || !given.token) {
+    throw new QuorateError(0, 'the token callback must return a string that is not empty', 'NoToken');
+  }
+  return given.token;
+}
+
+/**
+ * Gives a session new tokens for as long as it lasts. The expiry is read from the session, so a token may have any
+ * form, and it is compared with the cluster's clock, since the clock of a visitor may be wrong by hours.
+ */
+export class Renewal {
+  #channel;
+  #source;
+  /** The token that the session has. */
+  #token;
+  /** When the token expires, by the local clock. @type {number | undefined} */
+  #expiry;
+  /** @type {Timer} */
+  #timer;
+  #isStopped = false;
+
+  /** @param {Own.Channel} channel @param {Api.TokenSource} source @param {string | undefined} token */
+  constructor(channel, source, token) {
+    this.#channel = channel;
+    this.#source = source;
+    this.#token = token;
+    channel.ended.then(() => this.stop());
+    this.#step();
+  }
+
+  stop() {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+  }
+
+  async #step() {
+    let hasFailed = false;
+    try {
+      if (this.#expiry !== undefined) await this.#renew();
+      this.#expiry ??= await this.#readExpiry();
+    } catch (error) {
+      hasFailed = true;
+      if (this.#channel.isOpen) this.#channel.subscriptions.emit({ type: 'renewalFailed', error });
+    }
+    if (this.#expiry === Infinity) return;
+    const left = (this.#expiry ?? 0) - Date.now();
+    const pause = hasFailed ? Math.min(left / 2, RENEWAL_PAUSE_MS_MAX) : Math.max(left / 2, left - RENEWAL_LEAD_MS);
+    this.#waitUntil(Date.now() + Math.max(pause, RENEWAL_PAUSE_MS_MIN));
+  }
+
+  /** @param {number} time */
+  #waitUntil(time) {
+    if (this.#isStopped) return;
+    const wake = () => (Date.now() < time ? this.#waitUntil(time) : this.#step());
+    this.#timer = setTimeout(wake, Math.min(time - Date.now(), RENEWAL_PAUSE_MS_MAX));
+  }
+
+  async #renew() {
+    const left = (this.#expiry ?? 0) - Date.now();
+    // A callback that hangs must leave time for another call.
+    const token = await askForToken(this.#source, left > 0 ? Math.min(Math.max(left / 2, 2_000), READ_MS) : READ_MS);
+    // Libraries of identity providers return the same token until shortly before its end.
+    if (token === this.#token || this.#isStopped) return;
+    await this.#channel.reads.read({ reauthenticate: { token } });
+    [this.#token, this.#expiry] = [token, undefined];
+    this.#channel.subscriptions.emit({ type: 'renewed' });
+  }
+
+  async #readExpiry() {
+    /** @type {Wire.SessionInfo} */
+    const { properties: { $ExpiryTime, $StartTime } = {} } = await this.#channel.reads.read('session_info');
+    const { opened } = this.#channel;
+    return $ExpiryTime ? Number($ExpiryTime) - Number($StartTime ?? opened) + opened : Infinity;
+  }
+}

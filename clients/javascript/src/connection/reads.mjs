@@ -1,0 +1,105 @@
+// Reads: queries, their deadlines, and sending them again.
+
+import { QuorateError, TRANSIENT } from '../errors.mjs';
+import { abortable, sleep, within } from '../time.mjs';
+import { checked } from '../values.mjs';
+
+export const READ_MS = 10_000;
+/** How long a node holds a query that waits for something. */
+export const WAIT_MS = 4_000;
+export const REPEAT_MS = 100;
+
+export class Reads {
+  #channel;
+  /** @type {Map<number, Own.Read>} */
+  #reads = new Map();
+  #number = 0;
+
+  /** @param {Own.Channel} channel */
+  constructor(channel) {
+    this.#channel = channel;
+  }
+
+  /** The content of the answer. @type {Api.Session['read']} */
+  async read(query, options) {
+    return (await this.reply(query, options)).content;
+  }
+
+  /**
+   * The content of the answer, and the index of the state that it shows.
+   * @param {string | object} query @param {Parameters<Api.Session['read']>[1]} options
+   */
+  async reply(query, { level, timeout = READ_MS } = {}) {
+    this.#channel.checkOpen();
+    const number = (this.#number += 1);
+    const text = checked(JSON.stringify({ r: number, read: { level, deadline_ms: timeout, query } }));
+    /** @type {Promise<Wire.ReadAnswer['reply']>} */
+    const reading = new Promise((resolve, reject) => {
+      this.#reads.set(number, { text, isRequest: Object(query).request, resolve, reject });
+    });
+    this.flush();
+    const reply = await within(timeout, reading).finally(() => {
+      this.#reads.delete(number);
+      this.flush();
+    });
+    if (!reply) throw new QuorateError(506);
+    const { index, answer } = reply;
+    return { index, content: /** @type {any} */ (typeof answer === 'string' ? answer : Object.values(answer)[0]) };
+  }
+
+  /** Reads until a node answers, however long none is reachable. @param {object} query @param {AbortSignal} [signal] */
+  async persist(query, signal) {
+    for (;;) {
+      signal?.throwIfAborted();
+      try {
+        return await abortable(this.read(query), signal);
+      } catch (error) {
+        if (!(error instanceof QuorateError && TRANSIENT.includes(error.code))) throw error;
+        await sleep(REPEAT_MS);
+      }
+    }
+  }
+
+  flush() {
+    const link = this.#channel.serving;
+    if (!link) return;
+    let [requests, reads] = [0, 0];
+    for (const read of this.#reads.values()) {
+      if ((read.isRequest ? (requests += 1) : (reads += 1)) > link.limits.reads_max || read.isSent) continue;
+      link.send(read.text);
+      link.isAwaited = read.isSent = true;
+    }
+  }
+
+  /** A new connection serves the session. */
+  rewind() {
+    for (const read of this.#reads.values()) {
+      // Another client may have received it.
+      if (read.isRequest && read.isSent) read.reject(new QuorateError(603));
+      else read.isSent = false;
+    }
+  }
+
+  /** @param {Wire.ReadAnswer} answer */
+  take({ r: number, reply }) {
+    const { refused } = reply.answer;
+    const read = this.#reads.get(number);
+    if (!read) return;
+    if (refused?.retry_ms && !read.isRequest) {
+      setTimeout(() => {
+        read.isSent = false;
+        this.flush();
+      }, refused.retry_ms);
+    } else if (refused) {
+      const error = new QuorateError(refused.code, refused.text);
+      read.reject(refused.retry_ms === undefined ? error : Object.assign(error, { retry_ms: refused.retry_ms }));
+    } else {
+      read.resolve(reply);
+    }
+  }
+
+  /** @param {QuorateError} error */
+  end(error) {
+    for (const { reject } of this.#reads.values()) reject(error);
+  }
+}

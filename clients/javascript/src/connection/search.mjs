@@ -1,0 +1,91 @@
+// The addresses of the nodes, and the search for one that serves the session.
+
+import { ENDED } from '../errors.mjs';
+import { sleep } from '../time.mjs';
+import { Connection } from './connection.mjs';
+
+/** Then the next address is tried in parallel. */
+const STAGGER_MS = 300;
+const PAUSE_MS_MIN = 50;
+const PAUSE_MS_MAX = 1_000;
+const ADDRESSES_MAX = 64;
+
+export class Search {
+  /** @type {string[]} */
+  urls = [];
+  /** Why the last round has found no node. @type {Own.Failure[]} */
+  failures = [];
+  /** Of the node that has served the session last. @type {string | undefined} */
+  #url;
+  #isRunning = false;
+  #found = () => {};
+  /** One hello at a time: each takes the session away from the connection before. */
+  #turn = Promise.resolve();
+  #channel;
+  #Socket;
+
+  /** @param {Own.Channel} channel @param {string[]} urls @param {Own.SocketClass} Socket */
+  constructor(channel, urls, Socket) {
+    this.#channel = channel;
+    this.#Socket = Socket;
+    this.learn(urls.map((url) => ({ address: new URL(url, globalThis.location?.href).href })));
+  }
+
+  /** @param {string} url */
+  found(url) {
+    this.#url = url;
+    this.#found();
+  }
+
+  async run() {
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    for (let pause = PAUSE_MS_MIN; this.#channel.needsNode; pause = Math.min(2 * pause, PAUSE_MS_MAX)) {
+      const failures = (this.failures = await this.#round());
+      const refusal = failures.find((failure) => failure.code === 206) ?? failures[0];
+      if (this.#channel.id && refusal && failures.every(({ code, isFinal }) => ENDED.includes(code) && !isFinal)) {
+        // Nodes of other lineages may not know the session, but all agree.
+        this.#channel.refuse(refusal);
+      }
+      const least = Math.min(failures[0]?.retry_ms ?? 0, PAUSE_MS_MAX);
+      if (this.#channel.needsNode) await sleep(Math.max(least, (pause * (1 + Math.random())) / 2));
+    }
+    this.#isRunning = false;
+  }
+
+  /** Tries each address once; gives the failures if no node serves the session. @returns {Promise<Own.Failure[]>} */
+  async #round() {
+    const others = this.urls.filter((url) => url !== this.#url);
+    // When a node ends, all others get a part of its sessions.
+    if (this.#channel.id) others.sort(() => Math.random() - 0.5);
+    if (this.#url && !this.#channel.link) others.push(this.#url);
+    const attempts = [];
+    for (const url of others) {
+      const connection = new Connection(url, this.#Socket, () => this.#channel.needsNode);
+      const greet = () => this.#channel.greet(connection);
+      const attempt = new Promise((resolve, reject) => {
+        // The round does not wait for an overdue connection, which may still open during a later round.
+        connection.overdue = reject;
+        connection.opened.then(() => (this.#turn = this.#turn.then(greet, greet))).then(resolve, reject);
+      });
+      attempts.push(attempt);
+      await Promise.race([sleep(STAGGER_MS), attempt.catch(() => {})]);
+      if (!this.#channel.needsNode) return [];
+    }
+    const found = new Promise((resolve) => (this.#found = () => resolve([])));
+    return Promise.race([found, Promise.any(attempts).then(() => [], ({ errors }) => errors)]);
+  }
+
+  /** @param {{ address: string }[]} nodes */
+  learn(nodes) {
+    // Credentials go over connections without encryption only if the application has given such an address.
+    /** @param {string} url */
+    const isPlain = (url) => /^(http|ws):/.test(url);
+    const mayBePlain = !this.urls.length || this.urls.some(isPlain);
+    for (const { address } of nodes) {
+      const url = address.replace(/\/?$/, '/');
+      if (isPlain(url) && !mayBePlain) continue;
+      if (!this.urls.includes(url) && this.urls.length < ADDRESSES_MAX) this.urls.push(url);
+    }
+  }
+}

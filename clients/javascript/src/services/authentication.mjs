@@ -1,0 +1,101 @@
+// Authentication handlers: the program decides whether other clients may connect.
+
+import { REPEAT_MS, WAIT_MS } from '../connection/reads.mjs';
+import { reasonOf, throwLater } from '../errors.mjs';
+import { sleep } from '../time.mjs';
+
+/** @param {Api.Verdict} verdict */
+function verdictOf(verdict) {
+  if (verdict === undefined) return 'abstain';
+  /** @type {{ allow?: Api.Allowance, deny?: string }} */
+  const { allow, deny } = Object(verdict);
+  // Whatever is not clearly an allowance denies.
+  if (deny !== undefined || !allow || typeof allow !== 'object') return { deny: reasonOf(deny ?? 'no valid verdict') };
+  const { principal, roles, properties, validFor } = allow;
+  const lifetime = validFor === undefined ? undefined : Math.min(Math.max(Math.floor(validFor) || 0, 0), 2 ** 48);
+  const allowance = { roles, properties, valid_ms: lifetime };
+  return principal === undefined ? { allow: allowance } : { allow_as: { principal, allowance } };
+}
+
+export class Authenticator {
+  #channel;
+  #locks;
+  #name;
+  #decide;
+  #failed;
+  #stop = new AbortController();
+  /** @type {Api.Lock | undefined} */
+  #lock;
+  /** Below feature level 7, only one session serves a name at a time. */
+  #isExclusive = false;
+
+  /**
+   * @param {Own.Channel} channel @param {Own.Locks} locks @param {string} name
+   * @param {Api.Decide} decide @param {(error: unknown) => void} [failed]
+   */
+  constructor(channel, locks, name, decide, failed = throwLater) {
+    this.#channel = channel;
+    this.#locks = locks;
+    this.#name = name;
+    this.#decide = decide;
+    this.#failed = failed;
+  }
+
+  /** Resolves when the session serves. @returns {Promise<Api.Registration>} */
+  async start() {
+    const close = async () => {
+      this.#stop.abort();
+      await this.#lock?.release();
+    };
+    try {
+      while (!(await this.#next(0)));
+    } catch (error) {
+      close().catch(() => {});
+      throw error;
+    }
+    const serve = async () => {
+      for (;;) await this.#next(WAIT_MS);
+    };
+    serve().catch((error) => {
+      const isEnded = this.#stop.signal.aborted || !this.#channel.isOpen;
+      close().catch(() => {});
+      if (!isEnded) this.#failed(error);
+    });
+    return { close };
+  }
+
+  /** Takes the next credentials, if there are any; false if the session does not serve. @param {number} wait */
+  async #next(wait) {
+    const { signal } = this.#stop;
+    const name = `authenticator:${this.#name}${this.#isExclusive ? '' : `@${this.#channel.id}`}`;
+    const lock = (this.#lock ??= await this.#locks.lock(name, { scope: 'connection', signal }));
+    const query = { next_credentials: { handler: this.#name, wait_ms: wait } };
+    /** @type {{ shown?: Wire.Shown, serves: boolean }} */
+    const { shown, serves } = await this.#channel.reads.persist(query, signal).catch((error) => {
+      if (error.code !== 514 || this.#isExclusive) throw error;
+      return { serves: false };
+    });
+    if (shown) this.#answer(shown);
+    if (serves) return true;
+    // Either the lock was lost with the connection, or the cluster does not know this form of its name.
+    const { sequence } = await this.#channel.reads.persist({ lock: { name: lock.name, wait_ms: 0 } }, signal);
+    this.#isExclusive ||= sequence === lock.sequence;
+    this.#lock = undefined;
+    await lock.release();
+    await sleep(REPEAT_MS);
+    return false;
+  }
+
+  /** @param {Wire.Shown} shown */
+  async #answer({ id, principal = '', password, token, properties = {}, address }) {
+    /** @param {unknown} verdict */
+    const send = (verdict) => this.#channel.reads.read({ decide_credentials: { handler: this.#name, id, verdict } });
+    try {
+      await send(verdictOf(await this.#decide({ principal, password, token, properties, address })));
+    } catch (error) {
+      // Without a verdict, a later handler could accept the client.
+      send({ deny: 'the handler has failed' }).catch(() => {});
+      if (this.#channel.isOpen && !this.#stop.signal.aborted && Object(error).code !== 506) this.#failed(error);
+    }
+  }
+}

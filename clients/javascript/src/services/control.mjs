@@ -1,0 +1,80 @@
+// Other sessions of the cluster: lists, watches, changes and closes them.
+
+import { WAIT_MS } from '../connection/reads.mjs';
+import { indexOf, rank } from '../positions.mjs';
+
+const SESSIONS_PER_COMMAND = 1_000;
+const CHANGES = ['opened', 'disconnected', 'reconnected', 'failed_over', 'closed'];
+
+/** @param {Wire.SessionInfo} info @returns {Api.SessionInfo} */
+export function infoOf({ session: id, principal = '', roles = [], properties = {}, node }) {
+  return { id, principal, roles, properties, node };
+}
+
+/**
+ * The sessions that match a filter, and for each page of them its last identifier and the index at which it was read.
+ * @param {Own.Reads} reads @param {string} filter @param {'linearizable'} [level]
+ */
+export async function listSessions(reads, filter, level) {
+  /** @type {Awaited<ReturnType<Api.Session['sessions']>>} */
+  const sessions = [];
+  /** @type {{ last?: string, index: Position }[]} */
+  const pages = [];
+  do {
+    const { index, content } = await reads.reply({ sessions: { filter, after: pages.at(-1)?.last } }, { level });
+    for (const { info, connected = false } of content.sessions ?? []) sessions.push({ ...infoOf(info), connected });
+    pages.push({ last: content.next, index });
+  } while (pages.at(-1)?.last);
+  return { sessions, pages };
+}
+
+/** @type {Own.With<Own.Channel, Api.Session['watchSessions']>} */
+export async function* watchSessions(channel, filter = 'all', { signal } = {}) {
+  channel.checkOpen();
+  try {
+    const { sessions, pages } = await listSessions(channel.reads, filter);
+    for (const session of sessions) yield { type: 'present', session, position: pages[0].index };
+    // After the last event of the first page's entry.
+    let after = `${pages[0].index.split('.')[0]}.65535.${2 ** 32 - 1}`;
+    for (;;) {
+      /** @type {Wire.SessionEvents} */
+      const { events = [], next } = await channel.reads.persist({ session_events: { after, filter, wait_ms: WAIT_MS } }, signal);
+      for (const { position, change, session } of events) {
+        // A later page of the list shows the effect already. Identifiers are hexadecimal, and have one length.
+        const page = pages.find(({ last }) => !last || session.session <= last);
+        if (rank(indexOf(position)) <= rank(page?.index)) continue;
+        const [name] = typeof change === 'string' ? [change] : Object.keys(change);
+        const type = /** @type {Api.SessionChange['type']} */ (CHANGES.includes(name) ? name : 'changed');
+        yield { type, session: infoOf(session), position, ...(type === 'closed' && { code: Object(change).closed }) };
+      }
+      after = next;
+    }
+  } catch (error) {
+    const isAsked = signal?.aborted || (!channel.isOpen && !channel.over?.error);
+    if (!isAsked) throw error;
+  }
+}
+
+/** How many sessions were changed. @param {Own.Channel} channel @param {Api.Sessions} target @param {unknown} control */
+export async function controlSessions({ reads, commands, id: own }, target, control) {
+  let rest = typeof target === 'string' ? [target] : target;
+  if (!Array.isArray(rest)) {
+    // A missing filter would match every session.
+    if (typeof rest?.filter !== 'string') throw new TypeError('pass a session identifier, a list of them, or { filter }');
+    const { sessions } = await listSessions(reads, rest.filter, 'linearizable');
+    rest = sessions.map(({ id }) => id).filter((id) => id !== own);
+  }
+  let count = 0;
+  for (let size = SESSIONS_PER_COMMAND; rest.length > 0; ) {
+    const sessions = rest.slice(0, size);
+    try {
+      count += (await commands.send({ control_sessions: { sessions, control } })).reply?.sessions?.count ?? 0;
+      rest = rest.slice(size);
+    } catch (error) {
+      // 321: too much work for one command.
+      if (/** @type {Api.Error} */ (error).code !== 321 || sessions.length === 1) throw error;
+      size = sessions.length >> 1;
+    }
+  }
+  return count;
+}

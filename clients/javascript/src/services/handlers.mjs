@@ -1,0 +1,100 @@
+// Calls of the node: passes requests and notifications of missing topics to the program's handlers.
+
+import { QuorateError, reasonOf, throwLater } from '../errors.mjs';
+import { encode, typeOf, untyped } from '../values.mjs';
+
+const VALUE_BYTES_MAX = 1024 * 1024;
+
+/** Whether a node can read a value as this type. @type {Record<Api.TopicType, (value: any) => boolean>} */
+const FITS = {
+  json: (value) => JSON.stringify(value) !== undefined,
+  string: (value) => typeof value === 'string' && !/\p{Cs}/u.test(value),
+  int64: (value) => Number.isSafeInteger(value) || (typeof value === 'bigint' && BigInt.asIntN(64, value) === value),
+  double: (value) => typeof value === 'number',
+  binary: (value) => typeOf(value) === 'binary',
+};
+
+/** A node ends the session for a reply that it cannot read. @param {any} value @param {Api.TopicType} [type] */
+function replyOf(value, type = typeOf(value)) {
+  if (!FITS[type] || (value !== undefined && value !== null && !FITS[type](value))) {
+    throw new TypeError(`the handler's reply is not a value of the type ${type}`);
+  }
+  if (new Blob([type === 'json' ? JSON.stringify(value) : value]).size > VALUE_BYTES_MAX) {
+    throw new RangeError(`the handler's reply is over the limit of ${VALUE_BYTES_MAX} bytes`);
+  }
+  return encode(type, value);
+}
+
+export class Handlers {
+  /** By path. `session`: for requests to this session, of which the cluster knows nothing. @type {Own.Receivers} */
+  #receivers = { requests: new Map(), missing_topics: new Map(), session: new Map() };
+  #channel;
+
+  /** @param {Own.Channel} channel */
+  constructor(channel) {
+    this.#channel = channel;
+  }
+
+  /**
+   * @param {keyof Own.Receivers} purpose @param {string} given @param {Own.Receiver} receiver
+   * @returns {Promise<Api.Registration>}
+   */
+  async add(purpose, given, receiver) {
+    const { commands } = this.#channel;
+    const [receivers, path] = [this.#receivers[purpose], given.replace(/^\/|\/$/g, '')];
+    this.#channel.checkOpen();
+    if (receivers.has(path)) throw new QuorateError(601, `the session already has a handler at ${path} (601)`);
+    // The first call may arrive before the answer.
+    receivers.set(path, receiver);
+    if (purpose !== 'session') {
+      await commands.send({ register_handler: { purpose, path, properties: receiver.properties ?? [] } }).catch((error) => {
+        receivers.delete(path);
+        throw error;
+      });
+    }
+    return {
+      async close() {
+        if (receivers.get(path) !== receiver) return;
+        receivers.delete(path);
+        if (purpose !== 'session') await commands.giveUp({ unregister_handler: { purpose, path } }, () => !receivers.has(path));
+      },
+    };
+  }
+
+  /** A call is answered on its own connection or not at all. @param {Wire.Call} line @param {Own.Connection} link */
+  async take({ call, asked: { request, missing_topics: missing } }, link) {
+    let answer;
+    try {
+      answer = request ? await this.#serve(request) : missing && this.#notify(missing);
+    } catch (error) {
+      answer = { rejected: reasonOf(error) };
+    }
+    link.send(JSON.stringify({ call, answer: answer ?? 'no_stream' }));
+  }
+
+  /** @param {Wire.Request} request */
+  async #serve({ path, value: typed, sender, properties = {}, handler }) {
+    const receiver = handler === undefined ? this.#nearest(path) : this.#receivers.requests.get(handler);
+    if (!receiver) return undefined;
+    const { type, value } = untyped(typed);
+    if (receiver.type && receiver.type !== type) return { wrong_type: `${path} takes ${receiver.type} values, not ${type}` };
+    return { value: replyOf(await receiver.receive(value, { path, type, sender, properties }), receiver.replyType) };
+  }
+
+  /** @param {string} path */
+  #nearest(path) {
+    for (const names = path.split('/'); names.length > 0; names.pop()) {
+      const receiver = this.#receivers.session.get(names.join('/'));
+      if (receiver) return receiver;
+    }
+    return undefined;
+  }
+
+  /** @param {Wire.MissingTopics} missing */
+  #notify({ handler, selector, prefix, session, properties = {}, node }) {
+    const receiver = this.#receivers.missing_topics.get(handler);
+    if (!receiver) return undefined;
+    Promise.resolve({ selector, prefix, session, properties, node }).then(receiver.receive).catch(throwLater);
+    return 'received';
+  }
+}

@@ -1,0 +1,110 @@
+// Locks: names that one session of the cluster holds at a time.
+
+import { WAIT_MS } from '../connection/reads.mjs';
+import { abortable } from '../time.mjs';
+
+export class Locks {
+  /**
+   * The cluster knows only sessions, so the callers of one session take turns. A name is here while one of them has the
+   * turn, with those that wait for it.
+   * @type {Map<string, (() => void)[]>}
+   */
+  #turns = new Map();
+  #channel;
+
+  /** @param {Own.Channel} channel */
+  constructor(channel) {
+    this.#channel = channel;
+    channel.ended.then(() => {
+      for (const waiting of this.#turns.values()) for (const wake of waiting.splice(0)) wake();
+    });
+  }
+
+  /** @type {Api.Session['lock']} */
+  async lock(given, { scope = 'session', signal } = {}) {
+    const name = given.replace(/^\/|\/$/g, '');
+    this.#channel.checkOpen();
+    signal?.throwIfAborted();
+    const turn = this.#takeTurn(name);
+    try {
+      await abortable(turn, signal);
+    } catch (error) {
+      turn.then(() => this.#passTurn(name));
+      throw error;
+    }
+    let sequence;
+    // A place in the queue with the scope `connection` is lost with the connection.
+    while (!sequence) sequence = await this.#ask(name, scope, true, signal);
+    return this.#held(name, sequence);
+  }
+
+  /** @type {Api.Session['tryLock']} */
+  async tryLock(given, { scope = 'session' } = {}) {
+    const name = given.replace(/^\/|\/$/g, '');
+    this.#channel.checkOpen();
+    if (this.#turns.has(name)) return undefined;
+    this.#takeTurn(name);
+    const sequence = await this.#ask(name, scope, false);
+    if (sequence) return this.#held(name, sequence);
+    this.#passTurn(name);
+    return undefined;
+  }
+
+  /** @param {string} name @returns {Promise<void>} */
+  async #takeTurn(name) {
+    const waiting = this.#turns.get(name);
+    if (waiting) await new Promise((resolve) => waiting.push(() => resolve(undefined)));
+    else this.#turns.set(name, []);
+  }
+
+  /** @param {string} name */
+  #passTurn(name) {
+    const wake = this.#turns.get(name)?.shift();
+    if (wake) wake();
+    else this.#turns.delete(name);
+  }
+
+  /**
+   * The sequence, if the session gets the lock. A failure gives up its place and the turn.
+   * @param {string} name @param {Api.LockScope} scope @param {boolean} wait @param {AbortSignal} [signal]
+   * @returns {Promise<Position | undefined>}
+   */
+  async #ask(name, scope, wait, signal) {
+    const { commands, reads } = this.#channel;
+    try {
+      const { reply } = await abortable(commands.send({ acquire_lock: { name, scope, wait } }), signal);
+      let sequence = reply?.lock?.sequence;
+      // With the scope `connection`, the answer may be about an earlier connection.
+      for (let waits = sequence ? scope === 'connection' : wait; waits; waits &&= !sequence) {
+        ({ sequence, waits } = await reads.persist({ lock: { name, wait_ms: wait ? WAIT_MS : 0 } }, signal));
+      }
+      return sequence;
+    } catch (error) {
+      this.#release(name).catch(() => {});
+      throw error;
+    }
+  }
+
+  /** @param {string} name */
+  #release(name) {
+    return this.#channel.commands.giveUp({ release_lock: { name } }).finally(() => this.#passTurn(name));
+  }
+
+  /** @param {string} name @param {Position} sequence @returns {Api.Lock} */
+  #held(name, sequence) {
+    let isReleased = false;
+    return {
+      name,
+      sequence,
+      isHeld: async () => {
+        if (isReleased || !this.#channel.isOpen) return false;
+        return (await this.#channel.reads.read({ lock: { name, wait_ms: 0 } })).sequence === sequence;
+      },
+      release: async () => {
+        if (isReleased) return false;
+        isReleased = true;
+        return this.#release(name);
+      },
+    };
+  }
+}

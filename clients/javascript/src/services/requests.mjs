@@ -1,0 +1,47 @@
+// Sends requests to other clients.
+
+import { READ_MS } from '../connection/reads.mjs';
+import { QuorateError } from '../errors.mjs';
+import { sleep } from '../time.mjs';
+import { encode, typeOf, untyped } from '../values.mjs';
+
+/** Unanswered requests, when one is sent to many sessions. */
+const SENT_TOGETHER = 32;
+
+/** @type {Own.With<Own.Reads, Api.Session['request']>} */
+export async function sendRequest(reads, path, value, options = {}) {
+  const { type = typeOf(value), timeout = READ_MS, session, spread } = options;
+  const query = { request: { path, value: encode(type, value), session, spread } };
+  const deadline = performance.now() + timeout;
+  const left = () => Math.max(Math.ceil(deadline - performance.now()), 1);
+  for (;;) {
+    try {
+      return untyped(await reads.read(query, { timeout: left() })).value;
+    } catch (error) {
+      // Only a refusal with `retry_ms` proves that no handler has received the request.
+      const { code, retry_ms: pause } = /** @type {Own.Failure} */ (error);
+      if (pause === undefined) throw code === 506 ? new QuorateError(604) : error;
+      if (pause >= left()) throw error;
+      await sleep(pause);
+    }
+  }
+}
+
+/** @type {Own.With<Own.Reads, Api.Session['requestAll']>} */
+export async function sendRequests(reads, filter, path, value, options) {
+  /** @type {{ sessions?: string[] }} */
+  const { sessions = [] } = await reads.read({ recipients: { path, filter } });
+  /** @type {Awaited<ReturnType<Api.Session['requestAll']>>} */
+  const replies = [];
+  const waiting = sessions.entries();
+  const work = async () => {
+    for (const [at, session] of waiting) {
+      replies[at] = await sendRequest(reads, path, value, { ...options, session }).then(
+        (value) => ({ session, value }),
+        (error) => ({ session, error }),
+      );
+    }
+  };
+  await Promise.all(Array.from({ length: SENT_TOGETHER }, work));
+  return replies;
+}

@@ -1,0 +1,42 @@
+// Reads topics and their history, page by page.
+
+import { decode } from '../values.mjs';
+
+/** @type {Own.With<Own.Reads, Api.Session['fetch']>} */
+export async function fetchTopics(reads, selector, { values = true, limit = Infinity, after } = {}) {
+  /** @type {Wire.Rows['rows']} */
+  const topics = [];
+  for (let from = after; ; from = topics.at(-1)?.path) {
+    /** @type {Wire.Rows} */
+    const { rows, more } = await reads.read({
+      fetch: {
+        selector,
+        from: from === undefined ? undefined : { path: from, inclusive: false },
+        values: values ? 0 : undefined,
+        limit: limit === Infinity ? undefined : { first: limit - topics.length },
+      },
+    });
+    for (const row of rows) topics.push({ ...row, value: decode(row.type, row.value) });
+    if (!more || rows.length === 0 || topics.length >= limit) return topics;
+  }
+}
+
+/** @type {Own.With<Own.Reads, Api.Session['history']>} */
+export async function readHistory(reads, path, { from, newestFirst = false, limit = Infinity } = {}) {
+  const found = [];
+  /** @type {object | undefined} */
+  let start = typeof from === 'string' ? { command: from } : undefined;
+  if (!start && from !== undefined && from !== null) start = { wall_time: Number(from) };
+  for (;;) {
+    // JSON has no infinity, but null.
+    /** @type {Wire.History} */
+    const page = await reads.read({
+      history: { path, from: start, newest_first: newestFirst, limit: limit - found.length },
+    });
+    for (const { index: version, wall_time_ms: time, value, headers } of page.values) {
+      found.push({ version, time: new Date(time), value: decode(page.type, value), ...(headers && { headers }) });
+    }
+    if (!page.next || found.length >= limit) return found;
+    start = { command: page.next };
+  }
+}

@@ -1,0 +1,62 @@
+// The token callback, against a node that is written here, so that the test decides what time it is there.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+
+import { connect } from '../../../clients/javascript/quorate.mjs';
+import { Arrivals, FakeNode } from '../fake_node.mjs';
+
+async function answer(link, expected, content) {
+  const { r, read } = await link.lines.next('a read');
+  assert.deepEqual(read.query, expected);
+  link.send({ r, reply: { index: '1.0', answer: content } });
+}
+
+/** By the node's clock, the session was opened in 1970. */
+const lasting = (ms) => ({ session: { properties: { $StartTime: '1000', $ExpiryTime: `${1000 + ms}` } } });
+
+test('a token is renewed by the clock of the cluster, in spite of failures', async (t) => {
+  const node = await FakeNode.start();
+  t.after(() => node.stop());
+  const tokens = ['first', 'first', new Error('offline'), 'refused', 'second'];
+  const token = async () => (tokens[0] instanceof Error ? Promise.reject(tokens.shift()) : tokens.shift());
+  const connecting = connect(node.url, { token });
+  const link = await node.connections.next('a connection');
+  assert.deepEqual((await link.welcome()).credentials, { token: 'first' });
+  const session = await connecting;
+  t.after(() => session.close());
+  const failures = new Arrivals();
+  session.addEventListener('renewalFailed', ({ error }) => failures.push(error.message));
+  const renewed = new Promise((resolve) => session.addEventListener('renewed', resolve));
+
+  await answer(link, 'session_info', lasting(1_000));
+  assert.equal(await failures.next('a failure'), 'offline');
+  await answer(link, { reauthenticate: { token: 'refused' } }, { refused: { code: 402, text: 'wrong' } });
+  assert.equal(await failures.next('a failure'), 'wrong');
+  await answer(link, { reauthenticate: { token: 'second' } }, 'configured');
+  await renewed;
+  // By the local clock this has passed long ago, and it is too long for one timer.
+  await answer(link, 'session_info', lasting(2 ** 32));
+  await assert.rejects(Promise.race([link.lines.next('a read', 1_000), failures.next('a failure', 1_000)]), /nothing has come/);
+});
+
+test('an expired token is replaced once', async (t) => {
+  const shown = [];
+  const node = await FakeNode.start(async (link) => {
+    shown.push((await link.lines.next('a hello')).hello.credentials.token);
+    link.send({ refused: { code: 408, text: 'expired' } });
+  });
+  t.after(() => node.stop());
+  await assert.rejects(connect(node.url, { token: () => `token ${shown.length}` }), { name: 'TokenExpired' });
+  assert.deepEqual(shown, ['token 0', 'token 1']);
+});
+
+test('a callback without a token opens no anonymous session', async (t) => {
+  const node = await FakeNode.start();
+  t.after(() => node.stop());
+  for (const token of [() => undefined, () => '', () => new Promise(() => {})]) {
+    await assert.rejects(connect(node.url, { token, connectTimeout: 50 }), { name: 'NoToken' });
+  }
+  await assert.rejects(connect(node.url, { token: () => Promise.reject(new Error('logged out')) }), /logged out/);
+  assert.equal(node.connections.length, 0);
+});
