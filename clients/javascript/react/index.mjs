@@ -1,5 +1,3 @@
-'use client';
-
 // The hooks of `quorate/react`, which `index.d.ts` describes. They subscribe in effects only, never while rendering.
 
 import {

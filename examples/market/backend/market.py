@@ -44,8 +44,10 @@ class Market:
                 value = {"metal": metal, "price": self._prices[metal], "time": round(1000 * time.time())}
             case _:
                 raise ValueError("an order needs an identifier and the name of a metal")
+        path = f"orders/{user}/{order}"
+        await self._client.add(path)
         try:
-            await self._client.set(f"orders/{user}/{order}", value, add=True, if_version=None)
+            await self._client.set(path, value, if_version=None)
         except quorate.QuorateError as error:
             # The page repeats a request whose reply was lost. The first one counts.
             if error.code != UNSATISFIED_CONSTRAINT:
