@@ -1,4 +1,4 @@
-//! Asks the members for their metrics, settings or log lines: each answers for itself.
+//! Asks the members for their metrics, settings, log lines or slow sessions: each answers for itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 
+use super::lags;
 use crate::context::GatewayContext;
 use crate::session::request::reads::refused;
 use quorate_domain::id::{NodeId, SessionId};
@@ -68,6 +69,18 @@ pub(crate) async fn metric_history(
     // A member of an earlier version sees only the filter, which matches no metric.
     let call =
         MetricsCall { history: Some(true), filter: Some("-".to_owned()), ..MetricsCall::default() };
+    ask_members(context, session, None, call, patience).await
+}
+
+/// The same with the sessions of every member that are behind.
+pub(crate) async fn session_lags(
+    context: &Arc<GatewayContext>,
+    session: SessionId,
+    patience: Duration,
+) -> Result<Answer, Answer> {
+    // A member of an earlier version sees only the filter, which matches no metric.
+    let call =
+        MetricsCall { lags: Some(true), filter: Some("-".to_owned()), ..MetricsCall::default() };
     ask_members(context, session, None, call, patience).await
 }
 
@@ -155,6 +168,7 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
     let bytes_max = (call.bytes_max as usize).min(ANSWER_BYTES_MAX);
     let (text, is_cut) = match call.detail {
         None if call.history == Some(true) => history::table(context.clock.now(), bytes_max),
+        None if call.lags == Some(true) => return own_lags(context, bytes_max).await,
         None => return own_metrics(context, call, bytes_max).await,
         Some(NodeDetail::Settings) => {
             let settings =
@@ -168,6 +182,18 @@ async fn own(context: &GatewayContext, call: &MetricsCall) -> NodeMetrics {
     };
     let node = context.replication.member().name.to_string();
     NodeMetrics { node, text, is_cut, missing: None }
+}
+
+async fn own_lags(context: &GatewayContext, bytes_max: usize) -> NodeMetrics {
+    let node = context.replication.member().name.to_string();
+    // It is never closed.
+    let _turn = context.permits.fetches.acquire().await;
+    let (replication, registry) = (context.replication.clone(), Arc::clone(&context.registry));
+    let measure = move || lags::table(&replication, &registry.outboxes(), bytes_max);
+    match context.supervisor.blocking("lags", measure).await {
+        Ok((text, is_cut)) => NodeMetrics { node, text, is_cut, missing: None },
+        Err(lost) => without_metrics(node, lost.to_string()),
+    }
 }
 
 async fn own_metrics(

@@ -2,6 +2,7 @@
 
 pub(crate) mod definitions;
 mod figures;
+mod lags;
 pub(crate) mod members;
 
 pub use figures::NodeFigures;

@@ -1,10 +1,13 @@
-//! Metric collectors, and the reports of nodes: metrics, settings and log lines.
+//! Metric collectors, sizes of branches, and the reports of nodes: metrics, settings and log lines.
 
 use minicbor::{Decode, Encode};
 
 use crate::codec::cbor;
 use quorate_model::id::Index;
 use quorate_model::limits::COLLECTOR_PROPERTIES_MAX;
+
+/// Limit of branches in one answer.
+pub const BRANCHES_LISTED_MAX: usize = 1_000;
 
 /// The definition of a metric collector.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -113,6 +116,22 @@ pub struct ListedCollector {
     pub put: Index,
 }
 
+/// The size of a branch of the topic tree.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Serialize))]
+#[cbor(map)]
+pub struct BranchSize {
+    /// The branch's path.
+    #[n(0)]
+    pub path: String,
+    /// The number of topics at the path and below it.
+    #[n(1)]
+    pub topics: u64,
+    /// The estimated memory of these topics.
+    #[n(2)]
+    pub bytes: u64,
+}
+
 /// Which metrics to read.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
@@ -192,6 +211,9 @@ pub struct MetricsCall {
     /// True: the history of the metrics is wanted instead.
     #[n(4)]
     pub history: Option<bool>,
+    /// True: the lags of the sessions are wanted instead.
+    #[n(5)]
+    pub lags: Option<bool>,
 }
 
 #[cfg(test)]
@@ -201,7 +223,7 @@ mod tests {
     #[test]
     fn calls_between_nodes_keep_their_bytes_and_no_cut_is_read() {
         let filter = Some("a.*".to_owned());
-        let call = MetricsCall { filter, bytes_max: 9, wait_ms: 5, detail: None, history: None };
+        let call = MetricsCall { filter, bytes_max: 9, wait_ms: 5, ..MetricsCall::default() };
         let asked = call.encode();
         assert_eq!(&asked[..], b"\xa3\0\x63a.*\x01\x09\x02\x05");
         assert_eq!(MetricsCall::decode(&asked), Ok(call.clone()));

@@ -1,12 +1,13 @@
 //! Which sessions are connected to this node.
 
 mod movable;
+mod outboxes;
 mod registration;
 #[cfg(test)]
 mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use registration::LockNews;
 pub(crate) use registration::{Notice, Registration};
 
+use crate::delivery::fanout::outbox::Outbox;
 use crate::session::calls::pending::{Asked, PendingCalls};
 use quorate_domain::effect::{ChangedSession, SessionChange};
 use quorate_domain::id::{NodeId, SessionId};
@@ -61,6 +63,8 @@ struct Entry {
     tree: Option<KnownTree>,
     /// When it arrived, if its client may be asked to move to a less busy node.
     movable_since: Option<Instant>,
+    /// Where its events of the cluster's log wait.
+    outbox: Weak<Outbox>,
 }
 
 /// Where a session sees topics, by one version of the branch mappings and one state of its properties.
@@ -194,6 +198,7 @@ impl Registry {
             called: Arc::clone(&called),
             tree,
             movable_since: None,
+            outbox: Weak::new(),
         };
         sessions.insert(session, entry);
         drop(sessions);
