@@ -5,11 +5,11 @@ import { article, attempt, bar, button, field, fill, h, problemText } from './pa
 import { address, route } from './parts/route.mjs';
 import { samples } from './parts/samples.mjs';
 
-const PAGES = ['network', 'topics', 'sessions', 'log', 'security', 'metrics', 'settings'];
+const PAGES = ['overview', 'network', 'topics', 'views', 'sessions', 'locks', 'log', 'security', 'metrics', 'settings'];
 /** @type {(name: string) => Promise<Record<string, MakePage>>} */
 const load = (name) => import(`./pages/${name}.mjs`);
 // It arrives while the session is opened.
-if (PAGES.includes(route().page)) load(route().page).catch(() => {});
+load(PAGES.includes(route().page) ? route().page : PAGES[0]).catch(() => {});
 const STATUS_MS = 2000;
 /** Wrong credentials, or none: the cookie is old or missing. */
 const UNKNOWN = [402, 403];
@@ -94,7 +94,7 @@ async function show() {
   const { page: name } = route();
   if (!me.session) return;
   if (!PAGES.includes(name)) {
-    location.replace(address('network'));
+    location.replace(address(PAGES[0]));
     return;
   }
   if (name !== shown) {
@@ -117,6 +117,13 @@ async function show() {
 }
 
 async function open() {
+  // A session without credentials would be audited as a refusal. If this node has ended, the others are tried.
+  const hasCredentials = await fetch('/console/credentials', { signal: AbortSignal.timeout(STATUS_MS) })
+    .then((answer) => answer.json()).catch(() => true);
+  if (hasCredentials === false) {
+    logIn({ code: UNKNOWN[0] });
+    return;
+  }
   session = await connect(urls);
   const info = await context.read('session_info').catch((error) => {
     session.close();

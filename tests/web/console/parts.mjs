@@ -122,8 +122,12 @@ const { log } = await import('../../../src/web/console/pages/log.mjs');
 const { network } = await import('../../../src/web/console/pages/network.mjs');
 const { settings } = await import('../../../src/web/console/pages/settings.mjs');
 const { topics: topicsPage } = await import('../../../src/web/console/pages/topics.mjs');
-const { recorded } = await import('../../../src/web/console/pages/metrics.mjs');
-const { samples } = await import('../../../src/web/console/parts/samples.mjs');
+const { views } = await import('../../../src/web/console/pages/views.mjs');
+const { alerts } = await import('../../../src/web/console/parts/alerts.mjs');
+const { ticks } = await import('../../../src/web/console/parts/chart.mjs');
+const { lags } = await import('../../../src/web/console/parts/lags.mjs');
+const { numeric } = await import('../../../src/web/console/parts/plot.mjs');
+const { recorded, samples } = await import('../../../src/web/console/parts/samples.mjs');
 const { tree } = await import('../../../src/web/console/parts/tree.mjs');
 
 /** Until what was read is drawn. */
@@ -132,7 +136,7 @@ async function drawn() {
 }
 
 /** Limits in bytes, as they are and compressed: of what the first page loads, and of all. They do not count the client library. */
-const BUDGETS = { first: [38_000, 16_000], all: [88_000, 37_000] };
+const BUDGETS = { first: [50_000, 21_000], all: [119_000, 50_000] };
 
 test('the console is small, above all its first page', () => {
   const root = new URL('../../../src/web/console/', import.meta.url);
@@ -143,7 +147,7 @@ test('the console is small, above all its first page', () => {
     for (const [, other] of readFileSync(new URL(file), 'utf8').matchAll(/ from '(\.[^']+)'/g)) load(new URL(other, file).href);
   };
   load(new URL('app.mjs', root).href);
-  load(new URL('pages/network.mjs', root).href);
+  load(new URL('pages/overview.mjs', root).href);
   const all = readdirSync(root, { recursive: true }).filter((file) => file.includes('.')).map((file) => new URL(file, root).href);
   assert.ok(first.size < all.length / 2, 'most files are loaded later');
   for (const [name, files] of Object.entries({ first, all })) {
@@ -207,13 +211,71 @@ quorate_peer_connected_timestamp_seconds{peer="n3"} 1000000
 test('settings that differ between the nodes come first and are marked', async () => {
   const details = [['n1', '/a'], ['n2', '/b']].map(([node, dir]) => ({ node, text: JSON.stringify({ 'cluster.expect': 2, dir }) }));
   details.push({ node: 'n3', text: '', missing: { text: 'not connected' } });
-  const remotes = [{ remote: { name: 'paris' }, position: '401.65535.4294967295' }];
-  const { element } = settings({ read: async () => ({ nodes: details, remotes, views: [], collectors: [], mappings: [], locks: [] }) });
+  const { element } = settings({ read: async () => ({ nodes: details }) });
   await drawn();
   assert.deepEqual(element.rows('Node settings'), [['dir', '/a', '/b'], ['cluster.expect', '2', '2']]);
   assert.equal(element.all((one) => one.className === 'changed').length, 2);
   assert.ok(element.textContent.includes('n3: not connected'));
-  assert.deepEqual(element.rows('Remote servers'), [['{"name":"paris"}', '401']]);
+});
+
+test('the definition of a remote server has a column for each member', async () => {
+  const remotes = [{ remote: { name: 'paris', branch: 'fr' }, position: '401.65535.4294967295' }];
+  const { element } = views({ read: async () => ({ remotes, views: [], mappings: [] }) });
+  await drawn();
+  assert.deepEqual(element.rows('Remote servers'), [['paris', 'fr', '401']]);
+});
+
+test('the overview knows the alerts of Prometheus, and a healthy cluster has none', () => {
+  const member = (name, more) => ({ name, state: 'ready', committed_index: 5000, last_index: 5000, ...more });
+  const open = (status, now = {}, free = []) => {
+    const usual = { quorum: { live: 3, needed: 2, voters: 3 }, nodes: [member('n1')], state_bytes: 80, state_limit_bytes: 100 };
+    const before = { 'le 0.05': 0, 'le 20': 0, overloaded: 7, quorate_sessions_lagged_total: 3 };
+    const sampled = { recent: [before], now: { ...before, 'le 0.05': 199, 'le 20': 200, ...now }, points: { quorate_disk_free_bytes: free } };
+    return alerts({ ...usual, ...status }, { nodes: new Map([['n1', sampled]]) }).map((alert) => alert.name.replace('Quorate', ''));
+  };
+  const hour = 3_600_000;
+  assert.deepEqual(open({}, { quorate_certificate_remaining_seconds: 15 * 86400 }, [[0, 600], [hour, 500]]), []);
+  assert.deepEqual(open({ quorum: { live: 1, needed: 1, voters: 1 } }, {}, [[0, 600], [60_000, 1]]), []);
+  const cases = {
+    NoQuorum: [{ quorum: { live: 1, needed: 2, voters: 3 } }],
+    NoSpareVoter: [{ quorum: { live: 2, needed: 2, voters: 3 } }],
+    StateDiverged: [{ nodes: [member('n1', { state: 'quarantined' })] }],
+    FollowerBehind: [{ nodes: [member('n1'), member('n2', { last_index: 3999 })] }],
+    DiskSlow: [{}, { 'le 0.05': 190 }],
+    DiskFillsUp: [{}, {}, [[0, 400], [hour, 300]]],
+    FilesQuarantined: [{}, { quorate_quarantine_bytes: 1 }],
+    CertificateExpires: [{}, { quorate_certificate_remaining_seconds: 13 * 86400 }],
+    WebCertificateExpires: [{}, { quorate_web_certificate_remaining_seconds: -1 }],
+    StateNearLimit: [{ state_bytes: 81 }],
+    Overloaded: [{}, { overloaded: 8 }],
+    SessionsLag: [{}, { quorate_sessions_lagged_total: 4 }],
+  };
+  for (const [name, facts] of Object.entries(cases)) assert.deepEqual(open(...facts), [name]);
+  const rules = readFileSync(new URL('../../../docs/deploy/prometheus/alerts.yaml', import.meta.url), 'utf8');
+  for (const name of Object.keys(cases)) assert.ok(rules.includes(`alert: Quorate${name}\n`), name);
+});
+
+test('axes have round numbers around all values', () => {
+  assert.deepEqual(ticks([0, 190.7 * 2 ** 20], true).map((value) => value / 2 ** 20), [0, 64, 128, 192]);
+  assert.deepEqual(ticks([-5, 9.875]), [-5, 0, 5, 10]);
+  assert.deepEqual(ticks([1941.5, 1946]), [1940, 1942, 1944, 1946]);
+  for (const values of [[], [0], [7], [-7, -7], [1e18, 1e18 + 128], [1e-300, 3e-300]]) {
+    const marks = ticks(values);
+    assert.ok(marks[0] < marks.at(-1) && values.every((value) => marks[0] <= value && value <= marks.at(-1)), `${values}: ${marks}`);
+  }
+});
+
+test('numbers are found in values', () => {
+  assert.deepEqual([2n ** 60n, '7', null, new Uint8Array(1)].map((value) => numeric(value)), [[[]], [], [], []]);
+  assert.deepEqual(numeric({ a: 1, b: { 'c.d': [2, 'x'] }, e: true }), [['a'], ['b', 'c.d', '0']]);
+});
+
+test('a member that lists no lags is not taken for one whose sessions have none', async () => {
+  const head = 'session,entries,ms\n';
+  const nodes = [{ node: 'n1', text: `${head}a1,900,\na2,4,20\n`, is_cut: true }, { node: 'n2', text: head }, { node: 'n3', text: '' }];
+  assert.deepEqual(await lags(async () => ({ nodes })), {
+    behind: new Map([['a1', { entries: 900, ms: undefined }], ['a2', { entries: 4, ms: 20 }]]), complete: new Set(['n2']), silent: ['n3'],
+  });
 });
 
 test('log lines of the nodes are merged by their time', async () => {
@@ -223,7 +285,7 @@ test('log lines of the nodes are merged by their time', async () => {
   };
   const nodes = Object.entries(lines).map(([node, text]) => ({ node, text }));
   const read = (query) => (query.node_details ? Promise.resolve({ nodes }) : new Promise(() => {}));
-  const page = log({ read, entry: () => 1 });
+  const page = log({ read, entry: () => 1, me: () => ({ session: '00000000000000a1' }) });
   page.update({ kind: 'line' });
   const rows = () => page.element.rows('Newest first').map(([, , what, who, details]) => [what, who, details]);
   while (!rows().length) await pause(20);
@@ -241,7 +303,7 @@ test('all log lines of a node that is back are read, also if another one has lef
     const away = asked.length === 1 ? 'n1' : 'n2';
     return { nodes: ['n1', 'n2'].map((node) => ({ node, text: '', missing: node === away ? { text: 'not connected' } : undefined })) };
   };
-  const page = log({ read, entry: () => 1 });
+  const page = log({ read, entry: () => 1, me: () => ({ session: '00000000000000a1' }) });
   for (const alert of page.element.all((one) => one.role === 'alert')) {
     alert.replaceChildren = (...texts) => {
       aloud.push(...texts);
@@ -293,10 +355,10 @@ test('a branch is read once, however often it is opened meanwhile', async () => 
   const topics = ['a/b', 'a/c', 'd'].map((path) => ({ path, type: 'json' }));
   const queries = [];
   const { element, show } = tree(async (query) => {
-    queries.push(query);
+    if (query.deep_branches) queries.push(query);
     await turn();
     return { rows: query.from ? topics.slice(0, 2) : topics, more: false };
-  }, () => {});
+  }, () => {}, async () => undefined);
   const [, view] = element.children;
   const rows = () => view.children[0].children.map((row) => row.title);
   const press = (key) => view.send('keydown', { key });

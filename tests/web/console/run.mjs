@@ -13,6 +13,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
 import { launch, load } from '../browser.mjs';
+import { checkPages, SERIES } from './pages.mjs';
 import { collect, Writer } from './values.mjs';
 
 const { env } = process;
@@ -20,7 +21,10 @@ const AXE = readFileSync(load.resolve('axe-core/axe.min.js'), 'utf8');
 const AXE_TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa'];
 /** A new topic for each run: the page shows all values that it has had. */
 const COUNTER = `console/counter/${Date.now()}`;
-const PAGES = ['network', 'topics', 'topics?live=1', `topics?topic=${COUNTER}`, 'sessions', 'log', 'log?kind=line', 'security', 'metrics', 'settings'];
+const PAGES = [
+  'overview', 'network', `topics?topic=${SERIES}`, 'topics?live=1', `topics?topic=${COUNTER}`, 'views', 'sessions', 'locks', 'log', 'log?kind=line',
+  'security', 'metrics', 'settings',
+];
 
 const addresses = env.QUORATE_WEB.split(',').map((address) => new URL(address).origin);
 const processes = env.QUORATE_PIDS.split(',').map(Number);
@@ -56,9 +60,13 @@ try {
   await page.getByRole('alert').filter({ hasText: 'wrong' }).waitFor();
   await page.getByLabel('Password').fill(password);
   await button('Log in').click();
+  await page.locator('.tiles').getByText(`${addresses.length} of ${addresses.length} members ready`).waitFor();
+  await open('network');
   const members = page.getByRole('table', { name: 'Members' }).getByRole('row');
   await members.filter({ hasText: 'ready' }).nth(addresses.length - 1).waitFor();
   step('logged in, all members are ready');
+
+  await checkPages(page, { step, open, button, inDialog, checkAccess }, addresses[0], { principal, password });
 
   const serving = /You are on (\S+)\./.exec(await page.locator('body > header').innerText())[1];
   const nodes = await (await fetch(`${addresses[0]}/v1/nodes`)).json();
@@ -85,6 +93,11 @@ try {
   const values = await collect(page, '.detail');
   assert.deepEqual(values.map((value) => Number(value)), Array.from({ length: writer.last + 1 }, (_, at) => writer.last - at));
   step(`${serving} has ended: another node continues, and none of ${values.length} values is missing`);
+
+  await open('overview');
+  await page.getByRole('table', { name: 'Open alerts' }).getByText('QuorateNoSpareVoter').waitFor();
+  await page.locator('.tiles').getByText('Degraded').waitFor();
+  step('the overview has an alert');
 
   await open('network');
   const away = page.locator('tr.away', { hasText: 'unreachable since' });
@@ -133,7 +146,7 @@ try {
       const [name] = place.split('?');
       await page.locator('.menu [aria-current=page]', { hasText: new RegExp(name, 'i') }).waitFor();
       // Tables and charts are drawn when the answers have arrived.
-      await page.waitForTimeout(1500);
+      await page.waitForTimeout(1000);
       if (env.QUORATE_SCREENSHOTS) {
         await page.screenshot({ path: join(env.QUORATE_SCREENSHOTS, `${PAGES.indexOf(place)}-${name}-${colorScheme}.png`) });
       }

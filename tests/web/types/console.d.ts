@@ -10,6 +10,8 @@ type Params = Record<string, string | undefined>;
 type Print = (value?: number) => string;
 /** A time in milliseconds and a value. */
 type Point = [number, number];
+/** A line of a chart: its name and its points. */
+type Line = [string, Point[]];
 
 /** Not in all browsers. */
 interface JSON {
@@ -48,12 +50,13 @@ declare namespace Table {
     key?: (row: Row) => string;
     mark?: Mark<Row>;
     long?: boolean;
+    wraps?: boolean;
   }
 }
 
 interface Table<Row> {
   element: HTMLElement;
-  show: (rows: Row[]) => void;
+  show: (rows: Row[], instead?: string | false) => void;
 }
 
 /** `parts/records.mjs`. */
@@ -70,6 +73,7 @@ type Figure = [metric: string, title: string, print: Print, of?: (now: Reading, 
 
 interface Sampled {
   now?: Reading;
+  recent: Reading[];
   points: Record<string, Point[]>;
 }
 
@@ -78,6 +82,41 @@ interface Samples {
   problem: string;
 }
 
+/** `parts/alerts.mjs`. */
+interface Alert {
+  severity: 'critical' | 'warning';
+  name: string;
+  text: string;
+}
+
+/** `parts/lags.mjs`. The time is unknown if the session's next event is only on disk. */
+interface Lag {
+  entries: number;
+  ms?: number;
+}
+
+interface Lags {
+  /** By session. */
+  behind: Map<string, Lag>;
+  /** The members that have listed all their sessions that are behind. */
+  complete: Set<string>;
+  /** The members that are away, or of an earlier version. */
+  silent: string[];
+}
+
+/** `parts/plot.mjs`: a value of a topic, or an event of a time series. */
+interface Timed {
+  time: number;
+  value: unknown;
+  author?: string;
+}
+
+/** `pages/principals.mjs`. */
+type PrincipalActs = (
+  apply: (script: string) => Promise<void>,
+  rolesOf: (name: string) => string[] | undefined,
+) => { element: HTMLElement; choose: (name: string) => void };
+
 /** `parts/tree.mjs`. */
 interface Branch {
   path: string;
@@ -85,6 +124,13 @@ interface Branch {
   level: number;
   children: Branch[];
   type?: Api.TopicType;
+  size?: number;
+  /** Its value on one line, once it has been asked for. */
+  value?: string;
+  /** The number of its topics, as text. */
+  topics?: string;
+  /** The sizes of its children. */
+  sizes?: Promise<Answer.To['branches'] | undefined>;
   /** Where the next page of its children begins. */
   next?: string;
   /** Of the row for more children: whose they are. */
@@ -129,6 +175,7 @@ declare namespace Answer {
     http?: string;
     state?: string;
     role?: string;
+    last_index?: number;
     applied_index?: number;
     committed_index?: number;
     topics?: number;
@@ -173,7 +220,21 @@ declare namespace Answer {
   /** One member: `closed` with a code, `failed_over` with a node, or `changed`. */
   type Change = string | Record<string, (string | number | object) & { values?: object; new?: string[] }>;
 
+  interface SessionEvent {
+    position: Position;
+    change: Change;
+    session: Session;
+    log_time_ms?: number;
+  }
+
+  interface Branch {
+    path: string;
+    topics: number;
+    bytes: number;
+  }
+
   interface Row {
+    size?: number;
     path: string;
     type: Api.TopicType;
     value?: unknown;
@@ -182,7 +243,7 @@ declare namespace Answer {
   }
 
   interface Texts {
-    nodes: { node: string; text: string; missing?: { text: string } }[];
+    nodes: { node: string; text: string; is_cut: boolean; missing?: { text: string } }[];
   }
 
   interface Revision {
@@ -203,7 +264,7 @@ declare namespace Answer {
     count: number;
   }
 
-  /** Queries that the page Settings lists. */
+  /** Queries of `parts/lists.mjs`. */
   type ListName = 'views' | 'collectors' | 'branch_mappings' | 'remotes' | 'locks';
   type ListMember = Exclude<ListName, 'branch_mappings'> | 'mappings';
   /** A page of a list has the one member of its query. */
@@ -211,6 +272,7 @@ declare namespace Answer {
 
   interface To {
     audit: { events: Audited[] };
+    branches: { branches: Branch[]; is_cut: boolean };
     change_security: number | { version: number; warnings: string[] };
     cluster_status: { json: Status };
     decide: { permitted: boolean; rule: string; roles: string[] };
@@ -223,9 +285,11 @@ declare namespace Answer {
     remove_member: unknown;
     security_revisions: { revisions: Revision[] };
     security_rules: { version: number; script: string; next?: number };
-    session_events: { events: { position: Position; change: Change; session: Session }[]; next: Position };
+    session_events: { events: SessionEvent[]; next: Position };
     session_info: Session;
+    session_lags: Texts;
     sessions: { sessions: Listed[]; next?: string };
+    time_series: { events: { sequence: number; original?: number; timestamp_ms: number; author: string; value: unknown }[] };
     transfer_leadership: unknown;
   }
 }

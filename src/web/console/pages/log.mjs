@@ -2,6 +2,7 @@
 // that the nodes log, merged by their time.
 
 import { article, choice, clock, field, fill, h, perFrame, problemText } from '../parts/dom.mjs';
+import { sessionOf } from '../parts/lags.mjs';
 import { records } from '../parts/records.mjs';
 import { change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
@@ -18,7 +19,7 @@ const LINE = /([\d-]+T[\d:.]+Z)\W+(?:level\W+)?([A-Z]+)\W*(.*)/;
 const [PURGED, DENIED] = [312, 401];
 
 /** @type {MakePage} */
-export function log({ read, entry }) {
+export function log({ read, entry, me }) {
   /** @type {Records<Happening>} */
   const { add, newestFirst } = records();
   /** @type {Records<Happening>} */
@@ -77,19 +78,20 @@ export function log({ read, entry }) {
   });
 
   let after = `${Math.max(0, entry() - ENTRIES_BACK)}.0`;
-  // What comes after there was nothing left to read has just happened; of the rest the log has no wall time.
-  let isCurrent = false;
+  /** The wall time minus the log time. It changes only while the whole cluster is stopped. @type {number | undefined} */
+  let offset;
   follow(async () => {
     try {
+      offset ??= await ownOffset(read, me().session).catch(() => NaN);
       const { events, next } = await read({ session_events: { after, wait_ms: WAIT_MS } });
-      for (const { position, change: changed, session } of events) {
-        const [time, details] = [isCurrent ? Date.now() : undefined, `${session.session} on ${session.node}`];
+      for (const event of events) {
+        const { position, change: changed, session, log_time_ms: logged = NaN } = event;
+        offset = offsetOf(event) || offset;
+        const [time, details] = [logged + offset || undefined, `${session.session} on ${session.node}`];
         add(position, { time, what: `session ${describe(changed)}`, who: session.principal, details }, `session ${position}`);
       }
       after = next;
-      isCurrent ||= !events.length;
     } catch (error) {
-      isCurrent = false;
       if (/** @type {Failure} */ (error).code !== PURGED) throw error;
       after = `${entry()}.0`;
     }
@@ -129,6 +131,16 @@ export function log({ read, entry }) {
       isOpen = false;
     },
   };
+}
+
+/** Only the opening of a session has both times. @param {Answer.SessionEvent} event */
+const offsetOf = ({ change: changed, session, log_time_ms: logged = NaN }) => (changed === 'opened' ? Number(session.properties.$StartTime) - logged : NaN);
+
+/** The offset at the opening of the console's session. @param {Context['read']} read @param {string} [id] */
+async function ownOffset(read, id = '') {
+  const entry = Number((await sessionOf(read, id))?.opened.split('.')[0]);
+  const { events } = await read({ session_events: { after: `${entry - 1}.0`, filter: `$SessionId is "${id}"` } });
+  return offsetOf(events[0]);
 }
 
 /** @param {Answer.Change} changed */

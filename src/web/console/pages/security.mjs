@@ -2,8 +2,9 @@
 
 import { article, bar, button, clock, field, fill, h, into, problemText } from '../parts/dom.mjs';
 import { ask } from '../parts/dialog.mjs';
-import { change } from '../parts/route.mjs';
+import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
+import { principalActs, unquoted } from './principals.mjs';
 
 /** @type {MakePage} */
 export function security({ read }) {
@@ -12,7 +13,16 @@ export function security({ read }) {
 
   const long = { long: true };
   /** @type {Table<string[]>} */
-  const principals = table('Principals', [['Principal', 0], ['Roles', 2], ['Changed only by', 3]], long);
+  const principals = table('Principals', [
+    ['Principal', (one) => unquoted(one[0]), { href: (one) => address('security', { principal: unquoted(one[0]) }) }],
+    ['Roles', (one) => names(one[2]).join(', ')], ['Changed only by', 3],
+  ], { ...long, key: (one) => one[0] });
+  /** @type {Map<string, string[]>} */
+  let roles = new Map();
+  const acts = principalActs(async (statement) => {
+    await read({ change_security: { id: randomId(), script: statement, replaces: false, check: false } });
+    await load();
+  }, (name) => roles.get(name));
   /** @type {Table<string[]>} */
   const permissions = table('Permissions', [['Role', 0], ['Where', 1], ['Permissions', 2]], long);
   /** @type {Table<Answer.Revision>} */
@@ -41,7 +51,9 @@ export function security({ read }) {
     version = now.version;
     fill(title, `The rules have version ${version}.`);
     const parsed = now.text.trim().split('\n').map(parse);
-    principals.show(parsed.filter((rule) => rule.length > 3));
+    const named = parsed.filter((rule) => rule.length > 3);
+    roles = new Map(named.map((one) => [unquoted(one[0]), names(one[2])]));
+    principals.show(named);
     permissions.show(parsed.filter((rule) => rule.length === 3));
     revisions.show((await read('security_revisions')).revisions.reverse());
   }
@@ -49,7 +61,7 @@ export function security({ read }) {
   /** One that is sent twice changes the rules once. @param {boolean} check */
   async function send(check) {
     const changed = await read({ change_security: {
-      id: String(Math.floor(Math.random() * 2 ** 53)), script: script.value, replaces: replaces.checked, expected: version, check, warns: true,
+      id: randomId(), script: script.value, replaces: replaces.checked, expected: version, check, warns: true,
     } });
     const { version: now, warnings } = typeof changed === 'number' ? { version: changed, warnings: [] } : changed;
     const warned = warnings.map((warning) => ` Warning: ${warning}.`).join('');
@@ -75,13 +87,14 @@ export function security({ read }) {
   return {
     element: article('Security', problem, title, h('h2', 'Who may do what'),
       bar(question, field('May', principal), field('do', permission), field('at', path), h('button', 'Ask'), answer),
-      principals.element, permissions.element, revisions.element, h('h2', 'Script editor'),
+      principals.element, acts.element, permissions.element, revisions.element, h('h2', 'Script editor'),
       field('Script', script, 'One statement per line. The script is applied atomically.'),
       h('label', replaces, ' Replace all rules, including principals'),
       wrong, result, h('div', { class: 'bar' }, button('Check', check, wrong), button('Apply …', apply, wrong), field('Version', chosen),
         button('Edit the rules of this version', edit, wrong))),
     update(now) {
       principal.value = now.principal ?? '';
+      acts.choose(principal.value);
       path.value = now.path ?? '';
       permission.value = now.permission ?? 'READ_TOPIC';
       if (!now.permission) return;
@@ -93,9 +106,13 @@ export function security({ read }) {
 
 const NAME = '"((?:[^"\\\\]|\\\\.)*)"';
 const PRINCIPAL = new RegExp(`^add principal ${NAME} hash ${NAME} \\[(.*?)\\](?: locked by ${NAME})?$`);
-const ROLE = new RegExp(`^set ${NAME} (?:path ${NAME} permissions|(permissions|default path permissions|includes)) \\[(.*)\\]$`);
+const ROLE = new RegExp(`^set ${NAME} (?:(?:path|template) ${NAME} permissions|(permissions|default path permissions|includes)) \\[(.*)\\]$`);
 /** @type {Record<string, string>} */
 const PLACES = { permissions: 'the whole cluster', 'default path permissions': 'paths without a rule', includes: 'includes the roles' };
+
+/** The names in a list of a statement. @param {string} list */
+const names = (list) => Array.from(list.matchAll(new RegExp(NAME, 'g')), ([, name]) => unquoted(name));
+const randomId = () => String(Math.floor(Math.random() * 2 ** 53));
 
 /** A statement as the cluster prints it: the parts of a principal, or a row of the permissions. @param {string} line */
 function parse(line) {

@@ -1,7 +1,8 @@
 // Sessions, in pages of the server: which there are, and what each selects; close them.
 
-import { article, bar, button, facts, field, fill, h, into, problemText } from '../parts/dom.mjs';
+import { article, bar, button, clock, facts, field, fill, h, into, problemText, span } from '../parts/dom.mjs';
 import { ask } from '../parts/dialog.mjs';
+import { lags, lagText, sessionOf } from '../parts/lags.mjs';
 import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
 
@@ -16,6 +17,21 @@ export function sessions({ read, command, me }) {
   const filter = h('input', { type: 'search', placeholder: 'all, or: $Principal is "ann"' });
   /** @type {Params} */
   let parameters = {};
+  /** @type {Lags | undefined} */
+  let measured;
+  /** @type {Answer.Listed[]} */
+  let shown = [];
+
+  /** @param {Answer.Listed} one */
+  const started = ({ info }) => Number(info.properties.$StartTime);
+  /** A node that lists only its slowest sessions says nothing about the others. @param {Answer.Listed} one */
+  const lagOf = ({ info, connected }) =>
+    (connected ? measured?.behind.get(info.session) ?? (measured?.complete.has(info.node) ? { entries: 0 } : undefined) : undefined);
+  /** @param {Answer.Listed} one */
+  function behind(one) {
+    const lag = lagOf(one);
+    return lag && (lag.entries ? lagText(lag) : 'none');
+  }
 
   /** @param {Answer.Listed} one */
   const who = ({ info }) => info.principal || '(anonymous)';
@@ -23,10 +39,14 @@ export function sessions({ read, command, me }) {
   const list = table('Sessions', [
     ['Session', (one) => one.info.session, { href: (one) => address('sessions', { ...parameters, id: one.info.session }) }],
     ['Principal', who],
-    ['Client', ({ info: { properties } }) => [properties.$Client, properties.$ClientId].filter(Boolean).join(': ')],
+    ['Client identifier', (one) => one.info.properties.$ClientId],
+    ['Address', (one) => one.info.properties.$ClientIP],
     ['Node', (one) => one.info.node],
     ['State', (one) => (one.connected ? 'connected' : 'disconnected'), { mark: (one) => one.connected && 'good' }],
+    ['Age', (one) => span(Date.now() - started(one)), { value: (one) => Date.now() - started(one) || 0 }],
+    ['Lag', behind, { value: (one) => lagOf(one)?.entries }],
     ['Selections', 'selections', { value: (one) => one.selections }],
+    ['Client', (one) => one.info.properties.$Client],
     ['Roles', (one) => one.info.roles.join(' ')],
   ], { key: (one) => one.info.session, mark: (one) => !one.connected && 'away' });
 
@@ -34,7 +54,13 @@ export function sessions({ read, command, me }) {
   const page = (after) => read({ sessions: { after, filter: parameters.filter || undefined } });
 
   const load = () => page(parameters.after).then(({ sessions: found, next }) => {
+    shown = found;
     list.show(found);
+    // A member that is away delays this answer, and a node of an earlier version refuses the read.
+    lags(read).catch(() => undefined).then((now) => {
+      measured = now;
+      list.show(shown);
+    });
     fill(problem);
     first.hidden = !parameters.after;
     last.hidden = !next;
@@ -46,13 +72,12 @@ export function sessions({ read, command, me }) {
   async function open(id) {
     fill(detail);
     if (!id) return;
-    const before = (BigInt(`0x${id}`) - 1n).toString(16).padStart(16, '0');
-    const { sessions: [one] } = await read({ sessions: { after: before, filter: `$SessionId is "${id}"`, selected: true } });
+    const one = await sessionOf(read, id);
     if (parameters.id !== id) return;
     if (!one) throw new Error(`${id} has ended.`);
     const wrong = problemText();
     fill(detail, h('h2', id),
-      facts([['Principal', who(one)], ['Node', one.info.node], ['Opened at', one.opened],
+      facts([['Principal', who(one)], ['Node', one.info.node], ['Opened', started(one) ? clock(started(one)) : undefined],
         ['Reconnect timeout', `${one.reconnect_timeout_ms / 1000} s`], ['Roles', one.info.roles.join(', ')]]),
       facts(Object.entries(one.info.properties)), h('p', `Selections: ${one.selections}`),
       h('ul', (one.selected ?? []).map(({ select, selector, scope }) => h('li', !select && 'not ', h('code', selector), scope && ` (${scope})`))),
@@ -90,7 +115,7 @@ export function sessions({ read, command, me }) {
   return {
     element: article('Sessions', bar(() => change({ filter: filter.value, after: '' }), field('Filter', filter), h('button', 'Show'),
       button('Close all of these …', async () => close(await all()), problem)), problem,
-    h('div', { class: 'split' }, h('div', list.element, first, ' ', last), detail)),
+    detail, list.element, first, ' ', last),
     update(now) {
       parameters = now;
       filter.value = now.filter ?? '';

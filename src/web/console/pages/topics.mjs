@@ -15,13 +15,17 @@ const LIVE_MAX = 10000;
 const TYPING_MS = 300;
 /** The number of topics is read aloud: it changes no more often. */
 const COUNT_SECONDS = 5;
+/** The values in the tree are read this often. */
+const VALUES_SECONDS = 3;
 
 /** @type {MakePage} */
 export function topics(context) {
   const { read, watch } = context;
   const [problem, mistake, total, places, view] = [problemText(), h('pre', { id: 'mistake', class: 'problem' }), h('output'), h('div'), h('a')];
   const selector = h('input', { type: 'search', 'aria-describedby': 'mistake', oninput: typing });
-  const browse = tree((fetch) => read({ fetch }), (path) => change({ topic: path }));
+  const browse = tree((fetch) => read({ fetch }), (path) => change({ topic: path }),
+    // The node counts whole branches, whatever is selected.
+    async (path) => ((parameters.select || ALL) === ALL ? read({ branches: path || null }) : undefined));
   const detail = topic(context, () => browse.show(parameters.select || ALL));
   /** @type {Params} */
   let parameters = {};
@@ -76,10 +80,11 @@ export function topics(context) {
 
   let seconds = 0;
   const timer = setInterval(() => {
+    seconds += 1;
+    if (!parameters.live && !document.hidden && seconds % VALUES_SECONDS === 0) browse.refresh();
     if (!stop) return;
     for (const one of values.values()) [one.rate, one.counted] = [one.updates - one.counted, one.updates];
     draw();
-    seconds += 1;
     if (seconds % COUNT_SECONDS === 1) fill(total, `Topics: ${count(values.size)}`);
   }, 1000);
 
@@ -88,6 +93,7 @@ export function topics(context) {
     stop?.();
     stop = undefined;
     values.clear();
+    seconds = 0;
     fill(total);
     fill(problem);
     freeze.hidden = !parameters.live;

@@ -102,13 +102,22 @@ export const count = (value = NaN) => (Number.isFinite(value) ? NUMBERS.format(v
 
 /** @type {Print} */
 export function bytes(value = NaN) {
-  const power = Math.min(4, Math.floor(Math.log2(value || 1) / 10));
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(value, 1)) / 10));
   return Number.isFinite(value) ? `${count(value / 1024 ** power)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}` : '–';
+}
+
+/** A duration in its largest unit. @param {number} [ms] */
+export function span(ms = NaN) {
+  /** @type {[number, string][]} */
+  const units = [[86400000, 'd'], [3600000, 'h'], [60000, 'min'], [1000, 's']];
+  const [size, unit] = units.find(([least]) => ms >= least) ?? [1, 'ms'];
+  return Number.isFinite(ms) ? `${Math.max(0, Math.floor(ms / size))} ${unit}` : '–';
 }
 
 /** A point in time: the time of day, with the date if that is not today's. @param {number} ms */
 export function clock(ms) {
   const time = new Date(ms);
+  if (Number.isNaN(time.getTime())) return '–';
   const text = time.toLocaleTimeString('en-GB');
   return time.toDateString() === new Date().toDateString() ? text : `${time.toLocaleDateString('sv')} ${text}`;
 }

@@ -5,6 +5,8 @@ import { bytes, count } from './dom.mjs';
 const INTERVAL_MS = 5000;
 // An hour.
 const POINTS_MAX = 720;
+// Five minutes, for alerts.
+const RECENT_MAX = 60;
 
 /** @type {Print} */
 export const ms = (value) => (value === undefined ? '–' : `${count(value)} ms`);
@@ -13,7 +15,7 @@ export const ms = (value) => (value === undefined ? '–' : `${count(value)} ms`
  * The limit of the bucket that has the 99th of 100 flushes since the last reading, in milliseconds.
  * @param {Reading} now @param {Reading} before
  */
-function slowest(now, before) {
+export function slowest(now, before) {
   const buckets = Object.keys(now).filter((name) => name.startsWith('le '));
   const rose = buckets.map((name) => [Number(name.slice(3)), now[name] - (before[name] ?? 0)]);
   rose.sort(([one], [other]) => one - other);
@@ -36,7 +38,8 @@ export const FIGURES = [
   ['quorate_disk_free_bytes', 'Free disk space', bytes],
   ['quorate_requests_refused_total', 'Requests refused per second', count],
 ];
-const OTHERS = ['quorate_log_committed_index', 'quorate_log_bytes', 'quorate_build_info', 'quorate_peer_.*_seconds'];
+const OTHERS = ['quorate_log_committed_index', 'quorate_log_bytes', 'quorate_build_info', 'quorate_peer_.*_seconds', 'quorate_quarantine_bytes',
+  'quorate_.*certificate_remaining_seconds', 'quorate_sessions_lagged_total'];
 const FILTER = [...FIGURES.map(([metric]) => metric), ...OTHERS].join('|');
 
 /** @param {string} metric @param {Reading} now @param {Reading} before */
@@ -48,7 +51,8 @@ function figure(metric, now, before) {
 }
 
 /**
- * Reads the metrics every five seconds. `nodes` has, by name, `now` with the newest reading and `points` by metric.
+ * Reads the metrics every five seconds. `nodes` has, by name, `now` with the newest reading, the `recent` ones, and `points` by metric,
+ * which begin with the history that the node has kept.
  * @type {(read: Context['read'], changed: Action) => Samples}
  */
 export function samples(read, changed) {
@@ -70,14 +74,21 @@ export function samples(read, changed) {
     changed();
   }
 
-  look();
+  // A node of an earlier version refuses the read.
+  const history = read('metric_history').then(({ nodes }) => recorded(nodes), () => new Map());
+  Promise.all([history, look()]).then(([past]) => {
+    for (const [name, { points }] of found.nodes) for (const [metric, now] of Object.entries(points)) {
+      now.unshift(...(past.get(name)?.points[metric] ?? []).filter((/** @type {Point} */ [time]) => !(time >= now[0]?.[0])));
+    }
+    changed();
+  });
   setInterval(look, INTERVAL_MS);
   return found;
 }
 
 /** @param {Samples['nodes']} nodes @param {string} name @param {Reading} now */
-export function add(nodes, name, now) {
-  const node = nodes.get(name) ?? { points: Object.fromEntries(FIGURES.map(([metric]) => [metric, []])) };
+function add(nodes, name, now) {
+  const node = nodes.get(name) ?? { recent: [], points: Object.fromEntries(FIGURES.map(([metric]) => [metric, []])) };
   nodes.set(name, node);
   if (node.now) for (const [metric, , , of] of FIGURES) {
     const value = (of ? of(now, node.now) : figure(metric, now, node.now)) ?? NaN;
@@ -85,10 +96,29 @@ export function add(nodes, name, now) {
     if (node.points[metric].length > POINTS_MAX) node.points[metric].shift();
   }
   node.now = now;
+  node.recent = [...node.recent.slice(-RECENT_MAX), now];
 }
+
+/** The points of the nodes' histories, which are CSV. @param {{ node: string, text: string }[]} histories */
+export function recorded(histories) {
+  const [nodes, now] = [new Map(), Date.now()];
+  for (const { node, text } of histories) {
+    const [names, ...rows] = text.trim().replace('+Inf', '20').split('\n').map((line) => line.split(','));
+    for (const cells of rows) {
+      const row = Object.fromEntries(cells.flatMap((cell, at) => (cell ? [[names[at], Number(cell)]] : [])));
+      add(nodes, node, { ...row, newest: row.quorate_log_committed_index, time: now - row.age_ms });
+    }
+  }
+  return nodes;
+}
+
+/** A line of a chart for each node. @type {(samples: Samples, metric: string, begin: number) => Line[]} */
+export const lines = ({ nodes }, metric, begin) =>
+  [...nodes].sort().map(([name, { points }]) => [name, points[metric].filter(([time]) => time >= begin)]);
 
 /**
  * Sums over all labels but those of other members, as `NAME MEMBER`; the buckets of the one histogram as `le LIMIT`.
+ * `overloaded` counts the requests that were refused with error 502.
  * @param {string} text
  */
 function parse(text) {
@@ -99,6 +129,7 @@ function parse(text) {
     // The last bucket ends at 10 s: what is slower is drawn as 20 s.
     const key = label ? `${label === 'le' ? label : name} ${of.replace('+Inf', '20')}` : name;
     figures[key] = (figures[key] ?? 0) + Number(value);
+    if (labels.includes('code="502"')) figures.overloaded = Number(value);
     figures.version ??= /\bversion="([^"]+)"/.exec(labels)?.[1];
   }
   return figures;

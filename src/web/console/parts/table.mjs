@@ -8,11 +8,12 @@ const ORDER = new Intl.Collator('en', { numeric: true });
 
 /**
  * Columns are `[name, text, more]`: `text(row)`, or the name of a member of the row; more: `href(row)`, `title(row)`, `mark(row)`
- * (a class), `value(row)` (a number to sort by). Options: `key(row)`, `mark(row)`, `long` (only the visible rows are drawn).
+ * (a class), `value(row)` (a number to sort by). Options: `key(row)`, `mark(row)`,
+ * `long` (only the visible rows are drawn), `wraps` (long texts take several lines).
  * @template Row @param {string} caption @param {Table.Column<Row>[]} columns @param {Table.Options<Row>} options
  * @returns {Table<Row>}
  */
-export function table(caption, columns, { key = JSON.stringify, mark, long } = {}) {
+export function table(caption, columns, { key = JSON.stringify, mark, long, wraps } = {}) {
   /** @type {Table.Part<Row>[]} */
   const parts = columns.map(([name, text, more]) => ({ name, text: typeof text === 'function' ? text : (row) => row[text], ...more }));
   /** @type {Row[]} */
@@ -25,9 +26,9 @@ export function table(caption, columns, { key = JSON.stringify, mark, long } = {
   const heads = parts.map((part) => h('th', { scope: 'col', class: part.value && 'number' },
     h('button', { type: 'button', onclick: () => sort(part) }, part.name)));
   const body = h('tbody');
-  const grid = h('table', { 'aria-label': caption }, h('thead', h('tr', heads)), body);
+  const grid = h('table', { 'aria-label': caption, class: wraps && 'wraps' }, h('thead', h('tr', heads)), body);
   const scroller = h('div', { class: long ? 'scroll long' : 'scroll', tabindex: 0, role: 'region', 'aria-label': caption }, grid);
-  const none = h('p', { class: 'quiet' }, 'None.');
+  const none = h('p', { class: 'quiet' });
   const element = h('section', h('h2', caption), scroller, none);
   const view = long && windowed(scroller, grid, () => rows.length, draw);
 
@@ -39,9 +40,10 @@ export function table(caption, columns, { key = JSON.stringify, mark, long } = {
     show(rows);
   }
 
-  /** @param {Row[]} now */
-  function show(now) {
+  /** `instead` is shown if there are no rows. @param {Row[]} now @param {string | false} [instead] */
+  function show(now, instead) {
     rows = now;
+    fill(none, instead || 'None.');
     if (sorted) {
       const { value, text } = sorted;
       /** @type {(one: Row, other: Row) => number} */

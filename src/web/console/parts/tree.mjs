@@ -1,16 +1,22 @@
 // The topic tree: branches are read when they are opened, in pages, and only visible rows are in the document.
 
-import { fill, h } from './dom.mjs';
+import { count, fill, h } from './dom.mjs';
 import { windowed } from './table.mjs';
+import { line as preview } from './value.mjs';
 
 /** Rows for one page of a branch: at most two of each child, which say whether there are topics below it. */
 const PAGE_ROWS = 1000;
+/** Larger values are shown only when their topic is opened. */
+const VALUE_BYTES_MAX = 4096;
+/** Values are read when the tree has not been scrolled for so long. */
+const REST_MS = 150;
 
 /**
- * `fetch(query)` reads topics, `choose(path)` shows one.
+ * `fetch(query)` reads topics, `choose(path)` shows one, and `sizes(path)` counts the topics of the branches below a path.
  * @param {(query: object) => Promise<Answer.To['fetch']>} fetch @param {(path: string) => void} choose
+ * @param {(path: string) => Promise<Answer.To['branches'] | undefined>} sizes
  */
-export function tree(fetch, choose) {
+export function tree(fetch, choose, sizes) {
   let root = branch('', -1);
   /** @type {Branch[]} */
   let rows = [];
@@ -18,6 +24,10 @@ export function tree(fetch, choose) {
   /** @type {string | undefined} */
   let chosen;
   let selector = '';
+  /** @type {Branch[]} */
+  let visible = [];
+  /** @type {Timer} */
+  let resting;
   const list = h('div', { role: 'none' });
   const problem = h('p', { class: 'problem' });
   const attributes = { role: 'tree', class: 'scroll long', tabindex: 0, 'aria-label': 'Topics', onkeydown: press, onclick: click };
@@ -33,7 +43,7 @@ export function tree(fetch, choose) {
   async function load(node) {
     const depth = node.level + 2;
     /** @type {Record<string, unknown>} */
-    const query = { selector, limit: { first: PAGE_ROWS }, deep_branches: { depth, limit: 2 } };
+    const query = { selector, sizes: true, limit: { first: PAGE_ROWS }, deep_branches: { depth, limit: 2 } };
     if (node.path || node.next) query.from = { path: node.next ?? node.path, inclusive: Boolean(node.next) };
     // Paths are ordered by their parts, so this is the first one after the branch.
     if (node.path) query.to = { path: `${node.path}\0`, inclusive: false };
@@ -44,13 +54,37 @@ export function tree(fetch, choose) {
       const path = row.path.split('/', depth).join('/');
       if (children.at(-1)?.path !== path) children.push(branch(path, node.level + 1));
       const child = children[children.length - 1];
-      if (row.path === path) child.type = row.type;
+      if (row.path === path) Object.assign(child, { type: row.type, size: row.size });
       else child.isBranch = true;
     }
     // The last child may have been cut in two: it begins the next page.
     node.next = more && children.length > 1 ? children.pop()?.path : undefined;
     node.children.push(...children);
     node.isOpen = true;
+    if (children.some((child) => child.isBranch)) number(node).catch(() => {});
+  }
+
+  /** Adds the numbers of topics to the children of a node. @param {Branch} node */
+  async function number(node) {
+    const found = await (node.sizes ??= sizes(node.path));
+    const numbers = new Map(found?.branches.map(({ path, topics }) => [path, topics]));
+    for (const child of node.children) {
+      const topics = numbers.get(child.path);
+      if (topics && child.isBranch) child.topics = `${found?.is_cut ? 'at least ' : ''}${count(topics)} ${topics === 1 ? 'topic' : 'topics'}`;
+    }
+    view.redraw();
+  }
+
+  /** Reads the values of those of these rows that are topics. @param {Branch[]} nodes */
+  async function readValues(nodes) {
+    const small = nodes.filter((node) => node.type && (node.size ?? 0) <= VALUE_BYTES_MAX);
+    for (const node of small) node.value ??= '';
+    const byPath = new Map(small.map((node) => [node.path, node]));
+    for (const wanted of selectorSets([...byPath.keys()])) {
+      const { rows: found } = await fetch({ selector: wanted, values: 0, sizes: true });
+      for (const { path, value, size } of found) Object.assign(byPath.get(path) ?? {}, { size, value: value === undefined ? '' : preview(value) });
+      view.redraw();
+    }
   }
 
   function lay() {
@@ -122,12 +156,16 @@ export function tree(fetch, choose) {
 
   /** @type {Table.Draw} */
   function draw(first, end) {
-    fill(list, rows.slice(first, end).map((node, place) => {
+    visible = rows.slice(first, end);
+    clearTimeout(resting);
+    resting = setTimeout(() => readValues(visible.filter((node) => node.value === undefined)).catch(() => {}), REST_MS);
+    fill(list, visible.map((node, place) => {
       const at = first + place;
       const line = h('div', {
         role: 'treeitem', id: `topic-${at}`, 'data-at': at, title: node.path, class: at === active && 'active',
         'aria-level': node.level + 1, 'aria-expanded': node.isBranch && String(Boolean(node.isOpen)), 'aria-selected': String(node.path === chosen),
-      }, h('span', { class: 'fold', 'aria-hidden': 'true' }, node.isBranch && (node.isOpen ? '▾' : '▸')), node.name, ' ', h('small', node.type));
+      }, h('span', { class: 'fold', 'aria-hidden': 'true' }, node.isBranch && (node.isOpen ? '▾' : '▸')), node.name, ' ',
+      h('small', [node.type, node.topics].filter(Boolean).join(', ')), ' ', node.value && h('code', node.value));
       line.style.paddingInlineStart = `${node.level}rem`;
       return line;
     }));
@@ -144,10 +182,25 @@ export function tree(fetch, choose) {
       root = branch('', -1, { isBranch: true });
       return fold(root);
     },
+    /** Reads the visible values again. */
+    refresh: () => readValues(visible).catch(() => {}),
     /** Marks the topic that is shown. @param {string} [path] */
     mark(path) {
       chosen = path;
       view.redraw();
     },
   };
+}
+
+/** Selectors for these paths, each within the limits of 256 parts and 8 KiB. @param {string[]} paths */
+function selectorSets(paths) {
+  /** @type {string[][]} */
+  const sets = [];
+  for (const path of paths) {
+    const last = sets.at(-1);
+    // A UTF-16 code unit takes at most three bytes.
+    if (last && last.length < 256 && 3 * [...last, path].join('////>').length < 8000) last.push(path);
+    else sets.push([path]);
+  }
+  return sets.map((set) => `${set.length > 1 ? '#' : ''}>${set.join('////>')}`);
 }
