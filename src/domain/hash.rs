@@ -59,6 +59,12 @@ pub(crate) enum ItemKind {
     Revision = 23,
     /// A record of the audit trail, and its newest number.
     Audit = 24,
+    /// The keys that were fetched from an issuer of tokens.
+    KeySet = 120,
+    Revocation = 121,
+    ConsoleToken = 122,
+    /// The newest entry that has ended a console login.
+    Logout = 123,
     /// A handler that a session has registered.
     Handler = 25,
     /// Who added a topic whose policy removes others, a part of the policy's item.

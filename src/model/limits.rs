@@ -160,6 +160,32 @@ pub const PRINCIPALS_MAX: usize = 10_000;
 pub const STORED_ROLES_MAX: usize = 1_000;
 /// Assignments of permissions to roles at paths, and isolated paths.
 pub const PATH_PERMISSIONS_MAX: usize = 10_000;
+/// Assignments of permissions to roles at templates.
+pub const TEMPLATES_MAX: usize = 256;
+/// Paths whose branches have a quota.
+pub const QUOTAS_MAX: usize = 64;
+/// The largest quota of topics for a branch. It bounds the work of counting one.
+pub const BRANCH_TOPICS_MAX: usize = 100_000;
+/// Certificate authorities whose certificates log clients in.
+pub const AUTHORITIES_MAX: usize = 16;
+/// The certificates of such an authority, in PEM format.
+pub const CERTIFICATE_BYTES_MAX: usize = 16 * 1024;
+/// Issuers of JSON Web Tokens.
+pub const ISSUERS_MAX: usize = 16;
+/// The name of an issuer or authority.
+pub const PROVIDER_BYTES_MAX: usize = 32;
+/// The URL of an issuer.
+pub const ISSUER_URL_BYTES_MAX: usize = 1_024;
+/// The JSON Web Key Set of an issuer.
+pub const KEY_SET_BYTES_MAX: usize = 64 * 1024;
+/// Mappings of claims to roles and properties, of all issuers.
+pub const CLAIM_MAPPINGS_MAX: usize = 1_024;
+/// An audience, and a claim, value or property in such a mapping.
+pub const CLAIM_BYTES_MAX: usize = 512;
+/// Principals of issuers and authorities whose credentials are revoked.
+pub const REVOCATIONS_MAX: usize = 100_000;
+/// Console logins that are valid at the same time.
+pub const CONSOLE_LOGINS_MAX: usize = 10_000;
 /// Groups of shared subscriptions that are reserved for roles.
 pub const RESERVED_GROUPS_MAX: usize = 1_000;
 /// The name of a group of shared subscriptions.

@@ -159,6 +159,12 @@ error_codes! {
     EventTooEarly = 320, "the timestamp is earlier than the latest event";
     /// The command would take more work than one command may: its selector, constraint or filter is too complex.
     TooExpensive = 321, "the command is too expensive to run";
+    /// No trusted issuer or authority has this name or prefix.
+    NoSuchIssuer = 322, "no such issuer or authority is trusted";
+    /// A further principal cannot be revoked.
+    TooManyRevocations = 323, "the cluster has reached its limit of revocations";
+    /// The command would enlarge a branch beyond its quota.
+    QuotaExceeded = 324, "the branch has reached its quota of topics or bytes; remove topics or shorten values";
 
     // 4xx: security.
     /// The caller may not do this.

@@ -116,6 +116,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         ErrorCode::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
         ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
         ErrorCode::DiskFull | ErrorCode::StateLimit => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         code if code.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
@@ -149,6 +150,7 @@ mod tests {
             (ErrorCode::Deadline, 504),
             (ErrorCode::DiskFull, 507),
             (ErrorCode::StateLimit, 507),
+            (ErrorCode::QuotaExceeded, 507),
         ] {
             assert_eq!(Problem::of(code).status.as_u16(), status, "{code}");
         }

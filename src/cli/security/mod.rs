@@ -216,17 +216,27 @@ fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
         if let Statement::AddPrincipal { roles, .. }
         | Statement::AssignRoles { roles, .. }
         | Statement::Includes { roles, .. }
+        | Statement::MapRoles { roles, .. }
+        | Statement::TicketRoles { roles, .. }
         | Statement::NamedRoles(roles)
         | Statement::AnonymousRoles(roles)
         | Statement::Anonymous { roles, .. } = &line.statement
         {
             given.extend(roles.iter().cloned());
         }
+        if let Statement::TrustIssuer { issuer, .. } = &line.statement {
+            given.extend(issuer.roles.iter().cloned());
+        }
+        if let Statement::TrustAuthority { authority, .. } = &line.statement {
+            given.extend(authority.roles.iter().cloned());
+        }
     }
     for line in script.iter().chain(&rules) {
         if let Statement::Permissions { role, .. }
         | Statement::DefaultPermissions { role, .. }
         | Statement::PathPermissions { role, .. }
+        | Statement::TemplatePermissions { role, .. }
+        | Statement::TicketRoles { role, .. }
         | Statement::Includes { role, .. } = &line.statement
         {
             given.remove(role);

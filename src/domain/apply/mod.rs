@@ -58,10 +58,13 @@ pub(super) mod remove_spent_topics;
 pub(super) mod remove_topics;
 pub(super) mod remove_view;
 pub(super) mod replace_hashes;
+pub(super) mod revoke_logins;
 pub(super) mod select;
 pub(super) mod set_anonymous;
 pub(super) mod set_by_path;
 pub(super) mod set_capacity;
+pub(super) mod set_console_token;
+pub(super) mod set_issuer_keys;
 pub(super) mod set_member_role;
 pub(super) mod set_password;
 pub(super) mod set_reconnect_timeout;
@@ -141,6 +144,9 @@ macro_rules! table {
             100 = queue_messages::QueueMessages(sessions, context),
             105 = remove_spent_topics::RemoveSpentTopics(topics, sessions, context, effects),
             115 = replace_hashes::ReplaceHashes(configuration),
+            120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
+            121 = revoke_logins::RevokeLogins(configuration, context),
+            122 = set_console_token::SetConsoleToken(configuration, context),
         }
     };
 }

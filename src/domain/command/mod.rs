@@ -39,6 +39,7 @@ pub use crate::apply::apply_remote::RemoteChange;
 pub use crate::apply::control_sessions::SessionControl;
 pub use crate::apply::publish_message::TopicAction;
 pub use crate::apply::replace_hashes::HashReplacement;
+pub use crate::apply::revoke_logins::RevocationChange;
 pub use crate::apply::subscribe::SubscriptionLimits;
 use crate::id::{StreamId, TopicId};
 use crate::topic::path::TopicPath;

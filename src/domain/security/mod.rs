@@ -6,8 +6,10 @@
 pub mod audit;
 pub mod authorizer;
 pub mod disclosure;
+pub mod logins;
 pub mod permission;
 pub mod revisions;
 pub mod rights;
 pub mod script;
 pub mod store;
+pub mod template;

@@ -269,8 +269,11 @@ impl Conversation {
     ) -> Result<(), Exit> {
         match (purpose, result) {
             (Purpose::Connect(answer), result) => return self.connected(&answer, result, output),
-            // A full cluster keeps no device out. Its will is delivered without a topic, and so is not retained.
-            (Purpose::WillTopic(path), Err(Refusal { code: ErrorCode::StateLimit, text })) => {
+            // A full cluster or branch keeps no device out. Its will is delivered without a topic, and so is not retained.
+            (
+                Purpose::WillTopic(path),
+                Err(Refusal { code: ErrorCode::StateLimit | ErrorCode::QuotaExceeded, text }),
+            ) => {
                 self.incoming.added(&path);
                 self.incoming.log_refusal(&format!("the will of CONNECT is not retained: {text}"));
             }

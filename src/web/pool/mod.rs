@@ -188,7 +188,7 @@ impl Pooled {
         if self.caller.requests.is_closed() || now >= self.opened_at + CREDENTIALS_TIME {
             return false;
         }
-        if security.version() == self.version {
+        if security.version() == self.version && security.logins().last_logout() <= self.entry {
             return true;
         }
         // Of many changes only the newest are known.

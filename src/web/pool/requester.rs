@@ -272,8 +272,10 @@ impl Submitted {
     }
 }
 
+/// A number that rises with each version of the rules, and with each logout from the console.
 fn version_of_rules(context: &WebContext) -> u64 {
-    context.gateway.replication.view().configuration().security().version()
+    let view = context.gateway.replication.view();
+    view.configuration().security().version() + view.configuration().logins().last_logout()
 }
 
 /// Waits for a place or for room among what the principal has under way, as long as for an answer.

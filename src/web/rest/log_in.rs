@@ -119,10 +119,16 @@ pub(super) async fn log_in(
     }
     let principal = shown.principal;
     let valid_ms = milliseconds(LOG_IN_TIME);
-    let query = Query::AddToken(TokenRequest { principal: principal.clone(), valid_ms });
-    let Answer::Token { token, .. } = change(&context, client, &principal, seen, query).await?
-    else {
-        return Err(Problem::of(ErrorCode::Internal));
+    let made = reads::console_login::log_in(gateway, &client, &principal, shown.seen, valid_ms);
+    let token = match made.await? {
+        Some(token) => token,
+        None => {
+            let query = Query::AddToken(TokenRequest { principal: principal.clone(), valid_ms });
+            match change(&context, client, &principal, seen, query).await? {
+                Answer::Token { token, .. } => token,
+                _ => return Err(Problem::of(ErrorCode::Internal)),
+            }
+        }
     };
     let set = [
         (header::SET_COOKIE, context.log_in_cookie().set(&token, LOG_IN_TIME.as_secs())),
@@ -159,6 +165,9 @@ pub(super) async fn log_out(
         // It may be that of another cluster.
         let Some(principal) = owner() else { continue };
         deleted.extend(cookie.delete_former(token));
+        if reads::console_login::log_out(&context.gateway, &hash).await? {
+            continue;
+        }
         let script = Statement::RemoveToken(hash).to_string();
         let (replaces, expected, check) = (false, None, false);
         let query = Query::ChangeSecurity(SecurityChange {

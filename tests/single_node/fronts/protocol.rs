@@ -103,6 +103,9 @@ fn rejections_are_wire_error_codes() {
         (R::RemoteTopic, ErrorCode::RemoteTopic),
         (R::RemoteMoved, ErrorCode::RemoteMoved),
         (R::TooExpensive, ErrorCode::TooExpensive),
+        (R::NoSuchIssuer, ErrorCode::NoSuchIssuer),
+        (R::TooManyRevocations, ErrorCode::TooManyRevocations),
+        (R::QuotaExceeded, ErrorCode::QuotaExceeded),
         (R::StateLimit, ErrorCode::StateLimit),
     ];
     for (rejection, code) in pairs {

@@ -466,6 +466,8 @@ async fn guesses_are_limited_for_their_principal_and_spare_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_logs_in_by_a_cookie() {
     let node = Node::start().await;
+    let admin = node.client().await;
+    let version = soon(admin.security_rules(None)).await.unwrap().version;
     let web = Web::of(&node).await;
     let log_in = r#"{"principal":"admin","password":"secret"}"#;
     let answer = web.ask_with("POST /v1/login", &[], log_in).await;
@@ -477,6 +479,7 @@ async fn the_console_logs_in_by_a_cookie() {
     let left = web.ask_with("POST /v1/logout", &[&cookie], "").await;
     assert_eq!((left.status, left.header("set-cookie").contains("Max-Age=0")), (204, true));
     assert_eq!(web.ask_with("GET /v1/topics/a", &[&cookie], "").await.status, 401);
+    assert_eq!(soon(admin.security_rules(None)).await.unwrap().version, version);
     let wrong = log_in.replace("secret", "wrong");
     assert_eq!(web.ask_with("POST /v1/login", &[], &wrong).await.status, 401);
 }

@@ -55,6 +55,10 @@
 //! 42 queued    message (see `session/messaging/queue.rs`)
 //! 45 will mark session u64 · its newest request u64 + 1 if the will is overtaken, or 0 if it is stranded, from feature level 7 on
 //! 46 ended     text principal · a shared subscription of an ended session, as in 37, from feature level 7 on
+//! 50 key set   changed at u64 · text issuer · text url · text keys, from feature level 7 on
+//! 51 revoked   before u64 · entry u64 · blocked u8 · text principal, from feature level 7 on
+//! 52 console   until u64 · text hash of a token · text principal, from feature level 7 on
+//! 53 logout    the newest entry that has ended a console login u64, from feature level 7 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 
@@ -97,3 +101,7 @@ pub(super) const QUEUE: u8 = 41;
 pub(super) const QUEUED: u8 = 42;
 pub(super) const WILL_MARK: u8 = 45;
 pub(super) const ENDED_MEMBER: u8 = 46;
+pub(super) const KEY_SET: u8 = 50;
+pub(super) const REVOCATION: u8 = 51;
+pub(super) const CONSOLE_TOKEN: u8 = 52;
+pub(super) const LOGOUT: u8 = 53;

@@ -4,6 +4,8 @@ mod authorize;
 mod change_security;
 mod disclosure;
 mod permission;
+mod providers;
+mod quotas;
 mod record_audit;
 mod refused;
 mod senders;

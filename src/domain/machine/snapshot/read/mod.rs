@@ -135,6 +135,7 @@ impl Reader {
             kind::WILL => self.will(body),
             kind::WILL_MARK => self.will_mark(body),
             kind::SECURITY | kind::RULE | kind::REVISION => self.security.item(body),
+            kind::KEY_SET..=kind::LOGOUT => self.security.login_item(body),
             kind::AUDIT => self.audit(body),
             kind::HANDLER => self.handler(body),
             kind::VIEWS..=kind::WAITING => self.views(body),
@@ -196,6 +197,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
         kind::WILL_MARK | kind::ENDED_MEMBER => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::KEY_SET..=kind::LOGOUT => (WITH_VIEWS, kind::HEAD..=kind),
         kind::HANDLER
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE

@@ -5,6 +5,7 @@
 //! path: see `calls/request_job.rs`.
 
 pub(super) mod configure;
+pub mod console_login;
 mod evaluate;
 pub(crate) mod freshness;
 mod job;
