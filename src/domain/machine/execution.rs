@@ -15,6 +15,7 @@ use crate::node::capacity::StateLimit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::disclosure::Asker;
+use crate::security::identity::Identity;
 use crate::session::table::admission::{Admission, admit};
 use crate::views::{CatchUp, derive};
 
@@ -75,7 +76,7 @@ impl Machine {
             cost::check_compiling(cost::compiling_work(command))?;
         }
         let session = self.sessions.get(session).ok_or(Rejection::NoSuchSession)?;
-        let rights = self.rights.of(self.configuration.security(), session.roles());
+        let rights = self.rights.of(self.configuration.security(), Identity::of(session.profile()));
         let principal = session.principal();
         let permitted = authorize(command, &rights, principal, &self.topics);
         let permitted = match self.configuration.feature_level() >= FeatureLevel::CORRECTIONS {

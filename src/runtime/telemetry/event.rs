@@ -220,6 +220,8 @@ events! {
     REMOTE_FAILS = "Q-421";
     /// A value from a remote server is invalid in this cluster. The copy keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
+    /// A security script that was applied or checked has a permission template whose branches every principal can read.
+    TEMPLATE_IS_READABLE = "Q-423";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";

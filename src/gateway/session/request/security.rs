@@ -18,6 +18,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::security::audit::{AuditAct, AuditNote};
+use quorate_domain::security::identity::Identity;
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
 use quorate_domain::security::revisions::{Revision, VersionedStore};
 use quorate_domain::security::script::{
@@ -52,7 +53,12 @@ pub(super) async fn change(
     patience: Duration,
 ) -> Result<Answer, Answer> {
     let script = parse(&change.script)?;
-    let warnings = script.warnings();
+    let mut warnings = script.warnings();
+    let open = {
+        let view = context.replication.view();
+        let store = view.configuration().security().store();
+        store.open_templates(&script, change.replaces, &reader.principal)
+    };
     let answer = change_by(context, reader, change, script, patience).await?;
     for text in &warnings {
         let (principal, applied) = (&*reader.principal, !change.check);
@@ -64,6 +70,17 @@ pub(super) async fn change(
             "the path of a security rule looks like a wildcard"
         );
     }
+    for text in &open {
+        let (principal, applied) = (&*reader.principal, !change.check);
+        tracing::warn!(
+            event = event::TEMPLATE_IS_READABLE,
+            principal,
+            applied,
+            text,
+            "every principal can read the branches of a permission template"
+        );
+    }
+    warnings.extend(open);
     Ok(match answer {
         Answer::SecurityChanged(version) if change.warns == Some(true) && !warnings.is_empty() => {
             Answer::SecurityWarned { version, warnings }
@@ -318,10 +335,8 @@ fn shown(reader: &Reader, script: Script) -> String {
 pub(super) fn decide(view: &Machine, question: &PermissionQuestion) -> Result<Answer, Answer> {
     let PermissionQuestion { principal, permission, path } = question;
     let store = view.configuration().security().store();
-    if !principal.is_empty() && store.principal(principal).is_none() {
-        return Err(no_such_principal(principal));
-    }
-    let roles = store.roles_of(principal);
+    let roles = store.certain_roles_of(principal).ok_or_else(|| no_such_principal(principal))?;
+    let identity = Identity::named(principal, &roles);
     let path = match path.as_deref() {
         None | Some("") => String::new(),
         Some(path) => TopicPath::parse(path)
@@ -331,7 +346,7 @@ pub(super) fn decide(view: &Machine, question: &PermissionQuestion) -> Result<An
     let global = GlobalPermission::named(permission);
     let (permitted, rule) = match (global, PathPermission::named(permission)) {
         (Some(permission), _) => store.explain_global(&roles, permission),
-        (None, Some(permission)) => store.explain(&roles, permission, &path),
+        (None, Some(permission)) => store.explain_for(identity, permission, &path),
         (None, None) => {
             let global = GlobalPermission::ALL.iter().map(|one| one.name());
             let all: Vec<_> =
@@ -341,7 +356,7 @@ pub(super) fn decide(view: &Machine, question: &PermissionQuestion) -> Result<An
         }
     };
     let exceptions = match (PathPermission::named(permission), path.as_str()) {
-        (Some(permission), "") => store.rights(&roles).exceptions(permission),
+        (Some(permission), "") => store.rights_of(identity).exceptions(permission),
         _ => 0,
     };
     let rule = match exceptions {

@@ -12,4 +12,5 @@ mod senders;
 mod set_anonymous;
 mod store;
 mod store_limits;
+mod templates;
 mod withdraw;

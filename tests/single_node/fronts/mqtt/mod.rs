@@ -11,6 +11,7 @@ mod promises;
 mod resending;
 mod restart;
 mod sessions;
+mod templates;
 mod web_socket;
 mod wills;
 
