@@ -126,7 +126,8 @@ pub use quorate_protocol::read::requests::{
     HandlerKey, HandlerPurpose, ListedHandler, MissingTopics,
 };
 pub use quorate_protocol::read::security::{
-    AuditEvent, PermissionDecision, PermissionQuestion, SecurityRevision, SecurityRules,
+    AuditEvent, PermissionDecision, PermissionQuestion, RevocationAction, SecurityRevision,
+    SecurityRules,
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};

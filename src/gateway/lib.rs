@@ -26,6 +26,8 @@
 //! | local sessions | one, if there is a local log | the gateway |
 //! | branch index | one, from the first lasting session of MQTT on; another reads the past | the gateway |
 //! | orphan reaper | one | the gateway |
+//! | key updates, expired logins | one each | the gateway |
+//! | issuer keys, revocation | per read of an issuer's keys, and per revocation | its work |
 //! | rebalance | one, once a node with many sessions has taken one over | the gateway |
 //! | client: handshake, then connection | per connection | its connection |
 //! | event writer | per session with events | its connection |
@@ -57,6 +59,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::log::Log;
+use crate::session::credentials::external;
 use crate::session::open::{ClientAddress, Front, Opened};
 use crate::session::refusal::OpenRefused;
 use crate::stream_front::Stream;
@@ -128,6 +131,7 @@ impl Gateway {
         metrics::members::serve_members(&context);
         drain::serve_members(&context);
         session::request::cluster::snapshots::serve_members(&context);
+        external::key_updates::serve_members(&context);
         let stop = || supervisor.stop_signal();
         let fan_out = |log| {
             for worker in 0..supervisor.worker_count() {
@@ -148,6 +152,9 @@ impl Gateway {
             "refusals",
             session::credentials::refusal_audit::run(Arc::clone(&context), stop()),
         );
+        supervisor
+            .spawn_until_stop("key updates", external::key_updates::run(Arc::clone(&context)));
+        supervisor.spawn_until_stop("expired logins", external::expiry::run(Arc::clone(&context)));
         for (worker, socket) in endpoint.sockets().enumerate() {
             let run = native::listener::run(Arc::clone(&context), socket.clone(), worker, stop());
             supervisor.on_worker(worker, || supervisor.spawn("client listener", run));

@@ -20,7 +20,8 @@ impl Refusal {
 /// In CONNACK.
 pub(super) fn of_connect(code: ErrorCode) -> Reason {
     match code {
-        ErrorCode::BadCredentials => Reason::BAD_CREDENTIALS,
+        ErrorCode::BadCredentials | ErrorCode::TokenExpired => Reason::BAD_CREDENTIALS,
+        ErrorCode::CredentialsRevoked => Reason::NOT_AUTHORIZED,
         ErrorCode::AnonymousRefused | ErrorCode::ClientIdTaken => Reason::NOT_AUTHORIZED,
         ErrorCode::InvalidSessionChange => Reason::INVALID_CLIENT_ID,
         ErrorCode::Overloaded | ErrorCode::ClientIdBusy => Reason::BUSY,

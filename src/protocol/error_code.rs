@@ -181,6 +181,10 @@ error_codes! {
     NoSuchPrincipal = 406, "no such principal";
     /// No permission of that name.
     NoSuchPermission = 407, "no such permission";
+    /// A new token may be accepted.
+    TokenExpired = 408, "the token has expired";
+    /// A token or a certificate that is older than the revocation of its principal, or a blocked name.
+    CredentialsRevoked = 409, "the credentials have been revoked";
 
     // 5xx: cluster.
     /// The cluster has been bootstrapped already.

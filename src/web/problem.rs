@@ -78,7 +78,10 @@ impl From<OpenRefused> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = (self.status, self.to_json()).into_response();
-        if self.code == ErrorCode::BadCredentials {
+        if matches!(
+            self.code,
+            ErrorCode::BadCredentials | ErrorCode::TokenExpired | ErrorCode::CredentialsRevoked
+        ) {
             response.extensions_mut().insert(Delayed);
         }
         let headers = response.headers_mut();
@@ -102,6 +105,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         ErrorCode::BadCredentials | ErrorCode::AnonymousRefused | ErrorCode::CredentialsExpired => {
             StatusCode::UNAUTHORIZED
         }
+        ErrorCode::TokenExpired | ErrorCode::CredentialsRevoked => StatusCode::UNAUTHORIZED,
         ErrorCode::PermissionDenied => StatusCode::FORBIDDEN,
         ErrorCode::NoSuchTopic => StatusCode::NOT_FOUND,
         ErrorCode::ExistsMismatch

@@ -61,6 +61,14 @@ groups:
           summary: '{{ $labels.instance }} has quarantined {{ $value | humanize1024 }}B of files that it cannot trust.'
           runbook_url: docs/monitoring.md#quoratefilesquarantined
 
+      - alert: QuorateIssuerKeysUnreadable
+        expr: quorate_issuers_failing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot read the keys of a token issuer.'
+          runbook_url: docs/monitoring.md#quorateissuerkeysunreadable
+
       - alert: QuorateCertificateExpires
         expr: quorate_certificate_remaining_seconds < 14 * 86400
         labels: {severity: warning}

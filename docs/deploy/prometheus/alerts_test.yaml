@@ -142,6 +142,20 @@ tests:
               summary: 'n1 has quarantined 64MiB of files that it cannot trust.'
               runbook_url: docs/monitoring.md#quoratefilesquarantined
 
+  - name: the keys of a token issuer cannot be read
+    interval: 1m
+    input_series:
+      - {series: 'quorate_issuers_failing{cluster="prod", instance="n1"}', values: '0 1x10'}
+    alert_rule_test:
+      - {alertname: QuorateIssuerKeysUnreadable, eval_time: 4m}
+      - alertname: QuorateIssuerKeysUnreadable
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {cluster: prod, instance: n1, severity: warning}
+            exp_annotations:
+              summary: 'n1 cannot read the keys of a token issuer.'
+              runbook_url: docs/monitoring.md#quorateissuerkeysunreadable
+
   - name: a certificate expires in less than 14 days
     interval: 1m
     input_series:

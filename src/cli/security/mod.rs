@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod audit;
 pub mod revisions;
+mod revocation;
 
 use std::collections::BTreeSet;
 use std::io::Read as _;
@@ -80,12 +81,26 @@ enum Subcommands {
     /// Close a principal's sessions on every node, and revoke its tokens.
     ///
     /// Unless the principal is also removed, it can still log in with its password.
+    ///
+    /// For an identity of a trusted issuer or authority, such as corp:ann, the tokens or certificates that have been issued
+    /// until now are refused.
     Revoke {
         /// The principal whose sessions and tokens are revoked.
         principal: String,
-        /// Remove the principal as well.
+        /// Remove the principal as well, or block the name of an identity of an issuer or authority.
         #[arg(long)]
         remove: bool,
+        /// Print one JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Let an identity that `revoke --remove` has blocked log in again, with credentials issued after the revocation.
+    Unblock {
+        /// The identity, such as corp:ann.
+        principal: String,
+        /// Delete the record of the revocation, so that older credentials are accepted again too.
+        #[arg(long)]
+        forget: bool,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
@@ -130,6 +145,15 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                     .await?;
                 let text = format!("sessions ended: {ended}");
                 output::json_or_line(json, &json!({ "sessions": ended }), text);
+            }
+            Subcommands::Unblock { principal, forget, json } => {
+                profile
+                    .in_session(async |client| {
+                        revocation::unblock(client, &principal, forget).await
+                    })
+                    .await?;
+                let text = format!("{} is not blocked", quoted(&principal));
+                output::json_or_line(json, &json!({ "principal": principal }), text);
             }
             Subcommands::AddToken { principal, days, json } => {
                 let valid = Duration::from_secs(u64::from(days) * 24 * 3_600);
@@ -250,6 +274,9 @@ fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
 
 /// Revokes a principal's tokens, or removes it, and ends its sessions; gives how many there were.
 async fn revoke(client: &Client, principal: &str, remove: bool) -> anyhow::Result<u64> {
+    if let Some(ended) = revocation::revoke(client, principal, remove).await? {
+        return Ok(ended);
+    }
     let name = quoted(principal);
     let script = match remove {
         true => format!("remove principal {name}"),

@@ -6,8 +6,8 @@ use super::pick;
 use crate::Client;
 use crate::error::RequestError;
 use quorate_protocol::read::security::{
-    AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage, SecurityChange,
-    SecurityRevision, SecurityRules, TokenRequest,
+    AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, Revocation, RevocationAction,
+    RulesPage, SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
 };
 use quorate_protocol::read::{Answer, Level, Query};
 use quorate_runtime::clock::milliseconds;
@@ -111,6 +111,21 @@ impl Client {
     pub async fn audit(&self, after: u64, wait_ms: u32) -> Result<Vec<AuditEvent>, RequestError> {
         let page = Query::Audit(AuditPage { after, wait_ms });
         self.ask(page, Level::Local, pick!(Answer::Audit { events } => events)).await
+    }
+
+    /// Revokes the tokens or certificates of an identity such as `corp:ann` and closes its sessions, or undoes a
+    /// revocation. `docs/login.md` describes the actions.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails. The code is `NoSuchIssuer` (322) if the name does not belong to a
+    /// trusted issuer or authority.
+    pub async fn revoke_logins(
+        &self,
+        principal: &str,
+        action: RevocationAction,
+    ) -> Result<(), RequestError> {
+        let query = Query::RevokeLogins(Revocation { principal: principal.to_owned(), action });
+        self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }
 
     /// Creates a bearer token, which a client can use to log in as `principal` on any node.

@@ -190,6 +190,15 @@ impl Session {
         self.profile.reconnect_timeout_ms
     }
 
+    /// Whether it waits for its client after its credentials have expired. That is safe for a client of MQTT, which
+    /// logs in with each connection; others resume with a secret.
+    #[must_use]
+    pub fn outlasts_credentials(&self) -> bool {
+        self.reconnect_timeout_ms() > 0
+            && self.client().is_some()
+            && self.properties().contains_key("$Protocol")
+    }
+
     /// The command that opened it.
     #[must_use]
     pub fn opened_at(&self) -> Index {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::session::credentials::barrier::SharedBarrier;
+use crate::session::credentials::external::key_updates::KeyUpdates;
 use crate::session::credentials::password::Passwords;
 use crate::session::credentials::password_gate::PasswordGate;
 use crate::session::credentials::refusal_audit::Refusals;
@@ -22,6 +23,8 @@ pub struct Credentials {
     pub(crate) refused_handshakes: RefusedHandshakes,
     /// Brings the rules up to date before credentials are refused.
     pub(crate) barrier: SharedBarrier,
+    /// The reads of the keys of token issuers.
+    pub(crate) key_updates: KeyUpdates,
     pub rights: RightsCache,
 }
 
@@ -34,6 +37,7 @@ impl Credentials {
             refusals: Refusals::default(),
             refused_handshakes: RefusedHandshakes::default(),
             barrier: SharedBarrier::new(clock),
+            key_updates: KeyUpdates::default(),
             rights: RightsCache::default(),
         })
     }

@@ -149,6 +149,9 @@ pub enum Query {
     /// A new bearer token.
     #[n(17)]
     AddToken(#[n(0)] TokenRequest),
+    /// Revoke the credentials of an identity of a trusted issuer or authority, or undo that.
+    #[n(62)]
+    RevokeLogins(#[n(0)] security::Revocation),
     /// Records of the audit trail.
     #[n(18)]
     Audit(#[n(0)] AuditPage),

@@ -180,6 +180,38 @@ pub struct AuditEvent {
     pub count: u32,
 }
 
+/// A change to the revocation of one identity of a trusted issuer or authority.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize))]
+#[cbor(map)]
+pub struct Revocation {
+    /// The name of the issuer or the authority, a colon, and the subject.
+    #[n(0)]
+    pub principal: String,
+    /// What to do.
+    #[n(1)]
+    pub action: RevocationAction,
+}
+
+/// What to do with the tokens or certificates of an identity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
+#[cbor(index_only)]
+pub enum RevocationAction {
+    /// Refuse the credentials that have been issued until now, and close the identity's sessions.
+    #[n(0)]
+    Revoke,
+    /// Like `Revoke`, and refuse later credentials too.
+    #[n(1)]
+    Block,
+    /// Accept credentials again that were issued after the last revocation.
+    #[n(2)]
+    Unblock,
+    /// Delete the record of the revocation, so that all valid credentials are accepted again.
+    #[n(3)]
+    Forget,
+}
+
 /// A request for a bearer token.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]

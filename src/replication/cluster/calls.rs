@@ -21,6 +21,8 @@ use quorate_domain::id::NodeId;
 pub enum CallPurpose {
     /// A client of the other member decides on credentials.
     Authenticate = 1,
+    /// A client of the other member has a token with an unknown key, and this member is the leader.
+    IssuerKeys = 12,
     /// A client of the other member answers a request or takes a notification.
     Call = 2,
     /// A client of the other member reads the metrics of this one.
@@ -56,6 +58,7 @@ impl CallPurpose {
             | Self::Snapshot
             | Self::Receipts => 2,
             Self::Call => 32,
+            Self::IssuerKeys => 4,
         }
     }
 }

@@ -222,6 +222,10 @@ events! {
     REMOTE_VALUE_REFUSED = "Q-422";
     /// A security script that was applied or checked has a permission template whose branches every principal can read.
     TEMPLATE_IS_READABLE = "Q-423";
+    /// The keys of a token issuer have changed, or were read again after a failure.
+    ISSUER_KEYS_READ = "Q-424";
+    /// The keys of a token issuer cannot be read; logged once until a read succeeds.
+    ISSUER_KEYS_UNREADABLE = "Q-425";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";

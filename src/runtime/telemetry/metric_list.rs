@@ -306,6 +306,16 @@ pub const ALL: &[Metric] = &[
         "Times that an authentication handler did not answer in time.",
     ),
     gauge(
+        "quorate_issuers_failing",
+        Unit::Count,
+        "Token issuers whose keys could not be read at the last attempt. Only the leader reads them.",
+    ),
+    gauge(
+        "quorate_revocations",
+        Unit::Count,
+        "Identities of token issuers and certificate authorities that have a record of a revocation.",
+    ),
+    gauge(
         "quorate_journal_bytes",
         Unit::Bytes,
         "Estimated memory of the recent events that are kept for sessions.",

@@ -464,6 +464,12 @@ pub fn will_published() {
     counter!("quorate_wills_published_total").increment(1);
 }
 
+/// The token issuers whose keys this node, as leader, cannot read, and the records of revoked identities.
+pub fn external_logins(failing_issuers: usize, revocations: usize) {
+    gauge!("quorate_issuers_failing").set(failing_issuers as f64);
+    gauge!("quorate_revocations").set(revocations as f64);
+}
+
 /// An authentication handler has not answered in time.
 pub fn authentication_handler_silent() {
     counter!("quorate_authentication_handlers_silent_total").increment(1);

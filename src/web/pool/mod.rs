@@ -27,6 +27,7 @@ use crate::problem::Problem;
 use quorate_domain::id::SessionId;
 use quorate_domain::security::revisions::VersionedStore;
 use quorate_gateway::session::credentials::authenticate::check_rules;
+use quorate_gateway::session::credentials::external::is_token;
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_gateway::session::open::ClientAddress;
 use quorate_protocol::ErrorCode;
@@ -139,7 +140,7 @@ impl SessionPool {
             caller: caller.clone(),
             network: client.network,
             principal: principal_of(security, credentials),
-            by_token: matches!(credentials, Credentials::Token(_)),
+            by_token: matches!(credentials, Credentials::Token(_)) || has_web_token(credentials),
             version: security.version(),
             entry: view.applied(),
             opened_at: now,
@@ -238,9 +239,15 @@ fn make_room(pool: &mut HashMap<[u8; 32], Pooled>, now: Instant) -> Result<(), P
     }
 }
 
+/// Whether a JSON Web Token takes the place of the password. The user name then says nothing about the principal.
+fn has_web_token(credentials: &Credentials) -> bool {
+    matches!(credentials, Credentials::Password { password, .. } if is_token(password))
+}
+
 /// Whose credentials these are, if they are valid; empty: nobody's.
 fn principal_of(security: &VersionedStore, credentials: &Credentials) -> String {
     match credentials {
+        Credentials::Password { .. } if has_web_token(credentials) => String::new(),
         Credentials::Password { principal, .. } => principal.clone(),
         Credentials::Token(token) => {
             let hash = Secret::read(token).map(|secret| hexadecimal(&secret.hash()));

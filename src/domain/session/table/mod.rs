@@ -198,9 +198,8 @@ impl SessionTable {
             return Err("the order of expiry is not that of the detached sessions");
         }
         let validities = self.iter();
-        let mut validities: Vec<_> = validities
-            .filter_map(|session| Some((session.profile().valid_until_ms()?, session.id)))
-            .collect();
+        let mut validities: Vec<_> =
+            validities.filter_map(|session| Some((validity(session)?, session.id))).collect();
         validities.sort_unstable();
         if !validities.iter().eq(self.by_validity.iter()) {
             return Err("the order of expiring credentials is not that of the sessions");
@@ -310,7 +309,7 @@ impl SessionTable {
         if let Some(key) = client_key(&session) {
             self.by_client.insert(key);
         }
-        if let Some(until_ms) = session.profile().valid_until_ms() {
+        if let Some(until_ms) = validity(&session) {
             self.by_validity.insert((until_ms, session.id));
         }
         self.account(session.principal(), Usage::default(), session.usage());
@@ -327,6 +326,12 @@ impl SessionTable {
         self.sum.add(session.record_item());
         let after = session.clone();
         self.account(after.principal(), usage, after.usage());
+        if let Some(until_ms) = after.profile().valid_until_ms() {
+            match validity(&after) {
+                Some(_) => self.by_validity.insert((until_ms, id)),
+                None => self.by_validity.remove(&(until_ms, id)),
+            };
+        }
         if before != (after.host, after.state) {
             self.unindex(before.0, expiry(before.1, &after), id);
             self.index(&after);
@@ -407,6 +412,12 @@ impl SessionTable {
 /// The digests of a session's client identifier and principal. Those of different texts may be equal.
 fn client_key(session: &Session) -> Option<(u64, u64, SessionId)> {
     Some((digest(session.client()?.as_bytes()), digest(session.principal().as_bytes()), session.id))
+}
+
+/// When the expiry of its credentials ends a session or its connection, in wall time.
+fn validity(session: &Session) -> Option<u64> {
+    let waits = || session.detached_at_ms().is_some() && session.outlasts_credentials();
+    session.profile().valid_until_ms().filter(|_| !waits())
 }
 
 /// When a session in this state expires.

@@ -1,5 +1,6 @@
 //! Which sessions are connected to this node.
 
+mod expired;
 mod movable;
 mod outboxes;
 mod registration;

@@ -146,6 +146,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         }
         Query::SetAnonymous(_)
         | Query::SetPassword(_)
+        | Query::RevokeLogins(_)
         | Query::ChangeSecurity(_)
         | Query::AddToken(_) => globally(GlobalPermission::ModifySecurity),
     }

@@ -5,8 +5,11 @@ use futures::StreamExt as _;
 use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
 use quorate_domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
 use quorate_domain::effect::CloseReason;
+use quorate_domain::id::SessionId;
 use quorate_domain::limits::PAGE_ITEMS_MAX;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
+use quorate_domain::session::record::Session;
 use quorate_runtime::telemetry::metrics;
 
 impl ClusterDuties {
@@ -28,12 +31,18 @@ impl ClusterDuties {
         futures::stream::iter(wills).for_each_concurrent(PROPOSED_AT_ONCE, publish).await;
     }
 
-    /// Ends sessions whose credentials have expired, a page at each check.
+    /// Ends sessions whose credentials have expired, a page at each check. A session that outlasts its credentials is
+    /// disconnected by its host instead.
     pub(super) async fn expire_credentials(&self) {
         let now_ms = self.clock.wall_ms();
         let expired: Vec<_> = {
             let machine = self.core.log_state.state.view();
-            machine.sessions().with_expired_credentials(now_ms).take(PAGE_ITEMS_MAX).collect()
+            let hosts_disconnect = machine.configuration().feature_level() >= FeatureLevel::BUDGETS;
+            let is_left_to_host = |id: SessionId| {
+                hosts_disconnect && machine.session(id).is_some_and(Session::outlasts_credentials)
+            };
+            let expired = machine.sessions().with_expired_credentials(now_ms);
+            expired.filter(|id| !is_left_to_host(*id)).take(PAGE_ITEMS_MAX).collect()
         };
         let close = |session| async move {
             let reason = CloseReason::CredentialsExpired;

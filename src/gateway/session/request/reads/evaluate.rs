@@ -78,6 +78,9 @@ fn dispatch<'a>(
         Query::SetPassword(new) => set_password(context, reader, new, level, left).boxed(),
         Query::ChangeSecurity(change) => security::change(context, reader, change, left).boxed(),
         Query::AddToken(asked) => security::add_token(context, reader, asked, left).boxed(),
+        Query::RevokeLogins(asked) => {
+            super::revocation::change(context, reader, asked, left).boxed()
+        }
         Query::SecurityRules(page) => now(security::rules(reader, &view, *page)),
         Query::SecurityRevisions => now(Ok(security::revisions(reader, &view))),
         Query::Decide(question) => now(security::decide(&view, question)),

@@ -10,6 +10,7 @@ mod evaluate;
 pub(crate) mod freshness;
 mod job;
 pub(crate) mod reply;
+mod revocation;
 pub(crate) mod rules;
 mod topics;
 

@@ -69,6 +69,7 @@ impl QueryRules {
             | Query::SetAnonymous(_)
             | Query::SetPassword(_)
             | Query::ChangeSecurity(_)
+            | Query::RevokeLogins(_)
             | Query::AddToken(_)
             | Query::SecurityRules(_)
             | Query::SecurityRevisions
