@@ -27,6 +27,10 @@ pub const TARGETS: &[(&str, Target)] = &[
     #[cfg(feature = "replication")]
     ("mqtt_client", quorate::gateway::mqtt_fuzzing::client_packets),
     #[cfg(feature = "replication")]
+    ("proxy_header", quorate::gateway::tcp::fuzz_proxy_header),
+    #[cfg(feature = "replication")]
+    ("forwarded_header", quorate::gateway::tcp::fuzz_forwarded_header),
+    #[cfg(feature = "replication")]
     ("mqtt_server", quorate::gateway::mqtt_fuzzing::server_packets),
     #[cfg(feature = "replication")]
     ("web_token", quorate::gateway::session::credentials::external::fuzz_web_token),

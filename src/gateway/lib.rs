@@ -37,6 +37,7 @@
 //! | detach | per session whose end is to be recorded | its work, or the gateway |
 //! | missing topics | per selection that may need a handler, as many as the limits allow | its work, or the gateway |
 
+mod certificates;
 pub mod context;
 pub mod delivery;
 mod drain;
@@ -126,6 +127,7 @@ impl Gateway {
         let context = context::GatewayContext::new(logs.into(), supervisor, clock, nodes, limits)?;
         let context = Arc::new(context);
         let supervisor = context.supervisor.clone();
+        endpoint.follow(Arc::<context::GatewayContext>::downgrade(&context));
         session::credentials::control_handler::serve_members(&context);
         session::calls::deliver::serve_members(&context);
         metrics::members::serve_members(&context);
@@ -189,7 +191,7 @@ impl Gateway {
         let front = self.context.stream_front.get().cloned();
         let Some((front, permit)) = front.zip(self.endpoint.permit(remote)) else { return };
         self.supervisor.spawn("MQTT client", async move {
-            front.serve(stream, remote, &permit).await;
+            front.serve(stream, remote, None, &permit).await;
         });
     }
 

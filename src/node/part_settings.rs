@@ -139,6 +139,11 @@ pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
     EndpointLimits {
         connections_max: settings.limits.connections as usize,
         proxies: settings.client.proxies.clone(),
+        trusted_proxies: quorate_transport::TrustedProxies {
+            proxy_protocol: settings.client.proxy_protocol.clone(),
+            forwarded: settings.client.forwarded.clone(),
+            x_forwarded_for: settings.client.x_forwarded_for.clone(),
+        },
         packet_bytes_max: u16::try_from(settings.client.packet_bytes).unwrap_or(u16::MAX),
         ..EndpointLimits::default()
     }

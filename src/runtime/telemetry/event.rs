@@ -226,6 +226,10 @@ events! {
     ISSUER_KEYS_READ = "Q-424";
     /// The keys of a token issuer cannot be read; logged once until a read succeeds.
     ISSUER_KEYS_UNREADABLE = "Q-425";
+    /// A TCP connection was refused because its PROXY header is missing, malformed or not allowed.
+    PROXY_HEADER_REFUSED = "Q-428";
+    /// A request from a listed reverse proxy does not name its client.
+    CLIENT_NOT_FORWARDED = "Q-429";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";

@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::certificates::ClientCertificate;
 use crate::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, READS_MAX};
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::{StartMode, Subscriber};
@@ -48,8 +49,18 @@ pub struct ClientAddress {
     pub remote: SocketAddr,
     /// Its network, for limits; none for an address that many clients share.
     pub network: Option<IpAddr>,
-    /// The subject of the certificate that it has shown, if the node asks for one.
-    pub certificate: Option<String>,
+    /// The certificate that it has shown, if the node asks for one.
+    pub certificate: Option<ClientCertificate>,
+}
+
+impl ClientAddress {
+    /// The principal for which the cluster's CA has signed its certificate.
+    pub(crate) fn certified_principal(&self) -> Option<&str> {
+        match self.certificate.as_ref()? {
+            ClientCertificate::Principal(principal) => Some(principal),
+            ClientCertificate::Device(_) => None,
+        }
+    }
 }
 
 /// The properties of a front that its sessions depend on.

@@ -63,6 +63,13 @@ settings! { written;
         /// Addresses or networks that many clients share, such as a load balancer or NAT gateway. Per-address limits do
         /// not apply to them.
         proxies: Vec<IpNet> = Vec::new(), shown "none";
+        /// The addresses or networks of load balancers that begin each TCP connection with a PROXY header (version 1 or
+        /// 2). They must send one, and nobody else may.
+        proxy_protocol: Vec<IpNet> = Vec::new(), shown "none";
+        /// The addresses or networks of reverse proxies that append their client's address to X-Forwarded-For.
+        x_forwarded_for: Vec<IpNet> = Vec::new(), shown "none";
+        /// The addresses or networks of reverse proxies that append their client's address to Forwarded (RFC 7239).
+        forwarded: Vec<IpNet> = Vec::new(), shown "none";
         /// Whether clients may log in with a certificate from the cluster's CA (mTLS) instead of a password. The
         /// certificate's subject is the principal. `quorate cert client` creates one.
         certificates: bool = false;
