@@ -17,6 +17,7 @@
 #[doc = include_str!("../docs/rust.md")]
 #[doc = include_str!("../docs/locks.md")]
 #[doc = include_str!("../docs/security.md")]
+#[doc = include_str!("../docs/login.md")]
 #[doc = include_str!("../docs/time-series.md")]
 #[doc = include_str!("../docs/requests.md")]
 mod pages {}

@@ -58,7 +58,7 @@ metadata:
     app.kubernetes.io/name: quorate
     app.kubernetes.io/instance: quorate
 spec:
-  # Nodes of earlier releases accept only their own tickets.
+  # A read follows the writes of the same client only if both reach the same node.
   sessionAffinity: ClientIP
   selector:
     app.kubernetes.io/name: quorate

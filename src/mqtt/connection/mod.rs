@@ -217,6 +217,7 @@ impl Connection {
             let packet = self.conversation.format.decode(first, body)?;
             if matches!(packet, ClientPacket::Publish(_)) {
                 self.timers.limit(publish_rate::record(&self.front, self.session.principal(), now));
+                self.session.count_write(now);
             }
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;
             if self.input(now).is_none() {

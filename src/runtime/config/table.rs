@@ -79,7 +79,9 @@ pub(super) fn within<T: SettingValue + PartialOrd>(
         limit: format!("from {} to {}", plain(least), plain(most)),
         fix: match key {
             // Other brokers read 0 as no limit.
-            "mqtt.publish_rate_max" => "set it within this range, or remove it for no limit",
+            "mqtt.publish_rate_max" | "limits.publish_rate_max" => {
+                "set it within this range, or remove it for no limit"
+            }
             _ => "set it within this range",
         },
     })

@@ -107,6 +107,7 @@ anonymous = true
 connections = 7
 permits = 8
 session_in_flight = 9
+publish_rate_max = 600
 session_queue_events = 10
 session_reconnect_timeout = "11s"
 session_reconnect_timeout_max = "13s"

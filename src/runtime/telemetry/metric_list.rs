@@ -180,6 +180,12 @@ pub const ALL: &[Metric] = &[
         &[STATUS],
         "Requests on the web port that were answered with an error, by HTTP status.",
     ),
+    gauge("quorate_web_tickets", Unit::Count, "Tickets that this node has issued and still keeps."),
+    counter(
+        "quorate_publish_rate_limited_total",
+        &[],
+        "Writes after which a connection was delayed by limits.publish_rate_max.",
+    ),
     // Node
     Metric {
         labels: &[("version", &[]), ("commit", &[])],

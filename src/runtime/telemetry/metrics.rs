@@ -449,6 +449,16 @@ pub fn mqtt_taken_over() {
     counter!("quorate_mqtt_takeovers_total").increment(1);
 }
 
+/// A connection waits, as its principal is over `limits.publish_rate_max`.
+pub fn publish_rate_limited() {
+    counter!("quorate_publish_rate_limited_total").increment(1);
+}
+
+/// The number of tickets that this node keeps.
+pub fn tickets_held(count: usize) {
+    gauge!("quorate_web_tickets").set(count as f64);
+}
+
 /// A connection of MQTT waits, as its principal is over its rate.
 pub fn mqtt_rate_limited() {
     counter!("quorate_mqtt_rate_limited_total").increment(1);

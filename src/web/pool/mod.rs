@@ -263,7 +263,7 @@ pub(crate) mod tests {
     use super::*;
     use quorate_runtime::clock::Clock;
 
-    fn client(address: &str) -> ClientAddress {
+    pub(crate) fn client(address: &str) -> ClientAddress {
         ClientAddress { remote: address.parse().unwrap(), network: None, certificate: None }
     }
 

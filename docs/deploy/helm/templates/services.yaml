@@ -33,7 +33,7 @@ metadata:
   labels:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
-  # Nodes of earlier releases accept only their own tickets.
+  # A read follows the writes of the same client only if both reach the same node.
   sessionAffinity: ClientIP
   selector:
     {{- include "quorate.labels" . | nindent 4 }}

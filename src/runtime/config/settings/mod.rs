@@ -271,6 +271,8 @@ settings! { written;
         permits: u32 = 16_384, from 1 => 1 << 20;
         /// The maximum number of commands in flight per session.
         session_in_flight: u32 = 1_024, from 1 => 1_024;
+        /// How many writes per second the clients of one principal may send to this node, over all protocols.
+        publish_rate_max: Option<u32> = None, shown "no limit", from Some(1) => Some(1_000_000);
         /// How many events can be queued for a session before it counts as a slow client.
         session_queue_events: u32 = 4_096, from 1 => 1 << 20;
         /// The longest reconnect timeout that a client may ask for.
