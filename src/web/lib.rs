@@ -45,7 +45,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::{Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -161,6 +161,7 @@ fn router(context: &Arc<WebContext>) -> Router {
         .route("/v1/ws", get(socket::upgrade))
         .route(socket::mqtt::PATH, get(socket::mqtt::upgrade))
         .route("/v1/nodes", get(nodes))
+        .route("/console/credentials", get(has_credentials))
         .merge(events::routes())
         .merge(rest::routes())
         .fallback(unknown_address)
@@ -247,6 +248,14 @@ async fn other_method(method: Method, uri: Uri) -> Problem {
         uri.path()
     );
     Problem::new(ErrorCode::InvalidFetch, text).with_status(StatusCode::METHOD_NOT_ALLOWED)
+}
+
+/// Whether the request has credentials, valid or not. The console cannot read its cookie, and a session that it tried to open
+/// without one would be audited as a refusal.
+async fn has_credentials(State(context): State<Arc<WebContext>>, headers: HeaderMap) -> Response {
+    let shown = credentials::credentials_of(&headers, context.log_in_cookie());
+    let form = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
+    (form, (!matches!(shown, Ok(None))).to_string()).into_response()
 }
 
 /// Where browsers reach the nodes.

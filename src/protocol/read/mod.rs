@@ -32,6 +32,7 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
 use self::authentication::{CredentialsDecision, CredentialsWait, ShownCredentials};
+use self::metrics::{BRANCHES_LISTED_MAX, BranchSize};
 use self::metrics::{ListedCollector, MetricsQuestion, NodeDetail, NodeMetrics};
 use self::remotes::{ListedRemote, REMOTES_LISTED_MAX};
 use self::requests::{
@@ -198,6 +199,12 @@ pub enum Query {
     /// The last hour of some metrics of the members, as CSV. Answered like [`Metrics`](Self::Metrics).
     #[n(54)]
     MetricHistory,
+    /// The sessions of each member that are furthest behind, as CSV. Answered like [`Metrics`](Self::Metrics).
+    #[n(68)]
+    SessionLags,
+    /// The largest branches directly below this path, or at the root.
+    #[n(69)]
+    Branches(#[n(0)] Option<String>),
     /// The branch mappings after the one of this branch, by branch.
     #[n(56)]
     BranchMappings(#[n(0)] Option<String>),
@@ -477,6 +484,17 @@ pub enum Answer {
         /// One for each member.
         #[cbor(n(0), default, decode_with = "cbor::list::<_, _, MEMBERS_MAX>")]
         nodes: Vec<NodeMetrics>,
+    },
+    /// Branches of the topic tree, the largest first.
+    #[n(69)]
+    #[cbor(map)]
+    Branches {
+        /// At most [`BRANCHES_LISTED_MAX`].
+        #[cbor(n(0), default, decode_with = "cbor::list::<_, _, BRANCHES_LISTED_MAX>")]
+        branches: Vec<BranchSize>,
+        /// There are more topics than one read counts.
+        #[n(1)]
+        is_cut: bool,
     },
     /// Branch mappings, by branch.
     #[n(56)]

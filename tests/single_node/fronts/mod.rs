@@ -1,5 +1,6 @@
 //! Fronts beside the native one.
 
+mod console_reads;
 mod http2;
 mod json_front;
 mod mqtt;

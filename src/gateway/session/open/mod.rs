@@ -490,6 +490,7 @@ fn attach(
     if let Verdict::Reset { position, .. } = &mut verdict {
         *position = events.subscriber.outbox().lock().cursor();
     }
+    registration.set_outbox(events.subscriber.outbox());
     let last_request = record.answered().last();
     let heartbeat = events.heartbeat;
     let member = context.replication.member();

@@ -113,7 +113,12 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
             globally(GlobalPermission::ViewServer)?;
             globally(GlobalPermission::ViewSecurity)
         }
-        Query::Sessions(_) | Query::SessionEvents(_) | Query::Handlers(_) => {
+        // Only topics that the session may read are counted.
+        Query::Branches(below) => {
+            globally(GlobalPermission::ViewServer)?;
+            at(PathPermission::SelectTopic, below.as_deref().unwrap_or_default())
+        }
+        Query::Sessions(_) | Query::SessionEvents(_) | Query::SessionLags | Query::Handlers(_) => {
             globally(GlobalPermission::ViewSession)
         }
         Query::Request(asked) => at(requests::permission_for(asked), &asked.path),

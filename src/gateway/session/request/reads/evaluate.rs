@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use super::configure::{configure, configured};
 use super::rules::QueryRules;
-use super::{Reader, has_ended, topics};
+use super::{Reader, branches, has_ended, topics};
 use crate::context::GatewayContext;
 use crate::metrics::{definitions, members};
 use crate::remotes;
@@ -101,6 +101,8 @@ fn dispatch<'a>(
         Query::Collectors => now(Ok(definitions::list(&view))),
         Query::Metrics(question) => members::metrics(context, session, question, left).boxed(),
         Query::MetricHistory => members::metric_history(context, session, left).boxed(),
+        Query::SessionLags => members::session_lags(context, session, left).boxed(),
+        Query::Branches(below) => branches::sizes(context, reader, below.as_deref(), view).boxed(),
         Query::NodeDetails(detail) => members::details(context, session, *detail, left).boxed(),
 
         Query::ClusterStatus => cluster_status(context, left).map(Ok).boxed(),

@@ -4,6 +4,7 @@
 //! that `rules.rs` lists for its query. A session's requests to other clients arrive as reads too, but take another
 //! path: see `calls/request_job.rs`.
 
+mod branches;
 pub(super) mod configure;
 pub mod console_login;
 mod evaluate;

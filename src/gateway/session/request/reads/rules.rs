@@ -37,7 +37,7 @@ const TOPICS: QueryRules =
 impl QueryRules {
     pub(crate) fn of(query: &Query) -> Self {
         match query {
-            Query::Fetch(_) | Query::TimeSeries(_) => TOPICS,
+            Query::Fetch(_) | Query::TimeSeries(_) | Query::Branches(_) => TOPICS,
             Query::History(_) => Self { is_cancelled_at_deadline: true, ..TOPICS },
             Query::SessionEvents(_) => Self {
                 needs_sound_state: true,
@@ -45,9 +45,10 @@ impl QueryRules {
                 checks_rights_again: true,
                 ..PLAIN
             },
-            Query::Metrics(_) | Query::MetricHistory | Query::NodeDetails(_) => {
-                Self { needs_fetch_permit: true, ..PLAIN }
-            }
+            Query::Metrics(_)
+            | Query::MetricHistory
+            | Query::NodeDetails(_)
+            | Query::SessionLags => Self { needs_fetch_permit: true, ..PLAIN },
             Query::Audit(_) => Self { checks_rights_again: true, ..PLAIN },
             Query::NextCredentials(_) => {
                 Self { checks_rights_again: true, pins_session: true, ..PLAIN }
