@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::local_cluster::{Death, LocalCluster, Plan};
 use crate::{output, runtime};
+use quorate_domain::node::address::{WebAddress, WebAddressError};
 use quorate_runtime::supervisor::ExitCode;
 
 /// How long after its end a node is started again.
@@ -14,7 +15,9 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 #[command(after_help = "Examples:
   quorate dev                          three nodes in ./quorate-dev, clients at 127.0.0.1:7400
   quorate dev --nodes 5 --dir data     five nodes in ./data, reusing any data there
-  quorate dev --no-restart             do not restart nodes that exit")]
+  quorate dev --no-restart             do not restart nodes that exit
+  quorate dev --origin http://localhost:5173
+                                       let the pages of a development server use the nodes")]
 pub struct Arguments {
     /// The number of nodes: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
@@ -29,6 +32,15 @@ pub struct Arguments {
     /// Do not restart nodes that exit. Keep running until Ctrl-C, even if all nodes have exited.
     #[arg(long)]
     no_restart: bool,
+    /// Allow web pages of this origin to use the nodes during this run (CORS). An origin is a scheme, host and port,
+    /// such as `http://localhost:5173`. Can be repeated.
+    #[arg(long = "origin", value_name = "URL", value_parser = origin)]
+    origins: Vec<WebAddress>,
+}
+
+/// Accepts the final slash that an address has when it is copied from a browser.
+fn origin(text: &str) -> Result<WebAddress, WebAddressError> {
+    WebAddress::parse(text.strip_suffix('/').unwrap_or(text))
 }
 
 pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
@@ -38,6 +50,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let plan = Plan { nodes: arguments.nodes, base_port: arguments.base_port };
     let mut cluster = LocalCluster::prepare(&arguments.dir, plan)?;
+    cluster.allow_origins(&arguments.origins)?;
     for node in 0..cluster.nodes().len() {
         cluster.start(node)?;
     }

@@ -4,6 +4,7 @@ mod addresses;
 mod diffusion;
 mod imports;
 mod mosquitto;
+mod origins;
 mod signals;
 mod variables;
 

@@ -96,6 +96,13 @@ pub(super) fn add_web(node: &NodePlace) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether the node's file sets `web.origins`. The node itself reports a file that cannot be read.
+pub(super) fn lists_origins(node: &NodePlace) -> bool {
+    let text = fs::read_to_string(node.configuration()).unwrap_or_default();
+    let table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
+    table.get("web").and_then(|web| web.get("origins")).is_some()
+}
+
 /// A certificate left by an interrupted start is reused: a key is never overwritten.
 fn kept_or_made(
     dir: &Path,

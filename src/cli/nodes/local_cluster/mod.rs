@@ -19,12 +19,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use directory::{add_web, locked, write_files};
+use directory::{add_web, lists_origins, locked, write_files};
 pub(crate) use node_place::{NodePlace, Plan, free_base_port};
 use node_place::{PORTS_PER_NODE, place};
 
 use crate::failure::Failure;
 use crate::output;
+use quorate_domain::node::address::WebAddress;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -74,6 +75,8 @@ pub(crate) struct LocalCluster {
     children: Vec<Option<Child>>,
     /// This program's file, as it was at the start.
     program: PathBuf,
+    /// The nodes' `web.origins`, as the text of an environment variable.
+    origins: Option<String>,
     /// Nodes to start again, and when; in order of time.
     restarts: VecDeque<(usize, Instant)>,
     clock: Clock,
@@ -145,7 +148,26 @@ impl LocalCluster {
         }
         let children = nodes.iter().map(|_| None).collect();
         let (program, restarts) = (own_program()?, VecDeque::new());
-        Ok(Self { dir, nodes, children, program, restarts, clock, _lock: lock })
+        Ok(Self { dir, nodes, children, program, origins: None, restarts, clock, _lock: lock })
+    }
+
+    /// Lets pages of these origins use the nodes that start from now on. The directory is not changed.
+    ///
+    /// # Errors
+    /// When a node's file lists origins, since the file would take precedence.
+    pub(crate) fn allow_origins(&mut self, origins: &[WebAddress]) -> anyhow::Result<()> {
+        if origins.is_empty() {
+            return Ok(());
+        }
+        if let Some(node) = self.nodes.iter().find(|node| lists_origins(node)) {
+            return Err(Failure::usage(format!(
+                "--origin: {} already sets web.origins; add the origin there, or remove that setting",
+                node.configuration().display()
+            )));
+        }
+        let origins: Vec<&str> = origins.iter().map(WebAddress::as_str).collect();
+        self.origins = Some(origins.join(","));
+        Ok(())
     }
 
     /// The directories and addresses of the nodes.
@@ -189,6 +211,9 @@ impl LocalCluster {
         // They would give all nodes the same name, directory or port.
         for name in quorate_runtime::config::variable_names() {
             command.env_remove(name);
+        }
+        if let Some(origins) = &self.origins {
+            command.env("QUORATE_WEB_ORIGINS", origins);
         }
         let child = command
             .arg0("quorate")
