@@ -8,6 +8,7 @@ mod garbage;
 mod harness;
 mod history;
 mod hostile;
+mod identity;
 mod permissions;
 mod pressure;
 mod publish;

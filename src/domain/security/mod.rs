@@ -6,9 +6,9 @@
 pub mod audit;
 pub mod authorizer;
 pub mod disclosure;
-pub mod logins;
 pub mod explanation;
 pub mod identity;
+pub mod logins;
 mod open_templates;
 pub mod permission;
 pub mod revisions;
