@@ -9,7 +9,7 @@ import tempfile
 import time
 import unittest
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractAsyncContextManager, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -43,7 +43,7 @@ class Cluster:
     def signal(self, node: str, number: int) -> None:
         os.kill(int((self.dir / node / "pid").read_text()), number)
 
-    def connect(self, *urls: str, **options: Any) -> AbstractAsyncContextManager[quorate.Client]:
+    def connect(self, *urls: str, **options: Any) -> quorate.Opening[quorate.Client]:
         login = {"principal": "admin", "password": (self.dir / "admin.password").read_text().strip()}
         options = login | options
         return quorate.connect(*(urls or self.urls), **options)
@@ -51,6 +51,11 @@ class Cluster:
     async def command(self, *words: str) -> str:
         command = [PROGRAM, *words, "--profile", str(self.dir / "client.toml")]
         return (await asyncio.to_thread(subprocess.check_output, command, timeout=60)).decode().strip()
+
+    async def apply(self, script: str) -> None:
+        file = self.dir / "rules.txt"
+        file.write_text(script)
+        await self.command("security", "apply", str(file))
 
 
 class Case(unittest.IsolatedAsyncioTestCase):

@@ -10,7 +10,7 @@ from typing import Any
 
 import quorate
 from dev_cluster import ClusterCase, next_value
-from quorate._session import Session
+from quorate._protocol.session import Session
 
 VALUES: dict[quorate.TopicType, list[Any]] = {
     "json": [{"a": [1, 2**70, "é\u2028\n"]}, None, "text", False],
@@ -173,7 +173,7 @@ class Calls(ClusterCase):
     async def test_the_end_of_a_handler_rejects_waiting_requests(self) -> None:
         async with self.client.handle("left") as requests:
             asking = asyncio.create_task(self.client.request("left", 1))
-            while not self.client._session.handlers["left"].size:
+            while not self.client._session.handlers["requests", "left"].size:
                 await asyncio.sleep(0.01)
         with self.fails(605, "ended"):
             await asking

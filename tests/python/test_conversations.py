@@ -5,8 +5,8 @@ from typing import Any
 
 from dev_cluster import ROOT
 from fake_node import STEP_S, URLS, FakeCase, Peer
-from quorate._connection import url_of
-from quorate._session import Session
+from quorate._protocol.link import url_of
+from quorate._protocol.session import Session
 
 LEFT_OUT = {
     # A WebSocket has one stream.

@@ -5,7 +5,8 @@ import time
 
 import quorate
 from fake_node import URLS, FakeCase, Peer
-from quorate._connection import Search, url_of
+from quorate._protocol.link import url_of
+from quorate._protocol.search import Search
 
 
 class Faults(FakeCase):

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import quorate
 from fake_node import PORTS, URLS, FakeCase
-from quorate import _connection, _sockets
+from quorate._protocol import link, sockets
 
 NAMED = f"http://node.test:{PORTS['n1']}"
 N1 = ("127.0.0.1", PORTS["n1"])
@@ -20,7 +20,7 @@ N1 = ("127.0.0.1", PORTS["n1"])
 def resolver(look_up: Callable[[], list[tuple[str, int]]]) -> AbstractContextManager[object]:
     """Every host name has the addresses that `look_up` returns."""
 
-    def getaddrinfo(host: str, port: int, *_: Any, **__: Any) -> list[_sockets.Address]:
+    def getaddrinfo(host: str, port: int, *_: Any, **__: Any) -> list[sockets.Address]:
         targets = [(host, port)] if host == "127.0.0.1" else look_up()
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", target) for target in targets]
 
@@ -43,7 +43,7 @@ class Names(FakeCase):
 
     async def test_a_look_up_may_take_longer_than_a_handshake(self) -> None:
         def look_up() -> list[tuple[str, int]]:
-            time.sleep(_connection.ATTEMPT_S + 0.5)
+            time.sleep(link.ATTEMPT_S + 0.5)
             return [N1]
 
         with resolver(look_up):
@@ -54,9 +54,9 @@ class Names(FakeCase):
             await self.connect_to("n2", NAMED, URLS["n2"])
 
     async def test_a_look_up_has_a_time_limit(self) -> None:
-        self.enterContext(patch.object(_sockets, "LOOKUP_S", 0.1))
+        self.enterContext(patch.object(sockets, "LOOKUP_S", 0.1))
         with self.silent_resolver(), self.assertRaisesRegex(TimeoutError, "host name was not resolved"):
-            await _connection.Link.dial(_connection.url_of(NAMED), None)
+            await link.Link.dial(link.url_of(NAMED), None)
 
     async def test_silent_and_closed_addresses_of_a_name_are_passed_over(self) -> None:
         # A port with a full queue answers no SYN.

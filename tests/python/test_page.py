@@ -1,11 +1,13 @@
 """The examples of `docs/python.md` have correct types, and print what the page shows."""
 
+import asyncio
+import os
 import re
 import subprocess
 import sys
 import textwrap
 
-from dev_cluster import ROOT, ClusterCase
+from dev_cluster import PROGRAM, ROOT, ClusterCase
 
 
 class Page(ClusterCase):
@@ -14,12 +16,20 @@ class Page(ClusterCase):
         page = re.sub(r"http://127\.0\.0\.1:74(\d)3", lambda found: self.cluster.urls[int(found[1])], page)
         frame, *examples = re.findall(r"```python\n(.*?)```", page, re.S)
         outputs = re.findall(r"```text\n(.*?)```", page, re.S)
-        self.assertEqual(len(examples), 5)
+        self.assertEqual(len(examples), 11)
         folder = self.cluster.dir.parent
+        (folder / "quorate").symlink_to(PROGRAM)
+        environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
+        environment["QUORATE_PROFILE"] = str(self.cluster.dir / "client.toml")
+        [rule] = re.findall(r"`(set authentication handlers .*?)`", page)
+        asyncio.run(self.cluster.apply(rule))
         for number, (example, output) in enumerate(zip(examples, outputs, strict=True)):
             file = folder / f"example_{number}.py"
-            file.write_text(frame.replace("    ...\n", textwrap.indent(example, "    ")))
-            ran = subprocess.run([sys.executable, file], cwd=folder, capture_output=True, text=True, timeout=60)
+            is_program = "quorate.sync" in example
+            file.write_text(example if is_program else frame.replace("    ...\n", textwrap.indent(example, "    ")))
+            ran = subprocess.run(
+                [sys.executable, file], cwd=folder, env=environment, capture_output=True, text=True, timeout=60
+            )
             self.assertEqual((ran.stderr, ran.stdout, ran.returncode), ("", output, 0))
         (folder / "mypy.ini").write_text(
             "[mypy]\n[mypy-pandas]\nignore_missing_imports = true\nfollow_imports = skip\n"

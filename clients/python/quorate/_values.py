@@ -1,19 +1,10 @@
-"""What programs receive, and how `quorate.json.1` spells lines, values and positions."""
+"""The records and the exception that programs receive."""
 
-import base64
-import json
-import math
-import operator
 from dataclasses import dataclass, field
 from datetime import datetime
-from decimal import Decimal
 from typing import Any, Literal
 
 TopicType = Literal["json", "string", "binary", "int64", "double"]
-Json = dict[str, Any]
-# Entry, place in the entry, and perhaps an ordinal. The empty one is unknown, and the lowest.
-Position = tuple[int, ...]
-MESSAGE_BYTES_MAX = 2_000_000  # A node ends the connection for a message over 2 MiB.
 
 
 class QuorateError(Exception):
@@ -60,50 +51,31 @@ class Event:
     skipped: int = 0
 
 
-def dump(message: object) -> bytes:
-    line = json.dumps(message, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
-    if len(line) > MESSAGE_BYTES_MAX:
-        raise QuorateError(f"the message has {len(line)} bytes: send values of at most 1 MiB (308)", 308)
-    return line
+@dataclass(frozen=True, slots=True)
+class MissingTopics:
+    """The session `session` has subscribed to `selector`, which matches no topic. `prefix` is its fixed part."""
+
+    selector: str
+    prefix: str
+    session: str
+    properties: dict[str, str]
 
 
-def load(line: bytes) -> Any:
-    try:
-        return json.loads(line)
-    except ValueError:
-        # Legal JSON can have more digits than `int` converts, and no writer should end its readers that way.
-        return json.loads(line, parse_int=lambda digits: int(digits) if len(digits) < 640 else Decimal(digits))
+@dataclass(frozen=True, slots=True)
+class SessionInfo:
+    """A session of the cluster."""
+
+    id: str
+    principal: str
+    roles: list[str]
+    properties: dict[str, str]
+    node: str
 
 
-def encode(value: Any, type: TopicType | None) -> Json:
-    """Checks the value, since a node ends the connection for a response that it cannot read."""
-    type = type or ("binary" if isinstance(value, bytes | bytearray | memoryview) else "json")
-    if type == "json" or (type == "string" and isinstance(value, str)):
-        return {type: value}
-    if value is None and type in ("string", "int64", "double"):
-        return {type: None}
-    if type == "binary":
-        return {type: base64.b64encode(value).decode()}
-    if type == "double":
-        return {type: float(value) if math.isfinite(value) else json.dumps(float(value))}
-    if type == "int64" and -(2**63) <= operator.index(value) < 2**63:
-        return {type: int(value)}
-    raise ValueError(f"{value!r:.40} is not a value of the type {type!r}: use json, string, binary, int64 or double")
+@dataclass(frozen=True, slots=True)
+class SessionEvent:
+    """A change of a session, and the session after that change. `code` is the reason of `closed`."""
 
-
-def decode(type: str, value: Any) -> Any:
-    if type in ("json", "string") or not isinstance(value, str):
-        return value
-    return int(value) if type == "int64" else float(value) if type == "double" else base64.b64decode(value)
-
-
-def position_of(text: str) -> Position:
-    return tuple(map(int, text.split(".")))
-
-
-def text_of(position: Position) -> str:
-    return ".".join(map(str, position))
-
-
-def error_of(refusal: Json) -> QuorateError:
-    return QuorateError(refusal.get("text") or f"refused ({refusal['code']})", refusal["code"])
+    kind: Literal["present", "opened", "disconnected", "reconnected", "failed_over", "changed", "closed"]
+    session: SessionInfo
+    code: int = 0

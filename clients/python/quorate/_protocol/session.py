@@ -6,19 +6,28 @@ import logging
 import math
 from collections.abc import Coroutine
 from ssl import SSLContext
-from time import monotonic
+from time import monotonic, time
 from typing import Any
+from weakref import WeakSet
 
 from websockets import ConnectionClosed
 
-from ._connection import ATTEMPT_S, TRANSIENT, Link, Search
-from ._deliveries import Deliveries
-from ._queues import Inbox, Outbox, Request, dispatch
-from ._values import Event, Json, QuorateError, dump, error_of, load, position_of, text_of
+from .._values import Event, QuorateError
+from .calls import Handlers, dispatch
+from .deliveries import Deliveries
+from .encoding import Json, dump, error_of, load, position_of, text_of
+from .inbox import Inbox
+from .link import ATTEMPT_S, Link
+from .outbox import Outbox
+from .search import TRANSIENT, Search
 
 CLOSE_S = 2
 SEEN_S = 0.02
 READS_MAX = 64
+POLLS_MAX = 48  # Reads that the node holds back leave room for the others.
+POLL_MS = 4000
+POLL_PAUSE_S = 0.1
+STALE_ROLES = 203
 TICK_S = 0.25  # Silence is counted in steps: a program that has blocked its event loop has missed nothing.
 PATIENCE_TICKS_MIN, PATIENCE_TICKS_MAX = 4, 60
 
@@ -29,8 +38,11 @@ class Session:
         self.hello, self._buffer_bytes = hello, buffer_bytes
         self.search = Search(urls, tls, self._greet)
         self.outbox = Outbox()
+        self.opened_at = 0.0  # The time of this machine just before the cluster opened the session.
         self.events: Inbox[Event] = Inbox(self._report_soon)
-        self.handlers: dict[str, Inbox[Request]] = {}
+        self.handlers: Handlers = {}
+        self.polled: WeakSet[Inbox[Any]] = WeakSet()  # They end with the session, as the handlers do.
+        self.ended: asyncio.Future[None] = asyncio.Future()
         # The end of the session sets both, so that nothing waits for ever.
         self._is_connected, self._has_initial = asyncio.Event(), asyncio.Event()
         self._end: Json = {}
@@ -38,9 +50,14 @@ class Session:
         self._reads: dict[int, asyncio.Future[Json]] = {}
         self._read_numbers, self._read_permits = itertools.count(1), asyncio.Semaphore(READS_MAX)
         self._request_permits = asyncio.Semaphore(READS_MAX)  # A node counts them apart from other reads.
+        self._poll_permits = asyncio.Semaphore(POLLS_MAX)
         self._patience, self._leave_at = PATIENCE_TICKS_MIN, math.inf
         self._report: asyncio.TimerHandle | None = None
         self._reader = self._searcher = self._spawn(self.search.run())
+
+    @property
+    def id(self) -> str:
+        return str(self.search.welcome["session"])
 
     async def open(self, timeout: float, selector: str | None = None) -> None:
         try:
@@ -51,6 +68,10 @@ class Session:
         if selector is not None:
             await self.command({"select": {"scope": "", "selector": selector, "select": True}})
             await self._has_initial.wait()
+        self.check()
+
+    def check(self) -> None:
+        """Raises the reason if the session has ended."""
         if self._end:
             raise error_of(self._end["refused"])
 
@@ -60,21 +81,59 @@ class Session:
             raise error_of(answer["refused"])
         return answer
 
-    async def read(self, query: Json, timeout: float) -> Any:
+    def clean_up(self, command: Json) -> asyncio.Future[Json]:
+        """Sends a command that nobody has to wait for, and repeats it if a change of roles makes it void."""
+        outcome: asyncio.Future[Json] = asyncio.Future()
+
+        def send() -> None:
+            if self._end:
+                outcome.set_result(self._end)
+            else:
+                self.outbox.submit(command).add_done_callback(answered)
+
+        def answered(answer: asyncio.Future[Json]) -> None:
+            if answer.result().get("refused", {}).get("code") == STALE_ROLES:
+                send()
+            else:
+                outcome.set_result(answer.result())
+
+        send()
+        return outcome
+
+    async def poll(self, kind: str, fields: Json) -> Any:
+        """A read that the node answers when it has news, or after some seconds. It outlasts outages."""
+        while True:
+            try:
+                async with self._poll_permits:
+                    return await self.read({kind: {"wait_ms": POLL_MS, **fields}}, 3 * POLL_MS / 1000)
+            except QuorateError as error:
+                if self._end or error.code not in TRANSIENT:
+                    raise
+            await asyncio.sleep(POLL_PAUSE_S)
+
+    async def read(self, query: Json | str, timeout: float) -> Any:
+        """The content of the answer."""
+        answer = (await self.reply(query, timeout))["answer"]
+        return answer if isinstance(answer, str) else answer.popitem()[1]
+
+    async def reply(self, query: Json | str, timeout: float, level: str = "local") -> Json:
+        """The answer, and the index at which it was read."""
+        read = {"level": level, "deadline_ms": math.ceil(1000 * timeout), "query": query}
+        is_request = isinstance(query, dict) and "request" in query
         try:
-            async with asyncio.timeout(timeout), self._request_permits if "request" in query else self._read_permits:
+            async with asyncio.timeout(timeout), self._request_permits if is_request else self._read_permits:
                 while True:
-                    answer = await self._read_once({"deadline_ms": math.ceil(1000 * timeout), "query": query})
-                    if refusal := answer.get("refused"):
+                    reply = await self._read_once(read)
+                    if isinstance(answer := reply.get("answer", reply), dict) and (refusal := answer.get("refused")):
                         if "retry_ms" not in refusal:
                             raise error_of(refusal)
                         await asyncio.sleep(refusal["retry_ms"] / 1000)
-                    elif answer:
-                        return answer.popitem()[1]
-                    elif "request" in query:
+                    elif reply:
+                        return reply
+                    elif is_request:
                         raise QuorateError("the connection was lost; the request may have been received (603)", 603)
         except TimeoutError:
-            code = 604 if "request" in query else 506
+            code = 604 if is_request else 506
             raise QuorateError(f"no answer within {timeout} s ({code})", code) from None
 
     async def aclose(self) -> None:
@@ -90,7 +149,7 @@ class Session:
         await asyncio.wait([self._reader, self._searcher])
 
     async def _read_once(self, read: Json) -> Json:
-        """The answer is empty if the connection ends first."""
+        """The reply is empty if the connection ends first."""
         while not (link := self.outbox.link):
             if self._end:
                 return self._end
@@ -108,6 +167,8 @@ class Session:
             resume = {"session": before["session"], "secret": self.search.secrets[0], **self._deliveries.resume()}
             hello = {**hello, "credentials": "anonymous", "resume": resume}
             self._reader.cancel()  # What the hello says has to be true until the welcome.
+        else:
+            self.opened_at = time()
         try:
             link.send(dump({"hello": hello}))
             if not await link.receive(ATTEMPT_S) or self._end:
@@ -168,8 +229,8 @@ class Session:
                 self.outbox.answer(number, line)
             case {"r": number, "reply": reply} if number in self._reads and not self._reads[number].done():
                 self._deliveries.answered(position_of(reply["index"]))
-                self._reads[number].set_result(reply["answer"])
-            case {"call": call, "asked": {"request": asked}}:
+                self._reads[number].set_result(reply)
+            case {"call": call, "asked": asked}:
                 dispatch(self.handlers, link, call, asked)
             case {"throttled": {"first": first, "retry_ms": wait}}:
                 self.outbox.throttle(first, wait / 1000)
@@ -226,8 +287,10 @@ class Session:
         self._reader.cancel()
         self._searcher.cancel()
         self.events.end(error)
-        for inbox in self.handlers.values():
+        for inbox in (*self.handlers.values(), *self.polled):
             inbox.end(error)
+        if not self.ended.done():
+            self.ended.set_result(None)
 
     def _spawn(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
         def check(task: asyncio.Task[None]) -> None:

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from ._values import Event, Json, Position, decode, position_of, text_of
+from .._values import Event
+from .encoding import Json, Position, decode, position_of, text_of
 
 # What an `initial` ends: a reset or resume; the session's only selection, its first command; a change by others.
 EVERYTHING, SELECTION, BY_OTHERS = 0, 1, 2**62

@@ -1,0 +1,1 @@
+"""The methods of `Client`, with one module for each subject."""

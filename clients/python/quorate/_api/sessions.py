@@ -1,0 +1,124 @@
+"""Listing, watching and controlling the sessions of the cluster: `docs/sessions.md`."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, get_args, get_type_hints
+
+from .._protocol.encoding import Json, Position, position_of, text_of
+from .._protocol.inbox import PolledInbox
+from .._resources import Opening, Stream
+from .._values import QuorateError, SessionEvent, SessionInfo
+from .base import Base, texts
+
+PAGE_SESSIONS_MAX = 1000
+TOO_EXPENSIVE = 321
+LAST_SESSION = 2**64
+END_OF_ENTRY = (2**16 - 1, 2**32 - 1)
+KINDS = get_args(get_type_hints(SessionEvent)["kind"])
+# For each page of a list: the highest session ID that it covers, and the index at which it was read.
+Pages = list[tuple[int, Position]]
+
+
+class Sessions(Base):
+    async def sessions(self, filter: str = "all") -> list[SessionInfo]:
+        """The sessions that match a filter, including disconnected ones."""
+        return (await self._list(filter, "linearizable"))[0]
+
+    def watch_sessions(self, filter: str = "all") -> Opening[Stream[SessionEvent]]:
+        """An event `present` for each session that matches a filter, then every later change."""
+        return Opening(lambda: self._watch(filter))
+
+    async def close_sessions(self, *ids: str, filter: str | None = None) -> int:
+        """Closes sessions, and returns their number. A filter never matches this client's own sessions."""
+        return await self._control(ids, filter, "close")
+
+    async def change_sessions(
+        self,
+        *ids: str,
+        filter: str | None = None,
+        properties: Mapping[str, str | None] | None = None,
+        add_roles: Sequence[str] = (),
+        remove_roles: Sequence[str] = (),
+    ) -> int:
+        """Changes properties and roles, and returns the number of changed sessions. None removes a property."""
+        given = (properties or {}).items()
+        change = {
+            "set": {key: text for key, text in given if text is not None},
+            "remove": [key for key, text in given if text is None],
+            "add_roles": texts(add_roles),
+            "remove_roles": texts(remove_roles),
+        }
+        return await self._control(ids, filter, {"change": change})
+
+    async def select_for(self, selector: str, *ids: str, filter: str | None = None, scope: str = "") -> int:
+        """Subscribes other sessions to topics, and returns the number of changed sessions."""
+        return await self._control(ids, filter, {"select": {"scope": scope, "selector": selector, "select": True}})
+
+    async def deselect_for(self, selector: str, *ids: str, filter: str | None = None, scope: str = "") -> int:
+        """Unsubscribes other sessions from topics, and returns the number of changed sessions."""
+        return await self._control(ids, filter, {"select": {"scope": scope, "selector": selector, "select": False}})
+
+    async def _control(self, ids: Sequence[str], filter: str | None, control: Json | str) -> int:
+        if filter is not None:
+            if ids:
+                raise ValueError("pass session IDs or a filter, but not both")
+            found = await self.sessions(filter)
+            own = {session.id for session in (self._session, *self._subscriptions)}
+            ids = [session.id for session in found if session.id not in own]
+        count, start, size = 0, 0, PAGE_SESSIONS_MAX
+        while page := ids[start : start + size]:
+            try:
+                answer = await self._session.command({"control_sessions": {"sessions": page, "control": control}})
+            except QuorateError as error:
+                if error.code != TOO_EXPENSIVE or len(page) == 1:
+                    raise
+                size = len(page) // 2
+            else:
+                count, start = count + answer["reply"]["sessions"]["count"], start + len(page)
+        return count
+
+    async def _list(self, filter: str, level: str) -> tuple[list[SessionInfo], Pages]:
+        found: list[SessionInfo] = []
+        pages: Pages = []
+        after = None
+        while True:
+            reply = await self._session.reply({"sessions": {"after": after, "filter": filter}}, self._timeout, level)
+            page = reply["answer"]["sessions"]
+            found.extend(_info_of(listed["info"]) for listed in page["sessions"])
+            after = page.get("next")
+            pages.append((int(after, 16) if after else LAST_SESSION, position_of(reply["index"])))
+            if not after:
+                return found, pages
+
+    async def _watch(self, filter: str) -> Stream[SessionEvent]:
+        present, pages = await self._list(filter, "linearizable")
+        after = text_of((min(index for _, index in pages)[0], *END_OF_ENTRY))
+
+        async def poll() -> list[SessionEvent]:
+            nonlocal after
+            page = await self._session.poll("session_events", {"after": after, "filter": filter})
+            after = page["next"]
+            return [_event_of(event) for event in page["events"] if not _is_listed(event, pages)]
+
+        events = PolledInbox(poll)
+        self._session.polled.add(events)
+        for session in present:
+            events.put(SessionEvent("present", session))
+        return Stream(events)
+
+
+def _is_listed(event: Json, pages: Pages) -> bool:
+    """Whether the page that covers the event's session was read after the event."""
+    session = int(event["session"]["session"], 16)
+    read_at = next(index for last, index in pages if session <= last)
+    return position_of(event["position"])[0] <= read_at[0]
+
+
+def _info_of(info: Json) -> SessionInfo:
+    return SessionInfo(info["session"], info["principal"], info["roles"], info["properties"], info["node"])
+
+
+def _event_of(event: Json) -> SessionEvent:
+    change: Json = {event["change"]: None} if isinstance(event["change"], str) else event["change"]
+    # A change that only a later version of the protocol has counts as `changed`.
+    kind: Any = next((kind for kind in KINDS if kind in change), "changed")
+    return SessionEvent(kind, _info_of(event["session"]), change.get("closed", 0))

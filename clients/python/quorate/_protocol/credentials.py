@@ -1,0 +1,109 @@
+"""What a session logs in with, and the renewal of tokens before they expire."""
+
+import asyncio
+import inspect
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+from .._values import QuorateError
+from .encoding import Json
+from .session import Session
+
+Token = str | Callable[[], str | Awaitable[str]]
+RENEWAL_SHARE = 0.75  # Of a token's remaining lifetime, after which it is replaced.
+RETRY_SHARE = 0.25  # Of the remaining lifetime, after which a failed renewal is repeated.
+PAUSE_S_MIN = 0.25
+PAUSE_S_MAX = 30  # The event loop's clock may stop while the machine is suspended, so long waits are cut into steps.
+
+
+@dataclass(frozen=True)
+class Credentials:
+    principal: str | None
+    password: str = field(repr=False)
+    token: Token | None = field(repr=False)
+
+    async def present(self, timeout: float) -> Json | str:
+        """The credentials as the protocol spells them. Calls the token callback, if there is one."""
+        if callable(self.token):
+            return {"token": await _call(self.token, timeout)}
+        if self.token:
+            return {"token": self.token}
+        return {"password": {"principal": self.principal, "password": self.password}} if self.principal else "anonymous"
+
+
+async def _call(callback: Callable[[], str | Awaitable[str]], timeout: float) -> str:
+    try:
+        async with asyncio.timeout(timeout) as limit:
+            # A plain function may block, for example on a request to the identity provider.
+            result = callback() if inspect.iscoroutinefunction(callback) else await asyncio.to_thread(callback)
+            token: object = await result if inspect.isawaitable(result) else result
+    except TimeoutError:
+        if limit.expired():
+            raise TimeoutError(f"the token callback did not return within {timeout} s") from None
+        raise
+    if not isinstance(token, str):
+        raise TypeError(f"the token callback returned {type(token).__name__}; it must return a str")
+    return token
+
+
+class Login:
+    """Keeps a session logged in until it ends."""
+
+    def __init__(self, session: Session, credentials: Credentials, timeout: float) -> None:
+        self._session, self._timeout = session, timeout
+        self._renewal: asyncio.Task[None] | None = None
+        self._use(credentials)
+        session.ended.add_done_callback(lambda _: self._stop())
+
+    async def change(self, credentials: Credentials) -> None:
+        """Presents other credentials. If they are refused, the previous ones stay in use."""
+        self._stop()  # A renewal of the previous token would undo the change.
+        try:
+            await self._present(credentials)
+        except BaseException:
+            self._use(self.credentials)
+            raise
+        self._use(credentials)
+
+    def _use(self, credentials: Credentials) -> None:
+        self._stop()
+        self.credentials = credentials
+        if callable(credentials.token) and not self._session.ended.done():
+            self._renewal = asyncio.create_task(self._renew())
+
+    def _stop(self) -> None:
+        if self._renewal:
+            self._renewal.cancel()
+
+    async def _present(self, credentials: Credentials) -> None:
+        await self._session.read({"reauthenticate": await credentials.present(self._timeout)}, self._timeout)
+
+    async def _renew(self) -> None:
+        while True:
+            try:
+                properties = (await self._session.read("session_info", self._timeout))["properties"]
+                if "$ExpiryTime" not in properties:
+                    return
+                # Measured from the session's start, since the cluster's clock may differ from this machine's.
+                lifetime_ms = int(properties["$ExpiryTime"]) - int(properties["$StartTime"])
+                expiry = self._session.opened_at + lifetime_ms / 1000
+                due = time.time() + max(RENEWAL_SHARE * (expiry - time.time()), PAUSE_S_MIN)
+                while (left := due - time.time()) > 0:
+                    await asyncio.sleep(min(left, PAUSE_S_MAX))
+                await self._renew_once(expiry)
+            except QuorateError:
+                await asyncio.sleep(PAUSE_S_MIN)
+
+    async def _renew_once(self, expiry: float) -> None:
+        while True:
+            try:
+                return await self._present(self.credentials)
+            except Exception as error:
+                if self._session.ended.done():
+                    return
+                logging.getLogger("quorate").warning(
+                    "session %s could not renew its token: %r", self._session.id, error
+                )
+            await asyncio.sleep(min(max(RETRY_SHARE * (expiry - time.time()), PAUSE_S_MIN), PAUSE_S_MAX))

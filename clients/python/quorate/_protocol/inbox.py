@@ -1,0 +1,75 @@
+"""Events and requests that wait for the program."""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import TypeVar
+
+from .._values import QuorateError
+from .encoding import Position
+
+Item = TypeVar("Item")
+
+
+class Inbox(AsyncIterator[Item]):
+    """Unlike a generator, it is still usable after a cancelled wait."""
+
+    def __init__(self, on_take: Callable[[], None] = lambda: None) -> None:
+        self.size = 0
+        self.taken: Position = ()
+        self.items: deque[tuple[Item, int, Position]] = deque()
+        self._changed = asyncio.Event()
+        self._end: Exception | None = None
+        self._on_take = on_take
+
+    def put(self, item: Item, size: int = 1, position: Position = ()) -> None:
+        self.items.append((item, size, position))
+        self.size += size
+        self._changed.set()
+
+    def end(self, error: QuorateError | None = None) -> None:
+        self._end = self._end or error or StopAsyncIteration()
+        self._changed.set()
+
+    async def __anext__(self) -> Item:
+        # A loop that awaits nothing else must not keep the connection from being served.
+        await asyncio.sleep(0)
+        while not self.items:
+            if self._end:
+                raise self._end
+            self._ask_for_more()
+            self._changed.clear()
+            await self._changed.wait()
+        item, size, self.taken = self.items.popleft()
+        self.size -= size
+        self._on_take()
+        return item
+
+    def _ask_for_more(self) -> None:
+        """The node sends items unasked."""
+
+
+class PolledInbox(Inbox[Item]):
+    """Polls only while the program waits. A poll outlasts a cancelled wait, so its items are not lost."""
+
+    def __init__(self, poll: Callable[[], Awaitable[Iterable[Item]]]) -> None:
+        super().__init__()
+        self._poll = poll
+        self._polling: asyncio.Task[None] | None = None
+
+    def end(self, error: QuorateError | None = None) -> None:
+        super().end(error)
+        if self._polling:
+            self._polling.cancel()
+
+    def _ask_for_more(self) -> None:
+        if not self._polling or self._polling.done():
+            self._polling = asyncio.create_task(self._fill())
+
+    async def _fill(self) -> None:
+        try:
+            while not self.items:
+                for item in await self._poll():
+                    self.put(item)
+        except Exception as error:
+            super().end(error if isinstance(error, QuorateError) else QuorateError(f"bad answer: {error!r}", 103))

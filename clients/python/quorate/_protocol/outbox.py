@@ -1,0 +1,69 @@
+"""Commands that wait for their answers."""
+
+import asyncio
+from collections import OrderedDict
+
+from .encoding import Json, dump
+from .link import Link
+
+ACKED_STEP = 64  # A node keeps 128 KiB of answers, and that of a removal can have a path of 1 KiB.
+
+
+class Outbox:
+    """A command keeps its number on every connection, so it is applied once."""
+
+    def __init__(self) -> None:
+        self.first = self._cursor = 1  # The lowest unanswered number, and the next one to send.
+        self.link: Link | None = None
+        self._window = 0
+        # These have no number yet, so that a cancelled one leaves no gap.
+        self._waiting: OrderedDict[asyncio.Future[Json], bytes] = OrderedDict()
+        self._sent: dict[int, tuple[asyncio.Future[Json], bytes]] = {}
+        self._pause: asyncio.TimerHandle | None = None
+
+    def submit(self, command: Json) -> asyncio.Future[Json]:
+        answer: asyncio.Future[Json] = asyncio.Future()
+        self._waiting[answer] = dump(command)
+        answer.add_done_callback(lambda _: self._waiting.pop(answer, None))
+        self._flush()
+        return answer
+
+    def unanswered(self) -> list[asyncio.Future[Json]]:
+        return [answer for answer, _ in self._sent.values()] + list(self._waiting)
+
+    def attach(self, link: Link, window: int) -> None:
+        self.link, self._window, self._cursor = link, window, self.first
+        self.proceed()
+
+    def answer(self, number: int, line: Json) -> None:
+        """Answers arrive in order; a command that was sent twice may get two."""
+        if number != self.first:
+            return
+        answer, _ = self._sent.pop(number)
+        if not answer.done():
+            answer.set_result(line)
+        self.first += 1
+        if self.link and self.first % ACKED_STEP == 0:
+            self.link.send(dump({"acked_below": self.first}))
+        self._flush()
+
+    def throttle(self, first: int, seconds: float) -> None:
+        self._cursor = min(self._cursor, first)
+        self._pause = self._pause or asyncio.get_running_loop().call_later(seconds, self.proceed)
+
+    def proceed(self) -> None:
+        if self._pause:
+            self._pause.cancel()
+        self._pause = None
+        self._flush()
+
+    def _flush(self) -> None:
+        self._cursor = max(self._cursor, self.first)
+        while self.link and not self._pause and self._cursor < self.first + self._window:
+            if self._cursor in self._sent:
+                self.link.send(b'{"n":%d,"command":%b}' % (self._cursor, self._sent[self._cursor][1]))
+                self._cursor += 1
+            elif not self._waiting:
+                return
+            elif not (entry := self._waiting.popitem(last=False))[0].done():
+                self._sent[self._cursor] = entry

@@ -1,0 +1,60 @@
+"""What a program opens and has to close: with `async with`, or with `await` and `close`."""
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator
+from typing import Any, Generic, Self, TypeVar
+
+from ._protocol.inbox import Inbox
+
+Item = TypeVar("Item")
+
+
+class Resource(ABC):
+    @abstractmethod
+    async def close(self) -> None:
+        """Takes at most a few seconds, even if no node answers. Closing again has no effect."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+Opened = TypeVar("Opened", bound=Resource, covariant=True)
+
+
+class Opening(Generic[Opened]):
+    """Await it and close the result yourself, or use it in `async with`. Nothing happens before that."""
+
+    def __init__(self, open: Callable[[], Awaitable[Opened]]) -> None:
+        self._open = open
+
+    def __await__(self) -> Generator[Any, None, Opened]:
+        return self._open().__await__()
+
+    async def __aenter__(self) -> Opened:
+        self._opened = await self._open()
+        return self._opened
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._opened.close()
+
+
+class Stream(Resource, AsyncIterator[Item]):
+    """Items for `async for`. A cancelled wait loses no item."""
+
+    def __init__(self, inbox: Inbox[Item], close: Callable[[], Awaitable[None]] | None = None) -> None:
+        self._inbox, self._close = inbox, close
+
+    async def __anext__(self) -> Item:
+        return await anext(self._inbox)
+
+    async def close(self) -> None:
+        """Stops the arrival of items, and so ends the loops over this stream."""
+        close, self._close = self._close, None
+        try:
+            if close:
+                await close()
+        finally:
+            self._inbox.end()

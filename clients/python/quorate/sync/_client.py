@@ -1,0 +1,118 @@
+"""The blocking client. Each method runs the method of the asyncio client that has the same name."""
+
+import asyncio
+import functools
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Concatenate, Literal, TypeVar
+
+from .. import _client, _resources
+from .._api import locks
+from .._api.locks import LockScope
+from .._api.writing import ANY
+from .._values import TopicType
+from ._runner import Runner, runner
+from ._wrappers import Item, Lock, LoginRequest, Parameters, Request, Resource, Stream, blocking
+
+Async = _client.Client
+Given = TypeVar("Given")
+
+
+def _streaming(
+    method: Callable[Concatenate[Async, Parameters], Awaitable[_resources.Stream[Given]]],
+    wrap: Callable[[Runner, Given], Item],
+) -> Callable[Concatenate["Client", Parameters], Stream[Item]]:
+    @functools.wraps(method, assigned=("__name__", "__doc__"))
+    def call(self: "Client", /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Stream[Item]:
+        return Stream(self._runner, self._runner.open(lambda: method(self._inner, *args, **kwargs), self._inner), wrap)
+
+    return call
+
+
+def _records(
+    method: Callable[Concatenate[Async, Parameters], Awaitable[_resources.Stream[Item]]],
+) -> Callable[Concatenate["Client", Parameters], Stream[Item]]:
+    return _streaming(method, lambda _, item: item)
+
+
+class Client(Resource[Async]):
+    """Made by `connect`, for any number of threads of one process. Closing it closes its streams and locks too."""
+
+    @property
+    def session_id(self) -> str:
+        """The ID of the client's session. Subscriptions have separate sessions."""
+        return self._inner.session_id
+
+    add = blocking(Async.add)
+    remove = blocking(Async.remove)
+    get = blocking(Async.get)
+    fetch = blocking(Async.fetch)
+    history = blocking(Async.history)
+    subscribe = _records(Async.subscribe)
+
+    request = blocking(Async.request)
+    request_sessions = blocking(Async.request_sessions)
+    handle = _streaming(Async.handle, Request)
+    session_requests = _streaming(Async.session_requests, Request)
+    missing_topics = _records(Async.missing_topics)
+
+    reauthenticate = blocking(Async.reauthenticate)
+    authenticator = _streaming(Async.authenticator, LoginRequest)
+
+    sessions = blocking(Async.sessions)
+    watch_sessions = _records(Async.watch_sessions)
+    close_sessions = blocking(Async.close_sessions)
+    change_sessions = blocking(Async.change_sessions)
+    select_for = blocking(Async.select_for)
+    deselect_for = blocking(Async.deselect_for)
+
+    def set(
+        self,
+        path: str,
+        value: Any,
+        *,
+        type: TopicType | None = None,
+        add: bool | Literal["if_missing"] = False,
+        properties: Mapping[str, str] | None = None,
+        if_version: str | None = ANY,
+        lock: Lock | None = None,
+    ) -> str | None:
+        """Returns the new version when a quorum has stored it, or None if the topic had this value."""
+        held = lock._inner if lock else None
+        return self._runner.run(
+            lambda: self._inner.set(
+                path, value, type=type, add=add, properties=properties, if_version=if_version, lock=held
+            )
+        )
+
+    def lock(self, name: str, *, scope: LockScope = "session", timeout: float | None = None) -> Lock:
+        """Waits until this thread holds the lock. Raises `TimeoutError` after `timeout` seconds."""
+        return self._wait_for(self._inner.lock(name, scope=scope), timeout)
+
+    def exclusive_writer(self, branch: str, *, scope: LockScope = "session", timeout: float | None = None) -> Lock:
+        """Waits until this session is the only one that may update the topics at and below a path."""
+        return self._wait_for(self._inner.exclusive_writer(branch, scope=scope), timeout)
+
+    def try_lock(self, name: str, *, scope: LockScope = "session") -> Lock | None:
+        """Acquires a lock without waiting. None if another session, or another thread of this client, holds it."""
+        lock = self._runner.open(lambda: self._inner.try_lock(name, scope=scope), self._inner)
+        return Lock(self._runner, lock) if lock else None
+
+    def _wait_for(self, opening: Awaitable[locks.Lock], timeout: float | None) -> Lock:
+        async def acquire() -> locks.Lock:
+            async with asyncio.timeout(timeout):
+                return await opening
+
+        return Lock(self._runner, self._runner.open(acquire, self._inner))
+
+
+def _connecting(connect: Callable[Parameters, Awaitable[Async]]) -> Callable[Parameters, Client]:
+    @functools.wraps(connect, assigned=("__name__",))
+    def call(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Client:
+        """Opens a session on one of the nodes, with the options of `quorate.connect`."""
+        current = runner()
+        return Client(current, current.open(lambda: connect(*args, **kwargs), None))
+
+    return call
+
+
+connect = _connecting(_client.connect)

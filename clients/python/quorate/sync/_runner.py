@@ -1,0 +1,130 @@
+"""The background thread whose event loop serves all blocking clients of a process."""
+
+import asyncio
+import atexit
+import os
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from typing import Any, TypeVar
+
+from .._resources import Resource
+from .._values import QuorateError
+
+Result = TypeVar("Result")
+Opened = TypeVar("Opened", bound=Resource | None)
+WAIT_STEP_S = 0.2  # A wait without a time limit does not notice Ctrl-C on every system.
+
+
+class DaemonThreads(ThreadPoolExecutor):
+    """For DNS look-ups and token callbacks. A standard pool refuses work once the main thread has returned."""
+
+    def submit(self, work: Callable[..., Result], /, *args: Any, **kwargs: Any) -> Future[Result]:
+        outcome: Future[Result] = Future()
+        outcome.set_running_or_notify_cancel()
+
+        def perform() -> None:
+            try:
+                outcome.set_result(work(*args, **kwargs))
+            except BaseException as error:
+                outcome.set_exception(error)
+
+        threading.Thread(target=perform, name="quorate-call", daemon=True).start()
+        return outcome
+
+
+class Runner:
+    def __init__(self) -> None:
+        self._process = os.getpid()
+        self._loop = asyncio.new_event_loop()
+        self._loop.set_default_executor(DaemonThreads())
+        self._tasks: set[asyncio.Task[None]] = set()
+        # What is open, with the client that it belongs to. Only the background thread uses it.
+        self._open: dict[Resource, Resource] = {}
+        self._thread = threading.Thread(target=self._loop.run_forever, name="quorate", daemon=True)
+        self._thread.start()
+        # Otherwise the cluster would keep the sessions, and their locks, until the reconnect timeout.
+        atexit.register(self.close, None)
+
+    @property
+    def is_inherited(self) -> bool:
+        """A forked process has the parent's sockets, but not its thread."""
+        return os.getpid() != self._process
+
+    def run(self, work: Callable[[], Awaitable[Result]], undo: Callable[[Result], object] | None = None) -> Result:
+        """Waits for `work` on the background thread. Ctrl-C cancels it; `undo` gets a result that came anyway."""
+        if self.is_inherited:
+            raise QuorateError("this client was connected before the process forked: connect again in each process")
+        if threading.current_thread() is self._thread:
+            raise QuorateError("an async token callback cannot use a blocking client: pass a plain function")
+        outcome: Future[Result] = Future()
+        started: list[asyncio.Task[None]] = []
+
+        async def perform() -> None:
+            try:
+                outcome.set_result(await work())
+            except BaseException as error:
+                outcome.set_exception(error)
+
+        def discard(_: object) -> None:
+            if undo and outcome.done() and not outcome.exception():
+                undo(outcome.result())
+
+        def abandon() -> None:
+            for task in started:
+                task.cancel()
+                task.add_done_callback(discard)
+
+        try:
+            self._loop.call_soon_threadsafe(lambda: started.append(self._start(perform())))
+            while not wait([outcome], WAIT_STEP_S).done:
+                pass
+        except BaseException:
+            self._loop.call_soon_threadsafe(abandon)
+            raise
+        return outcome.result()
+
+    def open(self, work: Callable[[], Awaitable[Opened]], owner: Resource | None) -> Opened:
+        """Like `run`, for what has to be closed: at the latest with `owner`, or when the program exits."""
+
+        async def register() -> Opened:
+            if (resource := await work()) is not None:
+                self._open[resource] = owner or resource
+                if owner and owner not in self._open:
+                    await self._close(resource)
+                    raise QuorateError("the client is closed: connect again")
+            return resource
+
+        return self.run(register, lambda resource: resource and self._start(self._close(resource)))
+
+    def close(self, resource: Resource | None) -> None:
+        """Closes a resource and what belongs to it, or everything. A forked process leaves them to its parent."""
+        if not self.is_inherited:
+            self.run(lambda: self._close(resource))
+
+    async def _close(self, resource: Resource | None) -> None:
+        chosen = [other for other, owner in self._open.items() if resource in (None, other, owner)]
+        for other in chosen:
+            del self._open[other]
+        # A client comes after its handlers, so that they can still reject the requests that wait.
+        await asyncio.gather(*(other.close() for other in reversed(chosen)))
+
+    def _start(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+
+# By process ID. A forked process keeps its parent's runner, since finalizing that would close the parent's connections.
+_runners: dict[int, Runner] = {}
+_guards: dict[int, threading.Lock] = {}
+
+
+def runner() -> Runner:
+    """The runner of this process, which starts at the first call."""
+    process = os.getpid()
+    with _guards.setdefault(process, threading.Lock()):
+        if process not in _runners:
+            _runners[process] = Runner()
+        return _runners[process]

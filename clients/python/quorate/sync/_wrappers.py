@@ -1,0 +1,123 @@
+"""The blocking forms of what a client returns."""
+
+import asyncio
+import functools
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+from .. import _resources
+from .._api import authentication, locks
+from .._protocol import calls
+from .._values import TopicType
+from ._runner import Runner
+
+Parameters = ParamSpec("Parameters")
+Result = TypeVar("Result")
+Item = TypeVar("Item")
+Inner = TypeVar("Inner")
+Opened = TypeVar("Opened", bound=_resources.Resource)
+
+
+class Wrapper(Generic[Inner]):
+    def __init__(self, runner: Runner, inner: Inner) -> None:
+        self._runner, self._inner = runner, inner
+
+
+def blocking(
+    method: Callable[Concatenate[Inner, Parameters], Awaitable[Result]],
+) -> Callable[Concatenate[Wrapper[Any], Parameters], Result]:
+    """A method of a wrapper that runs `method`, and has its parameters and documentation."""
+
+    @functools.wraps(method)
+    def call(self: Wrapper[Any], /, *args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
+        return self._runner.run(lambda: method(self._inner, *args, **kwargs))
+
+    return call
+
+
+class Resource(Wrapper[Opened]):
+    def close(self) -> None:
+        """Takes at most a few seconds, even if no node answers. Closing again has no effect."""
+        self._runner.close(self._inner)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Stream(Resource[_resources.Stream[Any]], Iterator[Item]):
+    """Items for `for`. If several threads read it, each item goes to one of them. Closing it ends their loops."""
+
+    def __init__(self, runner: Runner, inner: _resources.Stream[Any], wrap: Callable[[Runner, Any], Item]) -> None:
+        super().__init__(runner, inner)
+        self._wrap = wrap
+        self._unclaimed: deque[Any] = deque()  # They arrived just when their wait was interrupted.
+
+    def next(self, timeout: float | None = None) -> Item:
+        """The next item. Raises `TimeoutError` after `timeout` seconds, and `StopIteration` at the end."""
+
+        async def take() -> Any:
+            if self._unclaimed:
+                return self._unclaimed.popleft()
+            async with asyncio.timeout(None if self._inner._inbox.items else timeout):
+                return await anext(self._inner)
+
+        try:
+            return self._wrap(self._runner, self._runner.run(take, self._unclaimed.append))
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def __next__(self) -> Item:
+        return self.next()
+
+
+class Lock(Resource[locks.Lock]):
+    """A lock that the session has acquired. It can be lost unnoticed, so pass it to `set` as `lock`."""
+
+    def __init__(self, runner: Runner, inner: locks.Lock) -> None:
+        super().__init__(runner, inner)
+        self.name, self.sequence = inner.name, inner.sequence
+
+    is_held = blocking(locks.Lock.is_held)
+
+    def release(self) -> bool:
+        """Waits until the cluster has released the lock. False if the lock had already been lost."""
+        with self:
+            return self._runner.run(self._inner.release)
+
+
+class Request(Wrapper[calls.Request]):
+    """A request of the session `sender`. Any thread may answer it, and only the first answer counts."""
+
+    def __init__(self, runner: Runner, inner: calls.Request) -> None:
+        super().__init__(runner, inner)
+        self.path, self.value, self.sender, self.properties = inner.path, inner.value, inner.sender, inner.properties
+
+    def respond(self, value: object, *, type: TopicType | None = None) -> None:
+        self._answer(lambda: self._inner.respond(value, type=type))
+
+    def reject(self, reason: str) -> None:
+        """The sender gets error 605 with this reason."""
+        self._answer(lambda: self._inner.reject(reason))
+
+    def _answer(self, send: Callable[[], None]) -> None:
+        async def answer() -> None:
+            send()
+
+        self._runner.run(answer)
+
+
+class LoginRequest(Wrapper[authentication.LoginRequest]):
+    """A client that wants to connect. Each verdict returns False if it came too late: the cluster waits 2 s."""
+
+    def __init__(self, runner: Runner, inner: authentication.LoginRequest) -> None:
+        super().__init__(runner, inner)
+        self.principal, self.password, self.token = inner.principal, inner.password, inner.token
+        self.properties, self.address = inner.properties, inner.address
+
+    allow = blocking(authentication.LoginRequest.allow)
+    deny = blocking(authentication.LoginRequest.deny)
+    abstain = blocking(authentication.LoginRequest.abstain)

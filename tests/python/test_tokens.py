@@ -1,0 +1,94 @@
+"""Token callbacks, and new credentials for an open client."""
+
+import asyncio
+import itertools
+import time
+from unittest.mock import patch
+
+import quorate
+from dev_cluster import ClusterCase, next_value
+from fake_node import URLS, FakeCase
+from quorate._protocol import credentials
+
+
+class Renewal(FakeCase):
+    async def test_a_token_is_renewed_by_the_clock_of_the_cluster_and_after_failures(self) -> None:
+        numbers = itertools.count(1)
+
+        def token() -> str:
+            if (number := next(numbers)) == 2:
+                raise OSError("the provider is down")
+            return f"token {number}"
+
+        connecting = asyncio.ensure_future(quorate.connect(URLS["n1"], token=token))
+        peer = await self.accept("n1")
+        self.assertEqual((await peer.next())["hello"]["credentials"], {"token": "token 1"})
+        await peer.welcome()
+        self.addAsyncCleanup((await connecting).close)
+
+        async def expect(query: object, answer: object) -> None:
+            line = await peer.next()
+            self.assertEqual(line["read"]["query"], query)
+            await peer.answer(line["r"], answer)
+
+        start = round(1000 * (time.time() + 86_400))  # The cluster's clock is a day ahead.
+        with self.assertLogs("quorate", "WARNING") as logs:
+            for seconds, queries in [
+                (1, [("token 3", {"refused": {"code": 402}}), ("token 4", "configured")]),
+                (3600, []),
+            ]:
+                times = {"$StartTime": str(start), "$ExpiryTime": str(start + 1000 * seconds)}
+                await expect("session_info", {"session": {"properties": times}})
+                for text, answer in queries:
+                    await expect({"reauthenticate": {"token": text}}, answer)
+        self.assertEqual(["provider is down" in line for line in logs.output], [True, False])
+        await asyncio.sleep(0.5)
+        self.assertTrue(peer.lines.empty())
+
+    async def test_a_faulty_callback_fails_the_connect(self) -> None:
+        with self.assertRaises(ZeroDivisionError):
+            await quorate.connect(URLS["n1"], token=lambda: str(1 / 0))
+        with self.assertRaisesRegex(TypeError, "must return a str"):
+            await quorate.connect(URLS["n1"], token=lambda: b"secret")  # type: ignore[arg-type]
+        with self.assertRaisesRegex(TimeoutError, "token callback"):
+            await quorate.connect(URLS["n1"], token=lambda: asyncio.sleep(60, ""), timeout=0.2)
+
+
+class Tokens(ClusterCase):
+    async def expiries(self, client: quorate.Client, team: str) -> list[int]:
+        return [int(session.properties.get("$ExpiryTime", 0)) for session in await client.sessions(f"team is '{team}'")]
+
+    async def test_a_client_and_its_subscription_outlive_their_first_tokens_without_a_gap(self) -> None:
+        self.enterContext(patch.object(credentials, "RENEWAL_SHARE", 0.3))  # A busy machine needs more time to renew.
+        async with self.cluster.connect() as admin:
+            lifetimes = itertools.repeat(10_000)
+
+            async def token() -> str:
+                query = {"add_token": {"principal": "admin", "valid_ms": next(lifetimes)}}
+                return str((await admin._session.read(query, 30))["token"])
+
+            await admin.add("renewed", "json", {"CONFLATION": "off"})
+            url = admin._session.search.current.removesuffix("/v1/ws")
+            async with self.cluster.connect(url, principal=None, token=token, properties={"team": "a"}) as client:
+                async with client.subscribe("renewed") as events:
+                    lifetimes = itertools.repeat(3_600_000)
+                    expired = time.time() + 11
+                    for number in itertools.count():
+                        await client.set("renewed", number)
+                        self.assertEqual((await next_value(events)).value, number)
+                        if time.time() > expired:
+                            break
+                        await asyncio.sleep(0.1)
+                    self.assertEqual(
+                        [expiry > 1000 * (expired + 60) for expiry in await self.expiries(admin, "a")], [True, True]
+                    )
+
+    async def test_new_credentials_reach_present_and_later_subscriptions(self) -> None:
+        token = await self.cluster.command("security", "add-token", "admin")
+        async with self.cluster.connect(properties={"team": "b"}) as client, client.subscribe("a"):
+            with self.fails(402):
+                await client.reauthenticate(principal="admin", password="wrong")
+            self.assertEqual(await self.expiries(client, "b"), [0, 0])
+            await client.reauthenticate(token=token)
+            async with client.subscribe("b"):
+                self.assertEqual([expiry > 0 for expiry in await self.expiries(client, "b")], [True] * 3)
