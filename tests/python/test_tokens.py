@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import time
+from contextlib import AsyncExitStack
 from unittest.mock import patch
 
 import quorate
@@ -92,3 +93,22 @@ class Tokens(ClusterCase):
             await client.reauthenticate(token=token)
             async with client.subscribe("b"):
                 self.assertEqual([expiry > 0 for expiry in await self.expiries(client, "b")], [True] * 3)
+
+    async def test_two_clients_serve_as_one_handler_and_name_the_owners_of_tokens(self) -> None:
+        await self.cluster.apply('set authentication handlers ["system" "app"]')
+
+        async def serve(logins: quorate.Stream[quorate.LoginRequest]) -> None:
+            async for login in logins:
+                with self.assertRaisesRegex(ValueError, "principal"):
+                    await login.allow()
+                await login.allow(principal=f"owner of {login.token}", properties={"seen": login.properties["wish"]})
+
+        urls = self.cluster.urls[:2]
+        async with asyncio.timeout(120), asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
+            for url in urls:
+                server = await stack.enter_async_context(self.cluster.connect(url))
+                tasks.create_task(serve(await stack.enter_async_context(server.authenticator("app"))))
+            for url in urls:
+                await stack.enter_async_context(quorate.connect(url, token="key", properties={"wish": "tea"}))
+            found = await server.sessions("seen is 'tea'")
+        self.assertEqual([session.principal for session in found], ["owner of key"] * 2)
