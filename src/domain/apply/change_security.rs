@@ -319,11 +319,19 @@ fn follow_roles(
     if changed.is_empty() {
         return false;
     }
+    // The user of a backend, such as `shop:ann`, has only the roles of its ticket.
+    let has_tickets = effects.feature_level >= FeatureLevel::BUDGETS;
+    let may_gain = |name: &str| {
+        let is_in_rules = before.principal(name).is_some() || before.split_external(name).is_some();
+        is_in_rules || !has_tickets || !name.contains(':')
+    };
     for session in sessions.iter() {
         let Some(followers) = changed.get_mut(session.principal()) else { continue };
         followers.all.insert(session.id());
         // A handler may have let in somebody else of the same name, with other roles.
-        if followers.former.iter().all(|role| session.roles().contains(role)) {
+        if may_gain(session.principal())
+            && followers.former.iter().all(|role| session.roles().contains(role))
+        {
             followers.own.insert(session.id());
         }
     }

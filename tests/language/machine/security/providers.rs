@@ -151,6 +151,18 @@ fn sessions_follow_their_issuer_and_not_the_roles_of_named_sessions() {
 }
 
 #[test]
+fn the_user_of_a_backend_gains_no_roles_from_the_rules() {
+    let mut fixture = with_rules("set roles for named sessions []");
+    let seen = fixture.entry;
+    open(&mut fixture, 3, "shop:ann", seen);
+    open(&mut fixture, 4, "bob", seen);
+    apply(&mut fixture, r#"set roles for named sessions ["CLIENT"]"#);
+    let roles = |id| fixture.machine.session(SessionId(id)).unwrap().roles().to_vec();
+    assert_eq!(roles(3), ["USER"]);
+    assert_eq!(roles(4), ["CLIENT", "USER"]);
+}
+
+#[test]
 fn fetched_keys_make_no_version_and_belong_to_their_url() {
     let mut fixture = with_rules(CORP);
     let set = |url: &str| {

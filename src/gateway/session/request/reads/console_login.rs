@@ -24,6 +24,11 @@ pub async fn log_in(
     if context.replication.view().configuration().feature_level() < FeatureLevel::BUDGETS {
         return Ok(None);
     }
+    // An authentication handler may have accepted the name.
+    if context.replication.view().configuration().password(principal).is_none() {
+        let text = format!("there is no principal {principal:?}");
+        return Err(OpenRefused::new(ErrorCode::NoSuchPrincipal, text));
+    }
     let secret = Secret::draw().map_err(|error| OpenRefused::new(ErrorCode::Internal, error))?;
     let command = SetConsoleToken {
         hash: hexadecimal(&secret.hash()),
