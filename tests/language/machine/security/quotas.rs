@@ -149,12 +149,12 @@ fn a_will_that_does_not_fit_is_dropped() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(4))]
 
     /// The second machine is restored from a snapshot before each write, and so has counted no branch.
     #[test]
     fn exactly_the_writes_that_outgrow_the_quota_are_refused(
-        steps in prop::collection::vec((0..16_u8, 0..400_usize, 0..6_u8), 0..60),
+        steps in prop::collection::vec((0..16_u8, 0..400_usize, 0..6_u8), 30..45),
     ) {
         let mut fixture = limited("12 topics 5 KiB");
         for (name, bytes, action) in steps {

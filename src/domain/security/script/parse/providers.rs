@@ -4,6 +4,7 @@ use super::{Parsed, Reader, check_length, expected};
 use crate::limits;
 use crate::security::script::Statement;
 use crate::security::store::{Authority, Issuer};
+use crate::session::filter::ends_key;
 
 impl Reader<'_> {
     /// After `trust authority`.
@@ -91,12 +92,17 @@ impl Reader<'_> {
         Ok(claim)
     }
 
-    /// Properties that begin with `$` are the cluster's own.
+    /// Properties that begin with `$` are the cluster's own. `$Granted` would list a name with a space as two, and so vouch for
+    /// a property that the client has chosen.
     fn mapped_property(&mut self) -> Parsed<String> {
         let column = self.column();
         let property = self.name("property", limits::CLAIM_BYTES_MAX)?;
         if property.starts_with('$') {
             let legal = "a property that does not begin with $";
+            return Err((column, expected(legal, format!("{property:?}"))));
+        }
+        if property.contains(ends_key) {
+            let legal = "a property without spaces, quotes and parentheses";
             return Err((column, expected(legal, format!("{property:?}"))));
         }
         Ok(property)
