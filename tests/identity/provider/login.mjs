@@ -24,7 +24,9 @@ const kill = (node) => process.kill(Number(readFileSync(`${QUORATE_DIR}/${node}/
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString('base64url');
 const part = (token, at) => JSON.parse(Buffer.from(token.split('.')[at], 'base64url'));
 /** The code with which a session ends. */
-const ending = (session) => once(session, 'closed').then(([event]) => event.error?.code);
+const ending = (session) => new Promise((resolve) => {
+  session.addEventListener('closed', (event) => resolve(event.error?.code));
+});
 
 /** One attempt to log in and read, over HTTP. */
 async function attempt(node, token) {
@@ -62,7 +64,7 @@ before(async () => {
 
 after(() => provider.stop());
 
-test('no login is refused while the key is rotated', LIMIT, async () => {
+test('no login is refused while the key is rotated', LIMIT, async (context) => {
   const [reads, kids] = [provider.keyReads, new Set()];
   let [logins, afterRotation] = [0, 0];
   const logIn = async (node) => {
@@ -77,8 +79,9 @@ test('no login is refused while the key is rotated', LIMIT, async () => {
   };
   await Promise.all([...NODES, ...NODES].map(logIn));
   assert.equal(kids.size, 2);
-  // An election causes a read too.
-  assert.ok(provider.keyReads > reads && provider.keyReads <= reads + 4, `${provider.keyReads - reads} reads`);
+  // Each election causes a read, so a busy machine has more than one.
+  context.diagnostic(`${provider.keyReads - reads} reads of the keys for ${logins} logins`);
+  assert.ok(provider.keyReads > reads && provider.keyReads - reads < afterRotation);
 });
 
 test('a wrong audience, issuer or algorithm is refused with its cause', LIMIT, async (context) => {

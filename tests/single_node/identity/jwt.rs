@@ -123,3 +123,18 @@ async fn a_revocation_closes_sessions_and_refuses_older_tokens() {
     app.revoke(RevocationAction::Forget).await;
     assert_eq!(app.refusal(&older).await, None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_cannot_propose_a_property_that_its_issuer_maps() {
+    let app = Application::start().await;
+    let mapping = r#"map issuer "app" claim "/tenant" to property "Tenant""#;
+    soon(app.admin.change_security(mapping, ScriptOptions::default())).await.unwrap();
+    let propose = |mut config: ClientConfig| {
+        config.credentials = Credentials::Token(app.token("ann", 0));
+        config.properties.extend(["Tenant", "Page"].map(|key| (key.to_owned(), "a".to_owned())));
+        config
+    };
+    let _ann = app.node.client_with(propose).await;
+    assert_eq!(app.sessions("Page is 'a'").await, 1);
+    assert_eq!(app.sessions("Tenant is 'a'").await, 0);
+}

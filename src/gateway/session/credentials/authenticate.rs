@@ -337,7 +337,7 @@ impl Rules {
     fn issuer_lacking_key(&self, credentials: &Credentials) -> Option<&str> {
         let token = self.web_token(credentials)?;
         let (name, issuer) = token.issuer(&self.store).ok().filter(|(_, it)| it.keys.is_none())?;
-        (token.verify(self.keys_of(name, issuer)) == Err(Fault::UnknownKey)).then_some(name)
+        token.lacks_key(self.keys_of(name, issuer)).then_some(name)
     }
 
     /// An identity of an issuer or an authority. It does not get the roles of named principals.

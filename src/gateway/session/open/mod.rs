@@ -428,7 +428,12 @@ fn properties(
 ) -> Result<BTreeMap<String, String>, OpenRefused> {
     let view = context.replication.view();
     let store = view.configuration().security().store();
+    // A client must not fill in for a claim that its token lacks.
+    let issuer = store.split_external(principal).map(|(issuer, _)| issuer);
     let is_own = |key: &str, value: &str| {
+        if issuer.is_some_and(|name| store.property_mappings(name).any(|(_, it)| it == key)) {
+            return false;
+        }
         let is_free = !key.starts_with('$') || key == CLIENT_ID || DeliverySettings::has(key);
         let may_be_trusted = !key.starts_with('$') || PLACE.contains(&key);
         match store.trusts(key, value) {

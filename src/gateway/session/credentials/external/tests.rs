@@ -72,6 +72,8 @@ fn a_header_chooses_neither_the_algorithm_nor_the_key() {
         (json!({ "alg": "RS256", "kid": "1", "crit": ["b64"] }), Fault::Extension),
     ] {
         assert_eq!(verified(&format!("{}.{rest}", encoded(&header)), keys), Err(fault), "{header}");
+        let text = format!("{}.{rest}", encoded(&header));
+        assert_eq!(Token::parse(&text).unwrap().lacks_key(Some(keys)), fault == Fault::UnknownKey);
     }
     assert_eq!(verified(token, "damaged"), Err(Fault::UnknownKey));
     assert_eq!(verified("a.b.c.d", keys), Err(Fault::Form));

@@ -123,6 +123,16 @@ impl<'a> Token<'a> {
         if is_signed { Ok(()) } else { Err(Fault::Signature) }
     }
 
+    /// Whether [`verify`](Self::verify) fails for want of the key. It checks no signature.
+    pub(in crate::session::credentials) fn lacks_key(&self, keys: Option<&str>) -> bool {
+        let id = self.header.get("kid").and_then(Value::as_str);
+        let is_missing = || {
+            keys.and_then(|keys| KeySet::parse(keys).ok()).is_none_or(|it| it.named(id).is_empty())
+        };
+        // Without keys, only a fault of the header gives another result.
+        self.verify(None) == Err(Fault::UnknownKey) && is_missing()
+    }
+
     /// The principal of a verified token of the issuer of this name.
     pub(in crate::session::credentials) fn principal(&self, issuer: &str) -> Result<String, Fault> {
         let subject = self.claims.get("sub").and_then(Value::as_str);
