@@ -21,8 +21,9 @@ use crate::certificate::client_subject;
 use crate::profile::EndpointRole;
 use crate::tls::{Authority, provider};
 
-/// The most certificates that a client may show, and their size together. Its connection keeps them.
-const CHAIN_LENGTH_MAX: usize = 8;
+/// The most certificates that a client may show, and their size together. Its connection keeps them, and the
+/// search for a path may try every order of the intermediate ones.
+const CHAIN_LENGTH_MAX: usize = 5;
 const CHAIN_BYTES_MAX: usize = 16 * 1024;
 
 /// The security rules, as far as a handshake depends on them.

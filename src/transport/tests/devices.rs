@@ -77,8 +77,8 @@ async fn a_certificate_is_asked_for_while_devices_are_trusted_and_needs_its_key(
         let accepted = accepted.ok()?;
         Some(accepted.get_ref().1.peer_certificates().map_or(0, |chain| chain.len()))
     };
-    assert_eq!(shown(8, &device.key).await, Some(8));
-    assert_eq!(shown(9, &device.key).await, None);
+    assert_eq!(shown(5, &device.key).await, Some(5));
+    assert_eq!(shown(6, &device.key).await, None);
     assert_eq!(shown(1, &other.key).await, None);
     rules.0.store(false, Ordering::Relaxed);
     assert_eq!(shown(1, &device.key).await, Some(0));
