@@ -20,7 +20,7 @@ from typing import NamedTuple
 from edge_nodes import PASSWORD, PATIENCE_S, Nodes, started
 
 NODES = 3
-GUESSES_PER_NODE = 8
+GUESSES = 8
 BALANCER, X_FORWARDED_FOR, FORWARDED = "127.0.0.201", "127.0.0.202", "127.0.0.203"
 # What clients claim to be.
 FORGED = {"X-Forwarded-For": "192.0.2.1", "Forwarded": 'for=192.0.2.1;x="'}
@@ -62,6 +62,8 @@ def configuration(nodes: Nodes) -> str:
     lines += [f"  timeout {kind} {PATIENCE_S}s" for kind in ("connect", "client", "server")]
     for front in [*WEB.values(), MQTT, MQTT_TLS]:
         lines += [f"listen front{front.number}", "  " + front.options.format(port=port_of(nodes, front))]
+        # Each node has its own limit, so a guesser and its neighbour have to meet at one.
+        lines.append(f"  use-server n0 if {{ src {' '.join(map(front.client, range(3, 7)))} }}")
         for node in range(NODES):
             lines.append(f"  server n{node} 127.0.0.1:{nodes.port(front.target, node)} {front.server_options}")
     return "\n".join(lines) + "\n"
@@ -108,13 +110,21 @@ class BehindHaproxy(unittest.TestCase):
             web.sendall(bytes([0x82, 0x80 | len(connect), 0, 0, 0, 0]) + connect)
             return answer.read(6)[5]
 
+    def unchecked_guesses(self) -> float:
+        return sum(float(line.split()[-1]) for line in self.nodes.metrics() if '="unchecked"' in line)
+
     def assert_limited(self, guess: Callable[[str], int], wrong: int) -> None:
-        """Of many guesses, only those that the limit allows get the answer `wrong`."""
-        began, count = time.monotonic(), 2 * NODES * GUESSES_PER_NODE
-        with ThreadPoolExecutor(count) as pool:
-            answers = list(pool.map(guess, [f"wrong-{number}" for number in range(count)]))
-        allowed = NODES * (GUESSES_PER_NODE + 1 + (time.monotonic() - began) // 10)
-        self.assertTrue(GUESSES_PER_NODE <= answers.count(wrong) <= allowed, answers)
+        """Guesses until the node refuses to check them. Only those that the limit allows get the answer `wrong`."""
+        began, before, answers = time.monotonic(), self.unchecked_guesses(), []
+
+        def is_limited() -> bool:
+            passwords = [f"wrong-{len(answers) + number}" for number in range(GUESSES + 2)]
+            with ThreadPoolExecutor(len(passwords)) as pool:
+                answers.extend(pool.map(guess, passwords))
+            return self.unchecked_guesses() > before
+
+        self.nodes.until(is_limited)
+        self.assertLessEqual(answers.count(wrong), GUESSES + 1 + (time.monotonic() - began) // 10, answers)
 
     def assert_audited(self, act: str, address: str) -> None:
         def is_audited() -> bool:
@@ -158,8 +168,8 @@ class BehindHaproxy(unittest.TestCase):
                     return self.send(port, front.client(client), "GET", "/v1/topics/greeting", basic(password)).status
 
                 self.assert_limited(status, 401)
-                self.assertEqual([status(PASSWORD, 4) for _ in range(NODES)], [200] * NODES)
-                self.assertTrue(self.nodes.has_logged("Q-500", f"remote={front.client(3)}:"))
+                self.assertEqual(status(PASSWORD, 4), 200)
+                self.nodes.until(lambda: self.nodes.has_logged("Q-500", f"remote={front.client(3)}:"))
 
     def test_guesses_over_a_websocket_count_for_the_forwarded_client(self) -> None:
         front = WEB["X-Forwarded-For"]

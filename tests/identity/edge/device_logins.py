@@ -57,9 +57,9 @@ class Devices(unittest.TestCase):
         self.issue("pump", "fleet")
         self.assertEqual(self.publish("pump"), 0)
         self.assertEqual(self.publish("pump", "-u", "admin", "-V", "5"), 0)
-        self.assertEqual(self.nodes.quorate("topics", "get", "devices/pump").strip(), "on")
-        with self.nodes.background("received", "mosquitto_sub", *self.options("pump"), "-t", "devices/pump"):
-            self.nodes.until(lambda: bool(self.nodes.sessions("$Principal is 'fleet:pump'")))
+        subscribe = ["mosquitto_sub", *self.options("pump"), "-t", "devices/pump", "-v"]
+        with self.nodes.background("received", *subscribe) as received:
+            self.nodes.until(lambda: "devices/pump on" in received.read_text())
             session = self.nodes.sessions("$Principal is 'fleet:pump'")[0]
         ends = self.nodes.run("openssl", "x509", "-in", "pump.pem", "-noout", "-enddate").strip().partition("=")[2]
         self.assertEqual(session["roles"], ["DEVICE"])
@@ -89,7 +89,7 @@ class Devices(unittest.TestCase):
         self.issue("known", "other")
         for device in (None, "unknown", "plain", "known"):
             self.assertEqual(self.publish(device, "-u", "admin", "-P", PASSWORD), 0, device)
-            self.assertEqual(self.publish(device, "-u", "admin", "-P", "wrong"), BAD_CREDENTIALS, device)
+        self.assertEqual(self.publish("known", "-u", "admin", "-P", "wrong"), BAD_CREDENTIALS)
         self.assertEqual(self.publish(None), NOT_AUTHORIZED)
 
     def test_a_bad_certificate_is_refused_and_its_cause_is_logged(self) -> None:

@@ -63,6 +63,12 @@ class Nodes:
         addresses = [f"127.0.0.1:{self.port('client_listen', node)}" for node in range(self.count)]
         (self.directory / name).write_text(f'addresses = {json.dumps(addresses)}\nca = "pki/ca.pem"\n{credentials}\n')
 
+    def metrics(self) -> list[str]:
+        """The lines of the first node."""
+        with closing(HTTPConnection("127.0.0.1", self.port("http_listen"), timeout=PATIENCE_S)) as monitoring:
+            monitoring.request("GET", "/metrics")
+            return monitoring.getresponse().read().decode().splitlines()
+
     def is_ready(self, node: int) -> bool:
         with closing(HTTPConnection("127.0.0.1", self.port("http_listen", node), timeout=5)) as health:
             try:
