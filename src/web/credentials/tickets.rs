@@ -35,6 +35,8 @@ pub(crate) const TICKET_TIME: Duration = Duration::from_secs(30);
 const STREAM_TICKET_TIME: Duration = Duration::from_secs(60);
 /// Tickets for their callers' own credentials that are kept at the same time. One principal has few of them.
 const TICKETS_MAX: usize = 16_384;
+/// Such a ticket counts once more for every so many bytes of its credentials.
+const TICKET_UNIT_BYTES: usize = 4 * 1024;
 /// Memory of the tickets for the users of backends, in bytes.
 const USER_TICKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Estimated memory of a ticket without its content, in bytes.
@@ -109,7 +111,7 @@ pub(crate) struct Tickets {
     node: NodeId,
     clock: Clock,
     table: Mutex<Table>,
-    /// A permit for each ticket without a user.
+    /// Permits for the tickets without a user.
     own_room: Arc<Semaphore>,
     /// A permit for each byte of the tickets for users.
     user_room: Arc<Semaphore>,
@@ -220,7 +222,7 @@ impl Tickets {
                 let text = "this principal has too many unused tickets";
                 Problem::new(ErrorCode::TooManyRequests, text)
             })?;
-            (&self.own_room, 1, Some(place))
+            (&self.own_room, 1 + sealed.len() / TICKET_UNIT_BYTES, Some(place))
         };
         let room = Arc::clone(room)
             .try_acquire_many_owned(u32::try_from(permits).unwrap_or(u32::MAX))

@@ -280,12 +280,15 @@ async fn instances_serve_together_and_decide_on_unclaimed_tokens() {
         };
         gateways.client_with(&[node], change).await
     };
+    let with_password = async |node: &str, principal: &str, password: &str| {
+        gateways.client_with(&[node], |config| config.password(principal, password)).await
+    };
     let is_refused = async |token: &str| {
         let refused = with_token("n1", token).await;
         matches!(refused, Err(ConnectFailed::Refused { code: ErrorCode::BadCredentials, .. }))
     };
     // A sole handler would take a token for an anonymous client. This one never answers, and is not waited for.
-    let sole = log_in(&gateways, "n1", "helper", "helps").await.unwrap();
+    let sole = with_password("n1", "helper", "helps").await.unwrap();
     let silent = soon(sole.authenticator("staff")).await.unwrap();
     assert!(is_refused("bob").await);
     drop(silent);
@@ -293,7 +296,7 @@ async fn instances_serve_together_and_decide_on_unclaimed_tokens() {
 
     let (supervisor, mut helpers) = (Supervisor::new("handlers"), Vec::new());
     for node in ["n1", "n2"] {
-        let helper = log_in(&gateways, node, "helper", "helps").await.unwrap();
+        let helper = with_password(node, "helper", "helps").await.unwrap();
         let instance = soon(helper.authenticator_instance("staff")).await.unwrap();
         decide_as_instance(&supervisor, instance, node);
         helpers.push(helper);
@@ -309,7 +312,13 @@ async fn instances_serve_together_and_decide_on_unclaimed_tokens() {
         assert_eq!([asked("n1").await, asked("n2").await], ["n1 phone", "n2 phone"]);
     }
     assert!(asked("n3").await.ends_with(" phone"));
-    log_in(&gateways, "n3", "bob", "any").await.unwrap();
+    with_password("n3", "bob", "any").await.unwrap();
+    // The instances allow every password, but not for the name of an issuer's user.
+    let admin = gateways.client(&["n1"]).await;
+    let issuer = r#"trust issuer "corp" url "https://id.example" audience "a" roles ["USER"] keys "{\"keys\":[{\"kty\":\"OKP\",\"crv\":\"Ed25519\",\"x\":\"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo\"}]}""#;
+    soon(admin.change_security(issuer, ScriptOptions::default())).await.unwrap();
+    let refused = with_password("n1", "corp:ann", "any").await;
+    assert!(matches!(refused, Err(ConnectFailed::Refused { code: ErrorCode::BadCredentials, .. })));
     for token in ["admin", "nameless"].into_iter().chain(["expired"; 9]) {
         assert!(is_refused(token).await, "{token}");
     }

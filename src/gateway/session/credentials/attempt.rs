@@ -186,6 +186,11 @@ impl Attempt<'_> {
     /// not have, and a token must not be a way around that order.
     fn fault_of_name(&self, principal: &str) -> Option<&'static str> {
         let store = &self.rules.store;
+        if store.split_external(principal).is_some() {
+            return Some(
+                "the handler allowed a name that belongs to a trusted issuer or authority",
+            );
+        }
         if self.token.is_none() {
             return (principal != self.principal)
                 .then_some("the handler named another principal than the client did");
@@ -193,8 +198,9 @@ impl Attempt<'_> {
         if principal.is_empty() {
             return Some("the handler allowed a token without naming a principal");
         }
-        (store.principal(principal).is_some() || store.split_external(principal).is_some())
-            .then_some("the handler gave a token a name that belongs to the security rules")
+        store
+            .principal(principal)
+            .map(|_| "the handler gave a token the name of a stored principal")
     }
 
     fn allowed(&self, principal: &str, allowance: Allowance) -> Authenticated {

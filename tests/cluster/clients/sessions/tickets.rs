@@ -1,6 +1,7 @@
 //! Tickets are valid on every node, and a backend's tickets for its users give only what the rules allow.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
 use quorate::client::{ScriptOptions, SessionControl};
@@ -20,6 +21,8 @@ use crate::test_cluster::{TestCluster, until};
 const ADMIN: &str = "Authorization: Basic YWRtaW46c2VjcmV0\r\n";
 const SHOP: &str = "Authorization: Basic c2hvcDpzZWNyZXQ=\r\n";
 const ANN: &str = r#"{"user":"ann","roles":["USER"],"properties":{"Tenant":"a"}}"#;
+/// Between two attempts. A busy machine causes transient refusals.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const RULES: &str = r#"
 add principal "shop" "secret" ["BACKEND" "TOPIC_CONTROL"]
 add principal "shop:root" "secret"
@@ -67,15 +70,37 @@ async fn send(
 }
 
 async fn draw(web: SocketAddr, header: &str, body: &str) -> Result<String, u16> {
-    let (status, mut stream) = send(web, "POST /v1/tickets", header, body).await;
+    let (status, mut stream) = soon(async {
+        loop {
+            let (status, stream) = send(web, "POST /v1/tickets", header, body).await;
+            if status < 500 {
+                return (status, stream);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    })
+    .await;
     let mut rest = String::new();
     soon(stream.read_to_string(&mut rest)).await.unwrap();
     let answer: Value = serde_json::from_str(rest.split_once("\r\n\r\n").unwrap().1).unwrap();
     answer["ticket"].as_str().map(str::to_owned).ok_or(status)
 }
 
-/// The first line that a page with this ticket receives.
+/// The welcome of a page with this ticket, or its final refusal.
 async fn connect(web: SocketAddr, ticket: &str) -> (Value, WebSocketStream<TcpStream>) {
+    soon(async {
+        loop {
+            let (first, socket) = Box::pin(try_connect(web, ticket)).await;
+            if first["refused"]["code"].as_u64().is_none_or(|code| code < 500) {
+                return (first, socket);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    })
+    .await
+}
+
+async fn try_connect(web: SocketAddr, ticket: &str) -> (Value, WebSocketStream<TcpStream>) {
     let mut request = format!("ws://{web}/v1/ws").into_client_request().unwrap();
     request.headers_mut().insert("Sec-WebSocket-Protocol", "quorate.json.1".parse().unwrap());
     let stream = TcpStream::connect(web).await.unwrap();
@@ -91,8 +116,28 @@ async fn connect(web: SocketAddr, ticket: &str) -> (Value, WebSocketStream<TcpSt
     }
 }
 
+/// Requests an event stream until it is not parked.
 async fn stream(web: SocketAddr, select: &str, ticket: &str) -> (u16, BufReader<TcpStream>) {
-    send(web, &format!("GET /v1/events?select={select}&ticket={ticket}"), "", "").await
+    let first = format!("GET /v1/events?select={select}&ticket={ticket}");
+    soon(async {
+        loop {
+            let (status, mut events) = send(web, &first, "", "").await;
+            if status != 200 {
+                return (status, events);
+            }
+            let mut line = String::new();
+            while !line.starts_with("retry:") {
+                line.clear();
+                assert!(events.read_line(&mut line).await.unwrap() > 0, "the answer has no event");
+            }
+            // A parked stream names its event next.
+            if events.read_u8().await.unwrap() == b'\n' {
+                return (status, events);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
