@@ -128,7 +128,7 @@ describe('client', { concurrency: true }, () => {
     await assert.rejects(connect(node.url, { connectTimeout: 200 }), { name: 'Unreachable', message: /ECONNREFUSED/ });
   });
 
-  test('only the first node's refusal of a ticket is final', async () => {
+  test('a refusal of a ticket is final only at the first node', async () => {
     const refuse = (link) => link.send({ refused: { code: 402, text: 'the ticket is not known here' } });
     const [given, named] = [await FakeNode.start(refuse), await FakeNode.start(refuse)];
     const busy = { refused: { code: 504, text: 'not ready', nodes: [{ name: 'n3', address: named.url }] } };

@@ -203,8 +203,10 @@ declare global {
     type Deliveries = import('../../../clients/javascript/src/topics/deliveries.mjs').Deliveries;
     type Locks = import('../../../clients/javascript/src/services/locks.mjs').Locks;
 
-    /** A method of `Session` as a function, which takes the part that it works with first. */
-    type With<Part, Method extends (...given: any[]) => unknown> = (part: Part, ...given: Parameters<Method>) => ReturnType<Method>;
+    /** The parameters and the result of a method of `Session`, for the function that does its work. */
+    type Given<Name extends Method> = Parameters<Api.Session[Name]>;
+    type Result<Name extends Method> = ReturnType<Api.Session[Name]>;
+    type Method = Exclude<keyof Api.Session, 'id'>;
 
     type Receiver = Declared.HandlerOptions & { properties?: string[]; receive(...given: any[]): unknown };
     type Receivers = Record<'requests' | 'missing_topics' | 'session', Map<string, Receiver>>;

@@ -28,7 +28,7 @@ export async function listSessions(reads, filter, level) {
   return { sessions, pages };
 }
 
-/** @type {Own.With<Own.Channel, Api.Session['watchSessions']>} */
+/** @type {(channel: Own.Channel, ...given: Own.Given<'watchSessions'>) => Own.Result<'watchSessions'>} */
 export async function* watchSessions(channel, filter = 'all', { signal } = {}) {
   channel.checkOpen();
   try {

@@ -8,7 +8,7 @@ import { encode, typeOf, untyped } from '../values.mjs';
 /** Unanswered requests, when one is sent to many sessions. */
 const SENT_TOGETHER = 32;
 
-/** @type {Own.With<Own.Reads, Api.Session['request']>} */
+/** @type {(reads: Own.Reads, ...given: Own.Given<'request'>) => Own.Result<'request'>} */
 export async function sendRequest(reads, path, value, options = {}) {
   const { type = typeOf(value), timeout = READ_MS, session, spread } = options;
   const query = { request: { path, value: encode(type, value), session, spread } };
@@ -27,7 +27,7 @@ export async function sendRequest(reads, path, value, options = {}) {
   }
 }
 
-/** @type {Own.With<Own.Reads, Api.Session['requestAll']>} */
+/** @type {(reads: Own.Reads, ...given: Own.Given<'requestAll'>) => Own.Result<'requestAll'>} */
 export async function sendRequests(reads, filter, path, value, options) {
   /** @type {{ sessions?: string[] }} */
   const { sessions = [] } = await reads.read({ recipients: { path, filter } });

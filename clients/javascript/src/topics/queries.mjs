@@ -2,7 +2,7 @@
 
 import { decode } from '../values.mjs';
 
-/** @type {Own.With<Own.Reads, Api.Session['fetch']>} */
+/** @type {(reads: Own.Reads, ...given: Own.Given<'fetch'>) => Own.Result<'fetch'>} */
 export async function fetchTopics(reads, selector, { values = true, limit = Infinity, after } = {}) {
   /** @type {Wire.Rows['rows']} */
   const topics = [];
@@ -21,7 +21,7 @@ export async function fetchTopics(reads, selector, { values = true, limit = Infi
   }
 }
 
-/** @type {Own.With<Own.Reads, Api.Session['history']>} */
+/** @type {(reads: Own.Reads, ...given: Own.Given<'history'>) => Own.Result<'history'>} */
 export async function readHistory(reads, path, { from, newestFirst = false, limit = Infinity } = {}) {
   const found = [];
   /** @type {object | undefined} */
