@@ -44,11 +44,14 @@ export async function checkPages(page, { step, open, button, inDialog, checkAcce
   await item('lamp string off').waitFor();
   await item('attic').click();
   const legend = page.locator('.detail .legend');
-  await legend.getByText('noise 41').waitFor();
+  await legend.getByText('noise: 41').waitFor();
   await page.getByLabel('Field in the chart').selectOption('air.celsius');
-  await legend.getByText('air.celsius -5').waitFor();
+  await legend.getByText('air.celsius: -5').waitFor();
   await writer.set(SERIES, { noise: 40, air: { celsius: -4.25 } });
-  await legend.getByText('air.celsius -4.25').waitFor();
+  await legend.getByText('air.celsius: -4.25').waitFor();
+  // The edited event keeps its place and its time.
+  await writer.command({ edit_event: { path: SERIES, original: 119, value: { json: { noise: 99 } } } });
+  await rows('Events').filter({ hasText: /^119.*\d\d:\d\d:\d\d\{"noise":99\}$/ }).waitFor();
   const { events } = await writer.read({ audit: { after: 0 } });
   const refused = events.filter(({ act, wall_time_ms: time }) => act === 'refusal' && time >= performance.timeOrigin).map(({ what }) => what);
   await writer.close();
@@ -56,8 +59,8 @@ export async function checkPages(page, { step, open, button, inDialog, checkAcce
 
   await open('log');
   await rows('Newest first').filter({ hasText: /\d\d:\d\d:\d\dsession closed/ }).first().waitFor();
-  // The wrong password of the login is the only refusal.
-  assert.deepEqual(refused, ['password']);
+  // The wrong password was sent after the login page had been opened.
+  assert.ok(refused.includes('password') && !refused.includes('anonymous'), `${refused}`);
   step('past events of sessions have a time, and the login page was not audited');
 
   const name = 'ann "a\\b"';

@@ -82,6 +82,7 @@ export function sessions({ read, command, me }) {
       facts(Object.entries(one.info.properties)), h('p', `Selections: ${one.selections}`),
       h('ul', (one.selected ?? []).map(({ select, selector, scope }) => h('li', !select && 'not ', h('code', selector), scope && ` (${scope})`))),
       h('div', { class: 'bar' }, button('Close …', () => close([id]), wrong)), wrong);
+    detail.scrollIntoView({ block: 'nearest' });
   }
 
   /** All that the filter matches, but not the session of this page. */

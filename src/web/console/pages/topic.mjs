@@ -71,7 +71,7 @@ export function topic(context, changed) {
       const { events } = await read({ time_series: { path, query: { values: {} }, limit: SERIES_EVENTS } });
       // An edit has the time at which it was made. Its value belongs at the time of its original, which needs a permission.
       const from = events.find((event) => event.original !== undefined)?.original;
-      const query = { edits: { of: { from: { sequence: from } } } };
+      const query = { edits: { of: { from: { sequence: from } }, all: false } };
       const originals = from === undefined ? undefined : await read({ time_series: { path, query } }).catch(() => undefined);
       const times = new Map([...events, ...(originals?.events ?? [])].map((event) => [event.sequence, event.timestamp_ms]));
       found = records();

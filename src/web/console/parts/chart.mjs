@@ -19,7 +19,9 @@ export function chart(title, print, isOfTopic) {
 
   /** @param {Line[]} lines @param {number} begin @param {number} end */
   function show(lines, begin, end) {
-    const keys = lines.map(([name, points], at) => h('li', { class: `line${at % DASHES.length}` }, `${name} ${print(points.at(-1)?.[1])}`));
+    /** A node that is away has no current value. @param {Point} [point] */
+    const newest = (point) => (point && (isOfTopic || end - point[0] < GAP_MS) ? print(point[1]) : '–');
+    const keys = lines.map(([name, points], at) => h('li', { class: `line${at % DASHES.length}` }, `${name}: ${newest(points.at(-1))}`));
     fill(legend, keys.length ? keys : h('li', 'No data yet.'));
     const [width, height] = [canvas.clientWidth, canvas.clientHeight];
     canvas.width = width * devicePixelRatio;

@@ -3,9 +3,11 @@
 import { fill, h } from './dom.mjs';
 import { table } from './table.mjs';
 
-/** The end of an entry is written as the entry alone. @param {unknown} value */
-export const text = (value) =>
-  (value && typeof value === 'object' ? JSON.stringify(value) : String(value ?? '–').replace(/\.65535\.4294967295$/, ''));
+/** A list of names is written without quotes, and the end of an entry as the entry alone. @param {unknown} value */
+export function text(value) {
+  if (Array.isArray(value) && value.length && value.every((one) => typeof one === 'string')) return value.join(', ');
+  return value && typeof value === 'object' ? JSON.stringify(value) : String(value ?? '–').replace(/\.65535\.4294967295$/, '');
+}
 
 /** A place for elements that are being read, or for the reason why they cannot be. @param {string} title @param {Promise<Child>} found */
 export function awaited(title, found) {
