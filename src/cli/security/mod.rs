@@ -212,8 +212,8 @@ async fn change(
 
 /// Applies or checks a script, and names roles that it gives and that have no permissions.
 async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<u64, RequestError> {
-    let version = client.change_security(script, options).await?;
-    warn(script);
+    let (version, warnings) = client.change_security_with_warnings(script, options).await?;
+    warn(script, warnings);
     // A principal that may change the rules but not see them gets no hints.
     if let Ok(rules) = client.security_rules(None).await {
         for role in unknown_roles(script, &rules.script) {
@@ -224,9 +224,12 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
     Ok(version)
 }
 
-/// Prints the warnings about a script. They are found here, since nodes of earlier versions give none.
-fn warn(script: &str) {
-    for warning in Script::parse(script).unwrap_or_default().warnings() {
+/// Prints the node's warnings about a script. Nodes of earlier versions give none, so the script is also checked here.
+fn warn(script: &str, mut warnings: Vec<String>) {
+    if warnings.is_empty() {
+        warnings = Script::parse(script).unwrap_or_default().warnings();
+    }
+    for warning in warnings {
         output::note(format!("warning: {warning}"));
     }
 }

@@ -177,8 +177,8 @@ async fn replace(
     dry_run: bool,
 ) -> anyhow::Result<()> {
     let options = ScriptOptions { replaces: true, expected: Some(newest.version), check: dry_run };
-    let version = client.change_security(script, options).await?;
-    warn(script);
+    let (version, warnings) = client.change_security_with_warnings(script, options).await?;
+    warn(script, warnings);
     // The cluster leaves out tokens that it does not have.
     let is_left_out = |rule: &&str| {
         let statements = Script::parse(rule).unwrap_or_default().statements;

@@ -52,14 +52,34 @@ impl Client {
         script: &str,
         options: ScriptOptions,
     ) -> Result<u64, RequestError> {
+        Ok(self.change_security_with_warnings(script, options).await?.0)
+    }
+
+    /// Like [`change_security`](Self::change_security), but also returns the node's warnings about rules that probably do
+    /// not work as intended. A node of an earlier version returns no warnings.
+    ///
+    /// # Errors
+    /// The same as for [`change_security`](Self::change_security).
+    pub async fn change_security_with_warnings(
+        &self,
+        script: &str,
+        options: ScriptOptions,
+    ) -> Result<(u64, Vec<String>), RequestError> {
         let ScriptOptions { replaces, expected, check } = options;
         let mut id = [0; 8];
         // Without random bytes the change has no identifier, and may be refused when it is sent again.
         let _ = quorate_runtime::entropy::fill(&mut id);
         let (id, script) = (u64::from_le_bytes(id), script.to_owned());
-        let change = SecurityChange { id, script, replaces, expected, check, warns: None };
+        let change = SecurityChange { id, script, replaces, expected, check, warns: Some(true) };
         let query = Query::ChangeSecurity(change);
-        self.ask(query, Level::Local, pick!(Answer::SecurityChanged(version) => version)).await
+        let pick = |answer: Answer| {
+            if let Answer::SecurityWarned { version, warnings } = answer {
+                return Some((version, warnings));
+            }
+            let Answer::SecurityChanged(version) = answer else { return None };
+            Some((version, Vec::new()))
+        };
+        self.ask(query, Level::Local, pick).await
     }
 
     /// Returns the rules in the given version of the security store, or in the latest version if `version` is `None`.
