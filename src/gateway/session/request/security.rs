@@ -30,7 +30,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
 use quorate_protocol::read::security::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, RulesPage,
-    SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
+    SecurityChange, SecurityRevision, SecurityRules, TokenRequest, WARNINGS_LISTED_MAX,
 };
 use quorate_runtime::telemetry::event;
 
@@ -81,6 +81,7 @@ pub(super) async fn change(
         );
     }
     warnings.extend(open);
+    warnings.truncate(WARNINGS_LISTED_MAX);
     Ok(match answer {
         Answer::SecurityChanged(version) if change.warns == Some(true) && !warnings.is_empty() => {
             Answer::SecurityWarned { version, warnings }
