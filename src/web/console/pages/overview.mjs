@@ -13,8 +13,6 @@ const CHART_MS = 5 * 60000;
 const CLIENTS_MS = 5000;
 /** A node visits every topic for this read. */
 const BRANCHES_MS = 30000;
-/** Under load, every session is a few events behind for a moment. */
-const SLOW_MS_MIN = 250;
 const [UPDATES, EVENTS] = ['quorate_updates_applied_total', 'quorate_events_delivered_total'];
 const CHARTED = [UPDATES, EVENTS, 'process_resident_memory_bytes'];
 
@@ -76,7 +74,7 @@ export function overview({ read, samples }) {
   async function clients() {
     try {
       const { behind, silent } = await lags(read);
-      const slow = [...behind].filter(([, { ms = Infinity }]) => ms >= SLOW_MS_MIN).sort(([, one], [, other]) => other.entries - one.entries);
+      const slow = [...behind].sort(([, one], [, other]) => other.entries - one.entries);
       const listed = await Promise.all(slow.slice(0, ROWS_MAX).map(async ([id, lag]) => {
         const one = await sessionOf(read, id);
         return one ? [{ ...one.info, ...lag }] : [];
