@@ -1,8 +1,7 @@
 //! One node in this process, over real QUIC on loopback: what clients see of it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "helpers of tests fail by panicking")]
 
-mod delivery_settings;
-mod deltas;
+mod delivery;
 mod fronts;
 mod garbage;
 mod harness;
