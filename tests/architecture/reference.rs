@@ -51,6 +51,7 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("path permissions", &["PATH_PERMISSIONS_MAX"]),
     ("isolated paths", &["PATH_PERMISSIONS_MAX"]),
     ("tokens", &["TOKENS_MAX"]),
+    ("bytes of a [JSON Web Token](login.md#json-web-tokens)", &["TOKEN_BYTES_MAX"]),
     ("topics added by messages and wills", &["mqtt.topics_max"]),
     ("filters that start with a wildcard", &["mqtt.leading_wildcards_max"]),
     ("queued messages per session", &["mqtt.queued_messages_max"]),

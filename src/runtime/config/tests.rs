@@ -39,6 +39,9 @@ packet_bytes = 6000
 advertise = "n1.example:7400"
 start_when = ["quorum"]
 proxies = ["10.0.3.7", "fd00::/8"]
+proxy_protocol = ["10.0.4.1"]
+x_forwarded_for = ["10.0.4.2"]
+forwarded = ["10.0.4.3"]
 [peer]
 listen = "[::]:9401"
 advertise = "n1.example:7401"

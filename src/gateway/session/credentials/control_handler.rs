@@ -2,7 +2,7 @@
 //!
 //! Any number of *instances* serve as the handler `NAME` together, each by a lock `authenticator:NAME@INSTANCE`. The holder
 //! of the lock `authenticator:NAME` serves too, but receives no tokens; those that wait for that lock take its place when
-//! it is gone. The node that authenticates finds them in its own state, and asks one of its own clients if it can.
+//! it is gone. The node that authenticates finds them in its own state, and asks a client that is connected to it if it can.
 //! Credentials travel between members, and never get into the log.
 
 use std::sync::Arc;

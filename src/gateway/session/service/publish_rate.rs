@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Session;
 use quorate_domain::command::Command;
+use quorate_domain::command::target::{Access, Target};
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 use quorate_runtime::telemetry::metrics;
@@ -69,18 +70,12 @@ impl Session {
 }
 
 fn is_write(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Update(_)
-            | Command::UpdateWith(_)
-            | Command::SetByPath(_)
-            | Command::SetTopic(_)
-            | Command::OpenStream(_)
-            | Command::AppendEvent(_)
-            | Command::EditEvent(_)
-            | Command::AddTopic(_)
-            | Command::RemoveTopics(_)
-    )
+    match command.target() {
+        Target::Nothing
+        | Target::Copies(_)
+        | Target::Path(_, Access::LookUp | Access::LeaveWill | Access::PublishWill(_)) => false,
+        Target::Id(..) | Target::Path(..) | Target::Selector(_) => true,
+    }
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ pub(super) fn keys_url(issuer: &str, document: &[u8]) -> Result<Url, String> {
     }
     let url = text("jwks_uri").ok_or("the discovery document has no jwks_uri")?;
     let url = Url::parse(url).map_err(|reason| format!("jwks_uri: {reason}"))?;
-    // Otherwise a remote provider could send the node to the plain ports of its own machine.
+    // Otherwise a remote provider could send the node to plain ports on the node's machine.
     if !url.has_tls && Url::parse(issuer)?.has_tls {
         return Err("jwks_uri must begin with https://, as the issuer's URL does".to_owned());
     }
