@@ -19,6 +19,8 @@ use quorate_protocol::ErrorCode;
 const TOKEN_BYTES_MAX: usize = 12 * 1024;
 /// How far the issuer's clock may differ from this node's, in milliseconds.
 const CLOCK_DIFFERENCE_MS: u64 = 60_000;
+/// The latest time in a token, in seconds since 1970: the year 5138. Every time in milliseconds after 1973 is greater.
+const TIME_SECONDS_MAX: f64 = 1e11;
 /// Keys that are tried for one token, if identifiers are missing or repeated.
 const TRIED_KEYS_MAX: usize = 4;
 /// Claims that are lists of words in one string (RFC 8693, section 4.2).
@@ -45,8 +47,12 @@ pub(in crate::session::credentials) enum Fault {
     Signature,
     #[error("the token's subject (sub) is missing, empty or too long, or has a control character")]
     Subject,
+    #[error("the token's subject (sub) must be a string")]
+    SubjectType,
     #[error("the token has no expiry time (exp), or a time that is not a number")]
     Time,
+    #[error("the token's times (exp, nbf, iat) must be in seconds since 1970, not milliseconds")]
+    TimeUnit,
     #[error("the token is not valid yet (nbf, iat)")]
     Early,
     #[error("the token's expiry time (exp) has passed")]
@@ -135,10 +141,13 @@ impl<'a> Token<'a> {
 
     /// The principal of a verified token of the issuer of this name.
     pub(in crate::session::credentials) fn principal(&self, issuer: &str) -> Result<String, Fault> {
-        let subject = self.claims.get("sub").and_then(Value::as_str);
-        let subject = subject.filter(|it| !it.is_empty() && !it.contains(char::is_control));
-        let principal = subject.map(|subject| format!("{issuer}:{subject}"));
-        principal.filter(|it| it.len() <= PRINCIPAL_BYTES_MAX).ok_or(Fault::Subject)
+        let subject = self.claims.get("sub").ok_or(Fault::Subject)?;
+        let subject = subject.as_str().ok_or(Fault::SubjectType)?;
+        let principal = format!("{issuer}:{subject}");
+        let is_name = !subject.is_empty() && !subject.contains(char::is_control);
+        (is_name && principal.len() <= PRINCIPAL_BYTES_MAX)
+            .then_some(principal)
+            .ok_or(Fault::Subject)
     }
 
     /// The identity of a verified token.
@@ -167,10 +176,12 @@ impl<'a> Token<'a> {
 
     /// When the token was issued, and when a session that it opens now ends, in milliseconds since 1970.
     pub(super) fn validity(&self, now_ms: u64) -> Result<(u64, u64), Fault> {
-        let time = |name: &str| {
-            let seconds = self.claims.get(name).map(|it| it.as_f64().ok_or(Fault::Time));
-            // The conversion saturates.
-            seconds.transpose().map(|seconds| seconds.map(|seconds| (seconds * 1e3) as u64))
+        let time = |name: &str| match self.claims.get(name).map(Value::as_f64) {
+            None => Ok(None),
+            Some(None) => Err(Fault::Time),
+            Some(Some(seconds)) if seconds > TIME_SECONDS_MAX => Err(Fault::TimeUnit),
+            // A negative time becomes zero.
+            Some(Some(seconds)) => Ok(Some((seconds * 1e3) as u64)),
         };
         let expires_ms = time("exp")?.ok_or(Fault::Time)?;
         let (issued_ms, from_ms) = (time("iat")?.unwrap_or(0), time("nbf")?.unwrap_or(0));
