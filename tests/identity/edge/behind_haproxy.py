@@ -124,7 +124,7 @@ class BehindHaproxy(unittest.TestCase):
             return self.unchecked_guesses() > before
 
         self.nodes.until(is_limited)
-        self.assertLessEqual(answers.count(wrong), GUESSES + 1 + (time.monotonic() - began) // 10, answers)
+        self.assertLessEqual(answers.count(wrong), GUESSES + 1 + int(time.monotonic() - began) // 10, answers)
 
     def assert_audited(self, act: str, address: str) -> None:
         def is_audited() -> bool:
