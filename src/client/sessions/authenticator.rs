@@ -171,7 +171,7 @@ async fn receive(
         let query =
             Query::NextCredentials(CredentialsWait { handler: handler.to_string(), wait_ms });
         match client.read(query, Level::Local.into()).await.map(|reply| reply.answer) {
-            Ok(Answer::Credentials { shown: Some(shown), .. }) => return Ok((held, Ok(shown))),
+            Ok(Answer::Credentials { shown: Some(shown), .. }) => return Ok((held, Ok(*shown))),
             // The lock was lost with the connection.
             Ok(Answer::Credentials { serves: false, .. }) => {
                 drop(held);

@@ -78,7 +78,7 @@ pub(super) async fn start_resumed(
         Some(position) => find(context, position, deadline).await?,
     };
     let (start, verdict) = match found {
-        Ok(position) => match continuous(context, resume, position, deadline).await? {
+        Ok(position) => match Box::pin(continuous(context, resume, position, deadline)).await? {
             Ok(start) => (start, Verdict::Continuous { position }),
             Err(reason) => (StartMode::Reset(reason), reset_here(&context.replication, reason)),
         },

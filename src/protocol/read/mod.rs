@@ -422,7 +422,7 @@ pub enum Answer {
         /// `None` if no client has logged in during the wait, or if the session is not the handler.
         #[n(0)]
         #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
-        shown: Option<ShownCredentials>,
+        shown: Option<Box<ShownCredentials>>,
         /// The session serves as the handler.
         #[n(1)]
         serves: bool,

@@ -167,13 +167,13 @@ impl Scenario {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_a_majority_does_not_share_is_quarantined_and_resynced() {
-    quarantined_and_resynced(false).await;
+    Box::pin(quarantined_and_resynced(false)).await;
 }
 
 /// A leader also transfers leadership: it could order commands, but not answer them correctly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_diverged_transfers_leadership_and_is_resynced() {
-    quarantined_and_resynced(true).await;
+    Box::pin(quarantined_and_resynced(true)).await;
 }
 
 async fn lead_by(cluster: &TestCluster, successor: &str) {

@@ -98,7 +98,7 @@ const TRIES: usize = 5;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_whose_receiver_stops_midway_is_continued() {
     for _ in 0..TRIES {
-        if receive_in_two_parts().await {
+        if Box::pin(receive_in_two_parts()).await {
             return;
         }
     }

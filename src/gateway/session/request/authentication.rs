@@ -49,7 +49,7 @@ pub(super) async fn next(
         let shown = shown.map(|(_, shown)| shown);
         let is_over = context.clock.now() >= waits_until || stop.is_stopped();
         if shown.is_some() || !serves || is_over {
-            return Answer::Credentials { shown, serves };
+            return Answer::Credentials { shown: shown.map(Box::new), serves };
         }
         tokio::select! {
             () = arrived => {}
