@@ -74,12 +74,15 @@ async fn a_node_without_a_configuration_serves_and_stops_gracefully() {
     let status = get(node.listen_addresses().http, "/status").await;
     assert!(status.contains("\"leader\":\"n1\""), "{status}");
     assert!(get(node.listen_addresses().http, "/safe-to-stop").await.starts_with("HTTP/1.1 503"));
-    let exit = node.run_until_stopped(std::future::ready(())).await;
+    let exit = Box::pin(node.run_until_stopped(std::future::ready(()))).await;
     assert_eq!(exit.code, ExitCode::DONE, "{exit}");
     assert!(!dir.path().join("pid").exists() && !dir.path().join("ports.json").exists());
     let again = start(dir.path()).await.unwrap();
     assert_eq!(again.generated_password(), None, "the password is returned once");
-    assert_eq!(again.run_until_stopped(std::future::ready(())).await.code, ExitCode::DONE);
+    assert_eq!(
+        Box::pin(again.run_until_stopped(std::future::ready(()))).await.code,
+        ExitCode::DONE
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -96,7 +99,10 @@ async fn the_first_password_is_returned_whatever_clients_wait_for() {
         let starting = tokio::time::timeout(PATIENCE, start_node(settings));
         let node = Box::pin(starting).await.unwrap().unwrap();
         assert!(node.generated_password().is_some(), "{start_when}");
-        assert_eq!(node.run_until_stopped(std::future::ready(())).await.code, ExitCode::DONE);
+        assert_eq!(
+            Box::pin(node.run_until_stopped(std::future::ready(()))).await.code,
+            ExitCode::DONE
+        );
     }
 }
 
@@ -117,7 +123,7 @@ async fn a_node_whose_default_port_for_browsers_is_taken_serves_without_it() {
     assert!(ports.contains("\"web\":null"), "{ports}");
     let status = get(node.listen_addresses().http, "/status").await;
     assert!(status.contains("\"web\":null"), "{status}");
-    assert_eq!(node.run_until_stopped(std::future::ready(())).await.code, ExitCode::DONE);
+    assert_eq!(Box::pin(node.run_until_stopped(std::future::ready(()))).await.code, ExitCode::DONE);
 }
 
 /// Two nodes that form a cluster and exit when they lose the quorum.
@@ -395,6 +401,9 @@ async fn a_client_that_changes_its_address_keeps_its_connection_and_no_packet_ex
         }
         let longest = relayed.longest_datagram.get() as u32;
         assert!((packet_bytes - 96..=packet_bytes).contains(&longest), "{longest}");
-        assert_eq!(node.run_until_stopped(std::future::ready(())).await.code, ExitCode::DONE);
+        assert_eq!(
+            Box::pin(node.run_until_stopped(std::future::ready(()))).await.code,
+            ExitCode::DONE
+        );
     }
 }

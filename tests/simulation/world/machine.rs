@@ -392,7 +392,7 @@ impl Machine {
                             (node.replication().clone(), node.gateway().clone());
                         *serving.lock().unwrap_or_else(PoisonError::into_inner) =
                             Some(Running { replication, gateway });
-                        node.run_until_stopped(stopping).await
+                        Box::pin(node.run_until_stopped(stopping)).await
                     }
                     Err(error) => {
                         let causes = std::iter::successors(
