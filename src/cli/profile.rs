@@ -19,6 +19,10 @@ use super::runtime::with_waiting_notes;
 
 /// The default profile: in the directory that `quorate dev` makes.
 const PROFILE_DEFAULT: &str = "quorate-dev/client.toml";
+/// How often the cluster is asked again for a node that it has not named, and after what pause. The other nodes learn the
+/// address of a node only shortly after it has begun to serve.
+const NODE_SEARCHES: usize = 2;
+const NODE_SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct ProfileArguments {
@@ -191,7 +195,18 @@ pub(super) async fn connect(
     mut config: ClientConfig,
     node: Option<&str>,
 ) -> anyhow::Result<Client> {
-    let client = Client::connect(config.clone()).await.map_err(failed)?;
+    let mut client = Client::connect(config.clone()).await.map_err(failed)?;
+    for _ in 0..NODE_SEARCHES {
+        let is_known = |name: &str| {
+            name == &*client.node() || client.nodes().iter().any(|known| known.name == name)
+        };
+        if node.is_none_or(is_known) {
+            break;
+        }
+        client.close().await;
+        tokio::time::sleep(NODE_SEARCH_PAUSE).await;
+        client = Client::connect(config.clone()).await.map_err(failed)?;
+    }
     let Some(name) = node.filter(|name| *name != &*client.node()) else { return Ok(client) };
     let nodes = client.nodes();
     let Some(wanted) = nodes.iter().find(|known| known.name == name) else {
