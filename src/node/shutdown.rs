@@ -54,15 +54,15 @@ impl Node {
         // A node that has to stop may be at fault, and serves nobody any longer.
         if asked.is_none() {
             tokio::select! {
-                () = Box::pin(self.gateway.hand_over(HAND_OVER_PATIENCE)) => {}
+                () = self.gateway.hand_over(HAND_OVER_PATIENCE) => {}
                 _ = self.supervisor.exit_requested() => {}
             }
         }
-        Box::pin(self.gateway.stop(CLIENT_PATIENCE)).await;
+        self.gateway.stop(CLIENT_PATIENCE).await;
         if let Some(local) = &self.local {
             local.stop(TASK_PATIENCE).await;
         }
-        Box::pin(self.replication.stop(COMMAND_PATIENCE)).await;
+        self.replication.stop(COMMAND_PATIENCE).await;
         self.supervisor.stop(TASK_PATIENCE).await;
         if let Some(directory) = &self.directory {
             directory.leave();
