@@ -48,15 +48,17 @@ stages() {
     for name; do limited "$name" | tee "$logs/$name"; done
 }
 
-# Starts a stage beside the stages that follow, as one process group. `join` prints its output.
+# Starts stages, one after the other, beside the stages that follow, as one process group. `join`, with the name of the
+# first, prints their output.
 start() {
+    local name
     set -m
-    limited "$1" --foreground >"$logs/$1" 2>&1 </dev/null &
+    for name; do limited "$name" --foreground || exit; done >"$logs/$1" 2>&1 </dev/null &
     set +m
     background_groups[$1]=$!
 }
 
-# Waits for a stage that was started, and fails if the stage has failed.
+# Waits for the stages that were started together, and fails if one of them has failed.
 join() {
     local code=0
     wait "${background_groups[$1]}" || code=$?
