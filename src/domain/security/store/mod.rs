@@ -1,21 +1,21 @@
 //! Who may connect, and what roles may do: everything that scripts change.
 
+mod changes;
 mod console_tokens;
 mod execution;
+mod locks;
 mod providers;
+mod to_script;
 
 use imbl::{OrdMap, OrdSet};
 
 pub(crate) use self::console_tokens::ConsoleTokens;
 use self::providers::MappedIssuer;
 pub use self::providers::{Authority, Issuer};
-use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
-use super::script::{
-    AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
-};
+use super::permission::{GlobalPermissions, PathPermissions};
+use super::script::{AnonymousPolicy, Script, Trust};
 use super::template::PathTemplate;
 use crate::limits;
-use crate::topic::path::TopicPath;
 
 /// The principal that is created with the cluster.
 pub const ADMINISTRATOR: &str = "admin";
@@ -131,266 +131,6 @@ impl SecurityStore {
         let mut store = Self::default();
         store.execute_all(&script, "").expect("the default rules fit together");
         store
-    }
-
-    /// The store after a script by a principal.
-    ///
-    /// # Errors
-    /// [`ScriptError`]; the script as a whole has no effect then.
-    pub fn changed(&self, script: &Script, by: &str) -> Result<Self, ScriptError> {
-        let mut store = self.clone();
-        store.execute_all(script, by)?;
-        if self.has_administrator() && !store.has_administrator() {
-            let last = script.statements.last();
-            let (line, column) = last.map_or((1, 1), |last| (last.line, last.column));
-            return Err(ScriptError { line, column, problem: Problem::LockedOut });
-        }
-        Ok(store)
-    }
-
-    /// The store that a script makes from nothing, in place of this one.
-    ///
-    /// # Errors
-    /// [`ScriptError`], also when it changes what only another principal can change.
-    pub fn replaced(&self, script: &Script, by: &str) -> Result<Self, ScriptError> {
-        // As if nobody had locked anything: what is locked is compared below.
-        let mut store = Self::default();
-        store.execute_all(script, by)?;
-        let end = |problem| ScriptError { line: 1, column: 1, problem };
-        for (name, role) in &self.roles {
-            let assigned = |store: &Self| -> Vec<_> {
-                let paths = store.paths.iter();
-                let own = paths.filter_map(|(path, roles)| Some((path.clone(), *roles.get(name)?)));
-                own.collect()
-            };
-            if store.roles.get(name) != Some(role)
-                || assigned(self) != assigned(&store)
-                || self.templates.get(name) != store.templates.get(name)
-            {
-                self.check_lock("role", name, role.locked_by.as_deref(), by).map_err(end)?;
-            }
-        }
-        store.console_tokens = self.console_tokens.clone();
-        for (name, principal) in &self.principals {
-            if !store.principals.contains_key(name) {
-                store.console_tokens.remove_of(name);
-            }
-            if store.principals.get(name) != Some(principal) {
-                let locked_by = principal.locked_by.as_deref();
-                self.check_lock("principal", name, locked_by, by).map_err(end)?;
-            }
-        }
-        match self.has_administrator() && !store.has_administrator() {
-            true => Err(end(Problem::LockedOut)),
-            false => Ok(store),
-        }
-    }
-
-    /// The rules of an earlier version with the passwords and tokens of this one: what was revoked since stays revoked.
-    /// Principals that were removed since come back only `with_removed`, with their old passwords and without tokens.
-    /// The same holds for issuers and authorities, and for their keys.
-    #[must_use]
-    pub fn reverted(&self, earlier: &Self, with_removed: bool) -> Self {
-        let exists = |name: &String| {
-            earlier.principals.contains_key(name)
-                && (with_removed || self.principals.contains_key(name))
-        };
-        let principals = earlier.principals.iter().filter(|(name, _)| exists(name));
-        let principals = principals.map(|(name, former)| {
-            let password = self.principals.get(name).unwrap_or(former).password.clone();
-            let locked_by = former.locked_by.clone().filter(exists);
-            (name.clone(), Principal { password, roles: former.roles.clone(), locked_by })
-        });
-        let roles = earlier.roles.iter().map(|(name, role)| {
-            let locked_by = role.locked_by.clone().filter(exists);
-            (name.clone(), Role { locked_by, ..role.clone() })
-        });
-        let tokens = self.tokens.iter().filter(|(_, token)| exists(&token.principal));
-        let mut store = Self {
-            principals: principals.collect(),
-            roles: roles.collect(),
-            tokens: tokens.map(|(hash, token)| (hash.clone(), token.clone())).collect(),
-            ..earlier.clone()
-        };
-        store.keep_credentials(self, with_removed);
-        store
-    }
-
-    /// Whether everybody exists to whom a script has given a lock in this store. Checked before the script gets into the
-    /// log. Locks that the `former` store had may remain: their holders may have been removed since.
-    ///
-    /// # Errors
-    /// [`ScriptError`] for the first lock of nobody.
-    pub fn check_holders(&self, script: &Script, former: &Self) -> Result<(), ScriptError> {
-        script.statements.iter().try_for_each(|ScriptLine { line, column, statement }| {
-            let (holder, before) = match statement {
-                Statement::LockRole { role, by } => {
-                    (by, former.roles.get(role).and_then(|role| role.locked_by.as_ref()))
-                }
-                Statement::AddPrincipal { name, locked_by: Some(holder), .. } => {
-                    (holder, former.principal(name).and_then(|one| one.locked_by.as_ref()))
-                }
-                _ => return Ok(()),
-            };
-            if self.principals.contains_key(holder) || before == Some(holder) {
-                return Ok(());
-            }
-            let problem = Problem::NoSuchPrincipal(holder.clone());
-            Err(ScriptError { line: *line, column: *column, problem })
-        })
-    }
-
-    /// Whether a script that has led to this store lets its author log in as nobody who has locked something: with a token
-    /// of a locked principal, or by a handler that decides before `system`. Checked before the script gets into the log.
-    ///
-    /// # Errors
-    /// [`ScriptError`] for the first statement that does.
-    pub fn check_locks(&self, script: &Script, former: &Self, by: &str) -> Result<(), ScriptError> {
-        script.statements.iter().try_for_each(|ScriptLine { line, column, statement }| {
-            let checked = match statement {
-                // A principal makes its tokens when it logs in to the console.
-                Statement::AddToken { hash, principal, .. }
-                    if principal != by && former.token(&hash.to_lowercase()).is_none() =>
-                {
-                    let locked_by =
-                        former.principal(principal).and_then(|it| it.locked_by.as_deref());
-                    former.check_lock("principal", principal, locked_by, by)
-                }
-                Statement::Handlers(_) => self.check_first_handlers(former, by),
-                _ => Ok(()),
-            };
-            checked.map_err(|problem| ScriptError { line: *line, column: *column, problem })
-        })
-    }
-
-    fn check_first_handlers(&self, former: &Self, by: &str) -> Result<(), Problem> {
-        let known = former.first_handlers();
-        let new = self.first_handlers().into_iter().find(|handler| !known.contains(handler));
-        let roles = former.roles.values().map(|role| &role.locked_by);
-        let locks = roles.chain(former.principals.values().map(|principal| &principal.locked_by));
-        let exists = |holder: &&String| {
-            former.principals.contains_key(*holder) && self.principals.contains_key(*holder)
-        };
-        let holder = locks.flatten().filter(exists).find(|holder| *holder != by);
-        match new.zip(holder) {
-            Some((handler, holder)) => Err(Problem::HandlerBeforeHolder {
-                handler: handler.to_owned(),
-                holder: holder.clone(),
-            }),
-            None => Ok(()),
-        }
-    }
-
-    /// The handlers that decide before this store does, also about its own principals.
-    fn first_handlers(&self) -> Vec<&str> {
-        let handlers = self.handlers().into_iter();
-        handlers.take_while(|handler| *handler != SYSTEM_HANDLER).collect()
-    }
-
-    /// Somebody can connect and change the store.
-    fn has_administrator(&self) -> bool {
-        let may = |name: &str| {
-            self.explain_global(&self.roles_of(name), GlobalPermission::ModifySecurity).0
-        };
-        // The usual one first: there may be thousands.
-        let usual = self.principals.contains_key(ADMINISTRATOR) && may(ADMINISTRATOR);
-        self.handlers().contains(&SYSTEM_HANDLER)
-            && (usual || self.principals.keys().any(|name| may(name)))
-    }
-
-    /// The script that makes this store from an empty one.
-    #[must_use]
-    pub fn to_script(&self) -> Script {
-        let mut all = vec![
-            Statement::AnonymousRoles(self.anonymous_roles.clone()),
-            Statement::NamedRoles(self.named_roles.clone()),
-        ];
-        for (name, role) in &self.roles {
-            let role_name = || name.clone();
-            let is_empty = *role == Role::default();
-            if !role.includes.is_empty() || is_empty {
-                all.push(Statement::Includes { role: role_name(), roles: role.includes.clone() });
-            }
-            if !role.ticket_roles.is_empty() {
-                let roles = role.ticket_roles.clone();
-                all.push(Statement::TicketRoles { role: role_name(), roles });
-            }
-            all.extend(
-                role.global
-                    .map(|permissions| Statement::Permissions { role: role_name(), permissions }),
-            );
-            all.extend(role.paths.map(|permissions| Statement::DefaultPermissions {
-                role: role_name(),
-                permissions,
-            }));
-        }
-        for (path, roles) in &self.paths {
-            all.extend(roles.iter().filter_map(|(role, permissions)| {
-                let (role, permissions) = (role.clone(), *permissions);
-                let path = TopicPath::parse(path).ok()?;
-                Some(Statement::PathPermissions { role, path, permissions })
-            }));
-        }
-        for (role, templates) in &self.templates {
-            all.extend(templates.iter().map(|(template, permissions)| {
-                let (role, template) = (role.clone(), template.clone());
-                Statement::TemplatePermissions { role, template, permissions: *permissions }
-            }));
-        }
-        all.extend(self.quotas.iter().filter_map(|(below, quota)| {
-            Some(Statement::LimitBranches { below: TopicPath::parse(below).ok()?, quota: *quota })
-        }));
-        let isolated = self.isolated.iter().filter_map(|path| TopicPath::parse(path).ok());
-        all.extend(isolated.map(Statement::Isolate));
-        all.extend(self.reserved.iter().map(|(group, roles)| Statement::ReserveGroup {
-            group: group.clone(),
-            roles: roles.clone(),
-        }));
-        all.push(Statement::Handlers(self.handlers.clone()));
-        let (policy, roles) = (self.anonymous, self.allowed_roles.clone());
-        all.push(Statement::Anonymous { policy, roles });
-        all.extend(self.trusted.iter().map(|(key, trust)| Statement::TrustProperty {
-            key: key.clone(),
-            trust: trust.clone(),
-        }));
-        self.push_providers(&mut all);
-        all.extend(self.principals.iter().map(|(name, principal)| Statement::AddPrincipal {
-            name: name.clone(),
-            password: Password::Hash(principal.password.clone()),
-            roles: principal.roles.clone(),
-            locked_by: principal.locked_by.clone(),
-        }));
-        all.extend(self.tokens.iter().map(|(hash, token)| Statement::AddToken {
-            hash: hash.clone(),
-            principal: token.principal.clone(),
-            until_ms: token.until_ms,
-        }));
-        // Last: a locked role cannot be changed.
-        all.extend(self.roles.iter().filter_map(|(name, role)| {
-            let by = role.locked_by.clone()?;
-            Some(Statement::LockRole { role: name.clone(), by })
-        }));
-        let statements = all.into_iter().enumerate();
-        let line = |(at, statement)| ScriptLine { line: at + 1, column: 1, statement };
-        Script { statements: statements.map(line).collect() }
-    }
-
-    /// The store that [`to_script`](Self::to_script) described.
-    ///
-    /// # Errors
-    /// [`ScriptError`] for a text that is none.
-    pub fn restore(text: &str) -> Result<Self, ScriptError> {
-        let mut store = Self::default();
-        store.execute_all(&Script::parse(text)?, "")?;
-        Ok(store)
-    }
-
-    /// Whether [`restore`](Self::restore) makes these rules from their script.
-    #[must_use]
-    pub fn is_restorable(&self) -> bool {
-        Self::restore(&self.to_script().to_string()).is_ok_and(|restored| {
-            *self == Self { console_tokens: self.console_tokens.clone(), ..restored }
-        })
     }
 
     /// A principal of this name.
@@ -566,48 +306,5 @@ fn first_role(principal: &str) -> &'static str {
     match principal {
         ADMINISTRATOR => ROLE_ADMINISTRATOR,
         _ => ROLE_TOPIC_CONTROL,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn change(store: &SecurityStore, script: &str) -> Result<SecurityStore, ScriptError> {
-        store.changed(&Script::parse(script)?, "admin")
-    }
-
-    #[test]
-    fn what_was_revoked_stays_revoked_when_the_rules_are_reverted() {
-        let token = |digit: &str, of: &str| {
-            format!("add token \"{}\" for \"{of}\" until \"5\"\n", digit.repeat(64))
-        };
-        let script = "add principal \"admin\" hash \"$argon2id$x\" [\"ADMINISTRATOR\"]\n\
-                      add principal \"ann\" hash \"$argon2id$old\" [\"OPERATOR\"]\n\
-                      add principal \"bob\" hash \"$argon2id$bob\" []\n\
-                      lock \"R\" role by principal \"bob\"\n";
-        let script = [script, &token("a", "ann"), &token("b", "bob"), &token("c", "ann")].concat();
-        let earlier = change(&SecurityStore::defaults(), &script).unwrap();
-        let script = "isolate path \"x\"\nassign roles \"ann\" []\nremove principal \"bob\"\n\
-                      set password \"ann\" hash \"$argon2id$new\"\n";
-        let removed = format!("remove token \"{}\"\n", "a".repeat(64));
-        let now = change(&earlier, &[script, &removed, &token("d", "ann")].concat()).unwrap();
-
-        let reverted = now.reverted(&earlier, false);
-        let ann = reverted.principal("ann").unwrap();
-        assert_eq!((&*ann.password, &*ann.roles), ("$argon2id$new", &["OPERATOR".to_owned()][..]));
-        assert!(reverted.principal("bob").is_none() && reverted.isolated.is_empty());
-        let tokens = |store: &SecurityStore| -> String {
-            store.tokens.keys().filter_map(|hash| hash.chars().next()).collect()
-        };
-        assert_eq!((tokens(&earlier), tokens(&reverted)), ("abc".to_owned(), "cd".to_owned()));
-        let script = reverted.to_script();
-        assert_eq!(now.replaced(&script, "admin").as_ref(), Ok(&reverted));
-        assert_eq!(reverted.check_holders(&script, &now), Ok(()));
-
-        let with_removed = now.reverted(&earlier, true);
-        assert_eq!(with_removed.principal("bob"), earlier.principal("bob"));
-        assert_eq!(with_removed.roles, earlier.roles);
-        assert_eq!(tokens(&with_removed), "cd");
     }
 }
