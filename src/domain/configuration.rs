@@ -142,6 +142,11 @@ impl Configuration {
         self.security.logins_mut()
     }
 
+    /// Takes the quotas of another configuration. The state hash does not follow, so this is only for a trial.
+    pub(crate) fn adopt_quotas(&mut self, other: &Self) {
+        self.security.adopt_quotas(other.security.store());
+    }
+
     /// The tokens of console logins, to be changed.
     pub(crate) fn console_tokens_mut(&mut self) -> &mut ConsoleTokens {
         self.security.console_tokens_mut()

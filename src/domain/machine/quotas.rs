@@ -3,6 +3,9 @@
 //! As with the limit of the state, no command computes its own growth. Near a quota it is applied beside a clone of the state,
 //! which takes its place again if the command has enlarged its topic by too much. A command that does not enlarge its topic is
 //! never refused, however full the branch is.
+//!
+//! A node's local log has no rules. Its writer tries each entry on a clone that has the cluster's quotas, and writes a refusal
+//! in place of each command that exceeds one. A replay of that log therefore does not depend on the rules.
 
 use std::sync::Arc;
 
@@ -30,6 +33,15 @@ struct Room {
 }
 
 impl Machine {
+    /// Makes a clone of a local log's state enforce the quotas of the cluster. The clone is only for trying an entry, and
+    /// must not be stored. `former` is the result of the previous trial, whose counts of branches are used again.
+    pub fn prepare_quota_trial(&mut self, cluster: &Self, former: Option<&Self>) {
+        self.configuration.adopt_quotas(&cluster.configuration);
+        if let Some(former) = former {
+            self.topics.reuse_branches(&former.topics);
+        }
+    }
+
     /// Applies a command of `command_bytes`, unless it exceeds a quota or the budget.
     #[inline]
     pub(super) fn apply_within_limits(
@@ -73,7 +85,8 @@ impl Machine {
         }
         *self = before;
         effects.discard();
-        if let Some(topic) = stream {
+        // The refusal that a local log stores names no stream, and the trial must lead to the same state.
+        if let Some(topic) = stream.filter(|_| !context.index.is_local()) {
             self.topics.set_stream(topic, None);
         }
         // The leader would propose a refused will again and again.

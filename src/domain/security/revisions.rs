@@ -100,6 +100,11 @@ impl VersionedStore {
         self.store.console_tokens_mut()
     }
 
+    /// Takes the quotas of other rules, without a new version.
+    pub(crate) fn adopt_quotas(&mut self, other: &SecurityStore) {
+        self.store.adopt_quotas(other);
+    }
+
     /// The share of the state hash of all that has no versions.
     pub(crate) fn logins_hash(&self) -> u64 {
         self.logins.hash().wrapping_add(self.store.console_tokens().hash())

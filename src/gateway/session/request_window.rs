@@ -3,12 +3,18 @@
 //! Pure. Numbers are consecutive; after a shed number the client begins again there, and what it had sent
 //! after it is ignored until then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::session::request::translate::InvalidRequest;
-use quorate_domain::id::SessionId;
+use quorate_domain::command::Command;
+use quorate_domain::command::target::Target;
+use quorate_domain::id::{SessionId, TopicId};
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::outcome::Rejection;
+use quorate_domain::topic::path::TopicPath;
+
+/// The room for topics of unanswered requests that an idle connection keeps.
+const IDLE_TOPICS: usize = 4;
 
 /// What to do with a request that has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +46,26 @@ pub(crate) struct RequestWindow {
     answered: Option<u64>,
     /// Numbers whose answer needs more than a code.
     notes: BTreeMap<u64, Note>,
+    /// The topics of unanswered requests, by rising number. An outcome does not name its topic.
+    topics: VecDeque<(u64, NamedTopic)>,
+}
+
+/// The topic of a command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum NamedTopic {
+    Id(TopicId),
+    Path(TopicPath),
+}
+
+impl NamedTopic {
+    /// None if the command does not name one topic.
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        match command.target() {
+            Target::Id(id, _) => Some(Self::Id(id)),
+            Target::Path(path, _) => Some(Self::Path(path.clone())),
+            Target::Selector(_) | Target::Copies(_) | Target::Nothing => None,
+        }
+    }
 }
 
 /// What is remembered of a request until its answer.
@@ -76,6 +102,7 @@ impl RequestWindow {
             answered_below: 0,
             answered: None,
             notes: BTreeMap::new(),
+            topics: VecDeque::new(),
         }
     }
 
@@ -123,6 +150,7 @@ impl RequestWindow {
         }
         self.shed = Some(request);
         self.notes.split_off(&request);
+        self.topics.retain(|(number, _)| *number < request);
         true
     }
 
@@ -140,6 +168,25 @@ impl RequestWindow {
     /// Remembers something until the answer.
     pub(crate) fn note(&mut self, request: u64, note: Note) {
         self.notes.insert(request, note);
+    }
+
+    /// Remembers the topic of a request until the answer. A request that is sent again adds nothing.
+    pub(crate) fn note_topic(&mut self, request: u64, topic: NamedTopic) {
+        if self.topics.back().is_none_or(|(last, _)| *last < request) {
+            self.topics.push_back((request, topic));
+        }
+    }
+
+    /// The topic of a request, when the answer has come. Answers come in order, so earlier topics are forgotten.
+    pub(crate) fn take_topic(&mut self, request: u64) -> Option<NamedTopic> {
+        let mut taken = None;
+        while self.topics.front().is_some_and(|(number, _)| *number <= request) {
+            taken = self.topics.pop_front();
+        }
+        if self.topics.is_empty() {
+            self.topics.shrink_to(IDLE_TOPICS);
+        }
+        taken.filter(|(number, _)| *number == request).map(|(_, topic)| topic)
     }
 
     /// What was remembered, when the answer has come.

@@ -163,12 +163,17 @@ impl LocalLog {
             supervisor: group.clone(),
         };
         let history = history_of(&log_state, clock, damage_reports);
-        let writer = Writer { log_state: log_state.clone(), rights, clock };
+        let replicated = Arc::new(replicated);
+        let writer = Writer {
+            log_state: log_state.clone(),
+            rights,
+            replicated: Arc::clone(&replicated),
+            clock,
+        };
         group.spawn("local writer", writer.run(group.stop_signal()));
         let keeper =
             Keeper { log_state: log_state.clone(), history: history.clone(), upkeep, reserve };
         group.spawn("local snapshots", keeper.run(group.stop_signal()));
-        let replicated = Arc::new(replicated);
         let forgetting = Arc::default();
         let local =
             Self { log_state, health, history, index, lineage, replicated, group, forgetting };

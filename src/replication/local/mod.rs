@@ -14,6 +14,7 @@
 
 mod error;
 mod log;
+mod quotas;
 mod reserve;
 mod retention;
 mod start;

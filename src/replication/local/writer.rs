@@ -3,12 +3,16 @@
 //! The log does not know what sessions may do. Their host has checked each command when it came. A command is checked again when
 //! it is written if the session has other roles by then, or its roles have other permissions, and if its host could not decide for
 //! good: a removal may match other topics by then, and a topic may have another owner.
+//!
+//! The log does not know the quotas either. A command that exceeds one is replaced by its refusal before it is written.
 
 use std::io;
+use std::sync::Arc;
 
 use quorate_storage::{Record, RecordKind};
 
 use super::log::TERM;
+use super::quotas;
 use crate::log_state::state::{EntryId, Turn};
 use crate::log_state::storage::durably;
 use crate::log_state::{AppliedLog, Content, Ordered};
@@ -18,6 +22,7 @@ use quorate_domain::id::{Origin, SessionId};
 use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
 use quorate_domain::machine::Machine;
 use quorate_domain::outcome::Rejection;
+use quorate_domain::topic::replicated::ReplicatedTopics;
 use quorate_runtime::clock::{Clock, milliseconds};
 use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal};
 
@@ -35,6 +40,7 @@ pub struct SessionRights {
 pub(super) struct Writer {
     pub(super) log_state: AppliedLog,
     pub(super) rights: SessionRights,
+    pub(super) replicated: Arc<ReplicatedTopics>,
     pub(super) clock: Clock,
 }
 
@@ -55,6 +61,8 @@ impl Writer {
     async fn write(&self) -> io::Result<()> {
         let (started, base_ms) = (self.clock.now(), self.log_state.state.view().log_time_ms());
         let mut batch = Vec::new();
+        // The result of the previous trial with quotas.
+        let mut tried: Option<Box<Machine>> = None;
         loop {
             self.log_state.pending.take(ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX, &mut batch);
             if batch.is_empty() {
@@ -66,7 +74,10 @@ impl Writer {
             let index = self.log_state.log.next_index();
             let mut payload =
                 Payload { log_time_ms, wall_time_ms, proposals: std::mem::take(&mut batch) };
-            self.decide(index, &mut payload);
+            let trial = self.check(index, &mut payload, tried.take().as_deref());
+            if let Some(trial) = trial {
+                tried = Some(Box::pin(quotas::enforce(trial, index, &mut payload)).await);
+            }
             let payload = payload.encode();
             let record =
                 Record { kind: RecordKind::Commands, index, term: TERM, payload: payload.clone() };
@@ -77,11 +88,26 @@ impl Writer {
         }
     }
 
+    /// Checks the permissions of an entry. If quotas apply to local topics, gives the state on which the entry must be tried.
+    fn check(
+        &self,
+        index: u64,
+        payload: &mut Payload,
+        tried: Option<&Machine>,
+    ) -> Option<Box<Machine>> {
+        let (cluster, mut state) = ((self.rights.newest)(), self.log_state.state.view());
+        let trial = quotas::limit_local_topics(&cluster, &self.replicated).then(|| {
+            state.prepare_quota_trial(&cluster, tried);
+            Box::new(state.clone())
+        });
+        self.decide(index, payload, &cluster, state);
+        trial
+    }
+
     /// Refuses the commands of an entry that their sessions may not send any more. Those that were
     /// checked by the rights that the session still has are permitted; each of the others is checked against the topics that the
     /// commands before it leave.
-    fn decide(&self, index: u64, payload: &mut Payload) {
-        let (cluster, mut state) = ((self.rights.newest)(), self.log_state.state.view());
+    fn decide(&self, index: u64, payload: &mut Payload, cluster: &Machine, mut state: Machine) {
         let Payload { log_time_ms, wall_time_ms, .. } = *payload;
         let mut applied = 0;
         for place in 0..payload.proposals.len() {

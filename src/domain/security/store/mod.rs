@@ -5,6 +5,7 @@ mod console_tokens;
 mod execution;
 mod locks;
 mod providers;
+mod quotas;
 mod to_script;
 
 use imbl::{OrdMap, OrdSet};
@@ -12,6 +13,7 @@ use imbl::{OrdMap, OrdSet};
 pub(crate) use self::console_tokens::ConsoleTokens;
 use self::providers::MappedIssuer;
 pub use self::providers::{Authority, Issuer};
+pub use self::quotas::Quota;
 use super::permission::{GlobalPermissions, PathPermissions};
 use super::script::{AnonymousPolicy, Script, Trust};
 use super::template::PathTemplate;
@@ -82,15 +84,6 @@ pub struct SecurityStore {
     issuers: OrdMap<String, MappedIssuer>,
     /// Not part of the script that makes the store.
     console_tokens: ConsoleTokens,
-}
-
-/// The most that each branch below a path may hold. At least one limit is set.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Quota {
-    /// Without it, [`limits::BRANCH_TOPICS_MAX`] applies.
-    pub topics: Option<u64>,
-    /// The estimated memory of the topics, with their values and events.
-    pub bytes: Option<u64>,
 }
 
 /// What a role may do where no path decides.
@@ -207,12 +200,6 @@ impl SecurityStore {
     #[must_use]
     pub fn templates(&self) -> &OrdMap<String, OrdMap<PathTemplate, PathPermissions>> {
         &self.templates
-    }
-
-    /// The quotas, by the path whose branches they limit.
-    #[must_use]
-    pub fn quotas(&self) -> &OrdMap<String, Quota> {
-        &self.quotas
     }
 
     /// The roles of a new session, sorted; the empty principal is the anonymous one.

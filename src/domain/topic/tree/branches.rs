@@ -89,6 +89,13 @@ impl TopicTree {
         }
     }
 
+    /// Takes the counts of another tree, if it has the same topics.
+    pub(crate) fn reuse_branches(&mut self, other: &Self) {
+        if self.hash() == other.hash() {
+            self.branches = other.branches.clone();
+        }
+    }
+
     /// Drops all counts.
     #[inline]
     pub(crate) fn forget_branches(&mut self) {

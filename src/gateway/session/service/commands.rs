@@ -11,7 +11,7 @@ use crate::session::refusal::{self, Answer, RETRY_MS};
 use crate::session::registry::Ending;
 use crate::session::request::locks;
 use crate::session::request::translate::{CheckedCommand, InvalidRequest};
-use crate::session::request_window::{Admission, Note, Selected};
+use crate::session::request_window::{Admission, NamedTopic, Note, Selected};
 use quorate_domain::id::{Index, LOCAL};
 use quorate_domain::machine::Answered;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -91,6 +91,9 @@ impl Session {
         let permitted = self.parse_and_permit(command, log);
         if let Ok((parsed, _)) = &permitted {
             self.count_command(&parsed.command, now);
+            if let Some(topic) = NamedTopic::of(&parsed.command) {
+                self.commands_for(log).requests.note_topic(request, topic);
+            }
         }
         let is_decided = !matches!(permitted, Ok((_, Permission::CheckAgain)));
         let checked = permitted
@@ -189,6 +192,7 @@ impl Session {
         }
         let requests = &mut self.commands_for(log).requests;
         requests.answer(number);
+        let topic = requests.take_topic(number);
         match requests.take_note(number) {
             Some(Note::InvalidRequest(invalid)) if matches!(outcome, Outcome::Rejected(_)) => {
                 out.push(refused_reply(request, index, invalid.code, invalid.text));
@@ -223,11 +227,29 @@ impl Session {
             }
             _ => {}
         }
+        if matches!(outcome, Outcome::Rejected(Rejection::QuotaExceeded)) {
+            metrics::quota_refused();
+            if let Some(text) = topic.and_then(|topic| self.describe_quotas(topic, log)) {
+                out.push(refused_reply(request, index, ErrorCode::QuotaExceeded, text));
+                return Ok(());
+            }
+        }
         out.push(match refusal::answer(outcome) {
             Answer::Plain(result) => Response::Acknowledged { request, index, result },
             Answer::Detailed(reply) => Response::Reply { request, index, reply: Box::new(reply) },
         });
         Ok(())
+    }
+
+    /// Names the quotas that apply to a topic. None if the topic or its quotas have been removed since.
+    fn describe_quotas(&self, topic: NamedTopic, log: Log) -> Option<String> {
+        let path = match topic {
+            NamedTopic::Path(path) => path,
+            NamedTopic::Id(id) => self.context.delivery(log).view().topic(id)?.info().path.clone(),
+        };
+        let view = self.context.replication.view();
+        let text = view.configuration().security().store().describe_quotas(&path);
+        (!text.is_empty()).then_some(text)
     }
 }
 
