@@ -148,6 +148,11 @@ fn a_will_that_does_not_fit_is_dropped() {
     assert_eq!(fixture.text(topic), None);
 }
 
+/// Whether a step has taken a branch beyond a quota, or further beyond it.
+fn outgrows(before: (usize, usize), after: (usize, usize), quota: (usize, usize)) -> bool {
+    after.0 > before.0.max(quota.0) || after.1 > before.1.max(quota.1)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4))]
 
@@ -173,6 +178,53 @@ proptest! {
             prop_assert_eq!(outcome == FULL, topics > 12 || size > 5 * 1_024);
             prop_assert_eq!(put(&mut restored, &at, bytes), outcome);
             prop_assert_eq!(restored.machine.hash(), fixture.machine.hash());
+        }
+    }
+
+    /// After each command the fixture also compares the kept counts of branches with a recount.
+    #[test]
+    fn no_command_grows_a_branch_beyond_its_quota(
+        steps in prop::collection::vec((0..8_u8, 0..14_u8, 0..900_usize), 40..50),
+    ) {
+        let (mut fixture, mut quota) = (limited("12 topics 7 KiB"), (12, 7 * 1_024));
+        let nested = "limit each branch below \"d/a\" to 7 topics 5 KiB";
+        prop_assert_eq!(apply(&mut fixture, nested), Outcome::Done);
+        let path_of = |name: u8| format!("d/a/{}/{name}", name % 2);
+        let series = [("TIME_SERIES", "true"), ("TIME_SERIES_RETAINED_RANGE", "limit 3")];
+        fixture.add(&path_of(0), with(TopicType::String, &series));
+        // Counts are kept only for branches with more than eight topics.
+        for name in 1..10 {
+            fixture.add(&path_of(name), plain(TopicType::String));
+        }
+        for (action, name, bytes) in steps {
+            let (at, branches) = (path_of(name), ["d/a", "d/a/0", "d/a/1"]);
+            let before = branches.map(|branch| usage(&fixture, branch));
+            let topic = fixture.machine.topic_at(&path(&at)).map(|topic| topic.info().id);
+            match (action, topic) {
+                (0, _) => remove(&mut fixture, &at),
+                (1, _) => {
+                    fixture.machine = Machine::from_records(fixture.machine.to_records()).unwrap();
+                }
+                (2, _) => {
+                    quota = (usize::from(name), 3_000 + 5 * bytes);
+                    limit(&mut fixture, &format!("{} topics {} B", quota.0, quota.1));
+                }
+                (3 | 4, None) => {
+                    let specification = with(TopicType::String, &series);
+                    fixture.send(ONE, Command::AddTopic(AddTopic { path: path(&at), specification }));
+                }
+                (3..=5, Some(topic)) => {
+                    fixture.send(ONE, update(topic, &"y".repeat(bytes)));
+                }
+                _ => {
+                    put(&mut fixture, &at, bytes);
+                }
+            }
+            let quotas = [quota, (7, 5 * 1_024), (7, 5 * 1_024)];
+            for ((branch, before), quota) in branches.into_iter().zip(before).zip(quotas) {
+                let after = usage(&fixture, branch);
+                prop_assert!(!outgrows(before, after, quota), "{}: {:?} to {:?}", branch, before, after);
+            }
         }
     }
 }
