@@ -75,6 +75,32 @@ async fn a_native_client_has_its_own_branch_for_every_operation() {
     assert_eq!((decision.permitted, &*decision.rule), (true, rule));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_template_decides_who_reads_through_a_branch_mapping() {
+    let (node, admin) = start().await;
+    let closed = "set \"USER\" path \"mail\" permissions []";
+    soon(admin.change_security(closed, ScriptOptions::default())).await.unwrap();
+    soon(admin.add_topic("mail/n", TopicType::Int64)).await.unwrap();
+    soon(admin.set("mail/n", Value::Int64(3))).await.unwrap();
+    soon(admin.put_branch_mapping("users/ann/inbox", &[("all", "mail")])).await.unwrap();
+    let ann = node.client_with(|config| config.password("ann", "secret")).await;
+    let bob = node.client_with(|config| config.password("bob", "secret")).await;
+    let fetch = |selector: &str| Fetch { selector: selector.to_owned(), ..Fetch::default() };
+
+    let found = soon(ann.fetch(fetch("?users/ann/inbox//"), ReadLevel::Local)).await.unwrap();
+    let paths: Vec<String> = found.topics.iter().map(|topic| topic.path.to_string()).collect();
+    assert_eq!(paths, ["users/ann/inbox/n"]);
+    let mut events = soon(ann.subscribe("?users/ann/inbox//")).await.unwrap();
+    loop {
+        if let Event::Value { topic, .. } = soon(events.next()).await.unwrap() {
+            break assert_eq!(topic.path.as_str(), "users/ann/inbox/n");
+        }
+    }
+    assert!(is_denied(soon(ann.fetch(fetch("?mail//"), ReadLevel::Local)).await));
+    assert!(is_denied(soon(bob.fetch(fetch("?users/ann/inbox//"), ReadLevel::Local)).await));
+    assert!(is_denied(soon(bob.subscribe("?users/ann/inbox//")).await));
+}
+
 /// Whether the node refuses the command or the read with this number for lack of a permission.
 async fn refuses(page: &mut Page, number: u64, mut line: Json) -> bool {
     let key = if line["read"].is_null() { "n" } else { "r" };
