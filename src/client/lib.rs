@@ -126,8 +126,8 @@ pub use quorate_protocol::read::requests::{
     HandlerKey, HandlerPurpose, ListedHandler, MissingTopics,
 };
 pub use quorate_protocol::read::security::{
-    AuditEvent, PermissionDecision, PermissionQuestion, RevocationAction, SecurityRevision,
-    SecurityRules,
+    AuditEvent, ListedRevocation, PermissionDecision, PermissionQuestion, RevocationAction,
+    SecurityRevision, SecurityRules,
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};

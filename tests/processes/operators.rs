@@ -167,6 +167,44 @@ fn a_new_password_creates_a_principal_only_on_request() {
 }
 
 #[test]
+fn templates_are_filled_with_given_properties_and_revocations_are_listed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();
+    let profile = profile(&node, dir.path());
+    let done = |command: &[&str]| {
+        let (code, output, error) = quorate(&profile, command);
+        assert_eq!(code, Some(0), "{output}{error}");
+        output
+    };
+    // With static keys the issuer is never dialled.
+    let x = format!("C{}", "A".repeat(42));
+    let keys = format!(r#"{{"keys":[{{"kty":"OKP","crv":"Ed25519","x":"{x}"}}]}}"#);
+    let rules = format!(
+        "trust issuer \"app\" url \"urn:app\" audience \"q\" roles [\"USER\"] keys {keys:?}\n\
+         set \"USER\" template \"t/{{Tenant}}/{{$Subject}}\" permissions [READ_TOPIC]"
+    );
+    let file = dir.path().join("rules");
+    fs::write(&file, rules).unwrap();
+    done(&["security", "apply", file.to_str().unwrap()]);
+
+    let may = ["security", "may", "app:ann", "READ_TOPIC", "t/acme/ann/x"];
+    let answer = done(&[&may[..], &["--property", "Tenant=acme"]].concat());
+    assert!(answer.starts_with("yes: t/acme/ann is the nearest path"), "{answer}");
+    for other in [&[][..], &["--property", "Tenant=other"]] {
+        let (code, answer, _) = quorate(&profile, &[&may[..], other].concat());
+        assert!(code == Some(1) && answer.starts_with("no: "), "{answer}");
+    }
+
+    done(&["security", "revoke", "app:ann", "--remove"]);
+    let listed: Value =
+        serde_json::from_str(&done(&["security", "revocations", "--json"])).unwrap();
+    assert!(listed["principal"] == "app:ann" && listed["blocked"] == true, "{listed}");
+    let table = done(&["security", "revocations"]);
+    assert!(table.contains("\napp:ann ") && table.ends_with(" yes\n"), "{table}");
+    node.stop();
+}
+
+#[test]
 fn tokens_that_a_replacement_of_the_rules_leaves_out_are_named() {
     let dir = tempfile::tempdir().unwrap();
     let node = LoneNode::new(dir.path(), dir.path()).start(&[]).serves();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate::client::{
     Client, ClientConfig, ConnectFailed, ConstraintNode, Credentials, ErrorCode, Fetch,
     HandlerOptions, History, LockScope, MetricCollector, MetricsQuestion, NodeDetail,
-    PermissionQuestion, ReadLevel, RequestError, RequestOptions, ScriptOptions, SeriesQuery,
-    SeriesRange, SessionControl, SessionPage, TopicGrouping, TopicId, Value,
+    PermissionQuestion, ReadLevel, RequestError, RequestOptions, RevocationAction, ScriptOptions,
+    SeriesQuery, SeriesRange, SessionControl, SessionPage, TopicGrouping, TopicId, Value,
 };
 use quorate::client::{SetTopic, Target, TopicPath};
 use quorate::domain::topic::specification::{Specification, TopicType};
@@ -62,6 +62,8 @@ const OPERATIONS: &[(&str, &str, &str)] = &[
     ("set_password", "MODIFY_SECURITY", ""),
     ("set_anonymous", "MODIFY_SECURITY", ""),
     ("add_token", "MODIFY_SECURITY", ""),
+    ("revoke_logins", "MODIFY_SECURITY", ""),
+    ("revocations", "VIEW_SECURITY", ""),
     ("request", "", "SEND_TO_MESSAGE_HANDLER"),
     ("request_session", "", "SEND_TO_SESSION"),
     ("request_sessions", "", "SEND_TO_SESSION"),
@@ -154,6 +156,8 @@ async fn attempt(client: &Client, operation: &str) -> Tried {
         "set_password" => client.set_password("other", "secret").await,
         "set_anonymous" => client.set_anonymous(false).await,
         "add_token" => client.add_token("ann", Duration::from_secs(1)).await.map(drop),
+        "revoke_logins" => client.revoke_logins("corp:ann", RevocationAction::Revoke).await,
+        "revocations" => client.revocations().await.map(drop),
         "request" => client.request("t/r", "?").await.map(drop),
         "request_session" => {
             let options = RequestOptions::default();

@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod audit;
+mod may;
 pub mod revisions;
 mod revocation;
 
@@ -16,6 +17,7 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::profile::ProfileArguments;
+use super::sessions::control::property;
 use super::{output, runtime};
 use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
 use quorate_domain::security::script::{Script, Statement, quoted};
@@ -74,6 +76,9 @@ enum Subcommands {
         action: String,
         /// The path, for a path permission. The default is the whole topic tree.
         path: Option<String>,
+        /// Assume that the principal's credentials give it this property, for permission templates. Can be repeated.
+        #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "path")]
+        properties: Vec<(String, String)>,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
@@ -102,6 +107,12 @@ enum Subcommands {
         #[arg(long)]
         forget: bool,
         /// Print one JSON object.
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the revoked identities of trusted issuers and authorities.
+    Revocations {
+        /// Print one JSON object for each identity.
         #[arg(long)]
         json: bool,
     },
@@ -135,9 +146,9 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                 let text = format!("the script is valid for version {version} of the rules");
                 output::json_or_line(json, &json!({ "version": version }), text);
             }
-            Subcommands::May { principal, action, path, json } => {
+            Subcommands::May { principal, action, path, properties, json } => {
                 let question = PermissionQuestion { principal, permission: action, path };
-                return may(&profile, question, json).await;
+                return may::run(&profile, question, properties.into_iter().collect(), json).await;
             }
             Subcommands::Revoke { principal, remove, json } => {
                 let ended = profile
@@ -154,6 +165,11 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                     .await?;
                 let text = format!("{} is not blocked", quoted(&principal));
                 output::json_or_line(json, &json!({ "principal": principal }), text);
+            }
+            Subcommands::Revocations { json } => {
+                let all =
+                    profile.in_session(async |client| Ok(client.revocations().await?)).await?;
+                revocation::print(&all, json);
             }
             Subcommands::AddToken { principal, days, json } => {
                 let valid = Duration::from_secs(u64::from(days) * 24 * 3_600);
@@ -183,20 +199,6 @@ async fn show(profile: &ProfileArguments, json: bool) -> anyhow::Result<()> {
         output::lines(&output::visible_lines(&rules.script));
     }
     Ok(())
-}
-
-/// Prints the decision with its rule; exit code 1 if the principal may not.
-async fn may(
-    profile: &ProfileArguments,
-    question: PermissionQuestion,
-    json: bool,
-) -> anyhow::Result<ExitCode> {
-    let decision = profile.in_session(async |client| Ok(client.decide(question).await?)).await?;
-    let object =
-        json!({ "permitted": decision.permitted, "rule": decision.rule, "roles": decision.roles });
-    let verdict = if decision.permitted { "yes" } else { "no" };
-    output::json_or_line(json, &object, output::visible(&format!("{verdict}: {}", decision.rule)));
-    Ok(if decision.permitted { ExitCode::DONE } else { ExitCode::FAILED })
 }
 
 /// Applies or checks a script; gives the version of the rules.

@@ -1,6 +1,9 @@
-//! `quorate security revoke` and `unblock` for the identities of trusted issuers and authorities.
+//! `quorate security revoke`, `unblock` and `revocations` for the identities of trusted issuers and authorities.
 
-use quorate_client::{Client, ErrorCode, RevocationAction};
+use serde_json::json;
+
+use crate::output;
+use quorate_client::{Client, ErrorCode, ListedRevocation, RevocationAction};
 use quorate_domain::security::script::quoted;
 use quorate_domain::security::store::SecurityStore;
 
@@ -38,4 +41,22 @@ pub(super) async fn revoke(
 pub(super) async fn unblock(client: &Client, principal: &str, forgets: bool) -> anyhow::Result<()> {
     let action = if forgets { RevocationAction::Forget } else { RevocationAction::Unblock };
     Ok(client.revoke_logins(principal, action).await?)
+}
+
+pub(super) fn print(revocations: &[ListedRevocation], json: bool) {
+    let mut rows = Vec::new();
+    for ListedRevocation { principal, before_ms, is_blocked } in revocations {
+        let revoked = output::time(*before_ms);
+        if json {
+            output::json(
+                &json!({ "principal": principal, "revoked": revoked, "blocked": is_blocked }),
+            );
+        } else {
+            let blocked = if *is_blocked { "yes" } else { "no" };
+            rows.push(vec![output::visible(principal).into_owned(), revoked, blocked.to_owned()]);
+        }
+    }
+    if !json {
+        output::lines(&output::table(&["principal", "revoked", "blocked"], &rows));
+    }
 }

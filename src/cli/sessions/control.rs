@@ -39,7 +39,7 @@ pub(super) struct SelectArguments {
     scope: Option<String>,
 }
 
-fn property(text: &str) -> Result<(String, String), String> {
+pub(crate) fn property(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("{text} is not KEY=VALUE"))?;
     if key.is_empty() {
         return Err("the key is empty; write names that begin with $ in single quotes".to_owned());

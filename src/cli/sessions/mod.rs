@@ -1,6 +1,6 @@
 //! `quorate sessions`: shows, changes and ends the sessions of the cluster.
 
-mod control;
+pub(crate) mod control;
 mod explain;
 mod lease;
 mod list;

@@ -6,8 +6,8 @@ use super::pick;
 use crate::Client;
 use crate::error::RequestError;
 use quorate_protocol::read::security::{
-    AuditEvent, AuditPage, PermissionDecision, PermissionQuestion, Revocation, RevocationAction,
-    RulesPage, SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
+    AuditEvent, AuditPage, ListedRevocation, PermissionDecision, PermissionQuestion, Revocation,
+    RevocationAction, RulesPage, SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
 };
 use quorate_protocol::read::{Answer, Level, Query};
 use quorate_runtime::clock::milliseconds;
@@ -146,6 +146,15 @@ impl Client {
     ) -> Result<(), RequestError> {
         let query = Query::RevokeLogins(Revocation { principal: principal.to_owned(), action });
         self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
+    }
+
+    /// Returns the revoked identities of trusted issuers and authorities, ordered by principal.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails.
+    pub async fn revocations(&self) -> Result<Vec<ListedRevocation>, RequestError> {
+        let pick = pick!(Answer::Revocations { revocations, next } => (revocations, next));
+        self.all_pages(Query::Revocations, pick).await
     }
 
     /// Creates a bearer token, which a client can use to log in as `principal` on any node.

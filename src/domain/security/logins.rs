@@ -2,6 +2,7 @@
 //!
 //! Both change without a version of the rules, so no rollback restores a key or lifts a revocation.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -63,6 +64,16 @@ impl Logins {
     /// All records, by principal.
     pub fn revocations(&self) -> impl Iterator<Item = (&str, Revocation)> {
         self.revocations.iter().map(|(principal, record)| (principal.as_str(), *record))
+    }
+
+    /// The records after this principal, or all records, by principal.
+    pub fn revocations_after<'a>(
+        &'a self,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a str, Revocation)> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let later = self.revocations.range::<_, str>((from, Bound::Unbounded));
+        later.map(|(principal, record)| (principal.as_str(), *record))
     }
 
     /// How many records there are.

@@ -43,6 +43,7 @@ use self::security::{
     REVISIONS_LISTED_MAX, RulesPage, SecurityChange, SecurityRevision, SecurityRules, TokenRequest,
     WARNINGS_LISTED_MAX,
 };
+use self::security::{ListedRevocation, REVOCATIONS_LISTED_MAX};
 use self::series::{TimeSeriesPage, TimeSeriesRead};
 use self::session_trees::{ListedMapping, MAPPINGS_LISTED_MAX};
 use self::snapshots::MemberSnapshot;
@@ -153,6 +154,9 @@ pub enum Query {
     /// Revoke the credentials of an identity of a trusted issuer or authority, or undo that.
     #[n(62)]
     RevokeLogins(#[n(0)] security::Revocation),
+    /// The revoked identities after this one, by principal.
+    #[n(67)]
+    Revocations(#[n(0)] Option<String>),
     /// Records of the audit trail.
     #[n(18)]
     Audit(#[n(0)] AuditPage),
@@ -392,6 +396,18 @@ pub enum Answer {
         /// Oldest first.
         #[cbor(n(0), default, decode_with = "cbor::list::<_, _, REVISIONS_LISTED_MAX>")]
         revisions: Vec<SecurityRevision>,
+    },
+    /// Revoked identities, by principal.
+    #[n(67)]
+    #[cbor(map)]
+    Revocations {
+        /// At most [`REVOCATIONS_LISTED_MAX`].
+        #[cbor(n(0), default, decode_with = "cbor::list::<_, _, REVOCATIONS_LISTED_MAX>")]
+        revocations: Vec<ListedRevocation>,
+        /// The key after which the next page begins; `None` if this is the last page.
+        #[n(1)]
+        #[cfg_attr(feature = "server", serde(skip_serializing_if = "Option::is_none"))]
+        next: Option<String>,
     },
     /// Whether something is permitted.
     #[n(15)]

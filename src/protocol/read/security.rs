@@ -11,6 +11,8 @@ pub const AUDIT_EVENTS_MAX: usize = 256;
 pub const WARNINGS_LISTED_MAX: usize = 64;
 /// Limit of revisions in one answer.
 pub const REVISIONS_LISTED_MAX: usize = 100;
+/// Limit of revocations in one answer.
+pub const REVOCATIONS_LISTED_MAX: usize = 500;
 
 /// A change of the security store.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
@@ -210,6 +212,22 @@ pub enum RevocationAction {
     /// Delete the record of the revocation, so that all valid credentials are accepted again.
     #[n(3)]
     Forget,
+}
+
+/// The record of a revoked identity.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Serialize))]
+#[cbor(map)]
+pub struct ListedRevocation {
+    /// The name of the issuer or the authority, a colon, and the subject.
+    #[n(0)]
+    pub principal: String,
+    /// Credentials that were issued until this time are refused, in milliseconds since the Unix epoch.
+    #[n(1)]
+    pub before_ms: u64,
+    /// Whether later credentials are refused too.
+    #[n(2)]
+    pub is_blocked: bool,
 }
 
 /// A request for a bearer token.

@@ -132,9 +132,11 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::TransferLeadership(_)
         | Query::DrainMember(_)
         | Query::TakeSnapshots(_) => globally(GlobalPermission::ControlServer),
-        Query::SecurityRules(_) | Query::SecurityRevisions | Query::Decide(_) | Query::Audit(_) => {
-            globally(GlobalPermission::ViewSecurity)
-        }
+        Query::SecurityRules(_)
+        | Query::SecurityRevisions
+        | Query::Revocations(_)
+        | Query::Decide(_)
+        | Query::Audit(_) => globally(GlobalPermission::ViewSecurity),
         Query::NextCredentials(_) | Query::DecideCredentials(_) => {
             globally(GlobalPermission::Authenticate)
         }

@@ -81,6 +81,7 @@ fn dispatch<'a>(
         Query::RevokeLogins(asked) => {
             super::revocation::change(context, reader, asked, left).boxed()
         }
+        Query::Revocations(after) => now(Ok(super::revocation::page(&view, after.as_deref()))),
         Query::SecurityRules(page) => now(security::rules(reader, &view, *page)),
         Query::SecurityRevisions => now(Ok(security::revisions(reader, &view))),
         Query::Decide(question) => now(security::decide(&view, question)),

@@ -1,4 +1,5 @@
 //! Revokes the tokens or certificates of an identity of a trusted issuer or authority, and closes its sessions.
+//! Also lists the revocations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,29 @@ use quorate_domain::command::{CloseSession, Command, RevocationChange, RevokeLog
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Index, SessionId};
 use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
+use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::Answer;
-use quorate_protocol::read::security::{Revocation, RevocationAction};
+use quorate_protocol::read::security::{
+    ListedRevocation, REVOCATIONS_LISTED_MAX, Revocation, RevocationAction,
+};
 
 /// Sessions whose ends are proposed at the same time.
 const CLOSED_AT_ONCE: usize = 64;
+
+/// The revocations after a principal.
+pub(super) fn page(view: &Machine, after: Option<&str>) -> Answer {
+    let records = view.configuration().security().logins().revocations_after(after);
+    let mut later = records.map(|(principal, record)| ListedRevocation {
+        principal: principal.to_owned(),
+        before_ms: record.before_ms,
+        is_blocked: record.is_blocked,
+    });
+    let revocations: Vec<ListedRevocation> = later.by_ref().take(REVOCATIONS_LISTED_MAX).collect();
+    let next = later.next().and_then(|_| revocations.last().map(|last| last.principal.clone()));
+    Answer::Revocations { revocations, next }
+}
 
 /// Answers when the revocation is in the log and the sessions have ended.
 pub(super) async fn change(

@@ -71,6 +71,7 @@ impl QueryRules {
             | Query::SetPassword(_)
             | Query::ChangeSecurity(_)
             | Query::RevokeLogins(_)
+            | Query::Revocations(_)
             | Query::AddToken(_)
             | Query::SecurityRules(_)
             | Query::SecurityRevisions

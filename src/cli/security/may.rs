@@ -1,0 +1,53 @@
+//! `quorate security may`: whether a principal has a permission, and why.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use serde_json::json;
+
+use crate::output;
+use crate::profile::ProfileArguments;
+use quorate_client::{Client, PermissionDecision, PermissionQuestion};
+use quorate_domain::security::identity::Identity;
+use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::store::SecurityStore;
+use quorate_domain::topic::path::TopicPath;
+use quorate_runtime::supervisor::ExitCode;
+
+/// Prints the decision with its rule; exit code 1 if the principal may not.
+pub(super) async fn run(
+    profile: &ProfileArguments,
+    question: PermissionQuestion,
+    properties: BTreeMap<String, String>,
+    json: bool,
+) -> anyhow::Result<ExitCode> {
+    let decision =
+        profile.in_session(async |client| decide(client, &question, &properties).await).await?;
+    let object =
+        json!({ "permitted": decision.permitted, "rule": decision.rule, "roles": decision.roles });
+    let verdict = if decision.permitted { "yes" } else { "no" };
+    output::json_or_line(json, &object, output::visible(&format!("{verdict}: {}", decision.rule)));
+    Ok(if decision.permitted { ExitCode::DONE } else { ExitCode::FAILED })
+}
+
+/// The node checks the question and finds the roles. A question cannot carry properties, so with them the rules are
+/// evaluated here.
+async fn decide(
+    client: &Client,
+    question: &PermissionQuestion,
+    properties: &BTreeMap<String, String>,
+) -> anyhow::Result<PermissionDecision> {
+    let decision = client.decide(question.clone()).await?;
+    let permission = PathPermission::named(&question.permission).filter(|_| !properties.is_empty());
+    let path = question.path.as_deref().and_then(|path| TopicPath::parse(path).ok());
+    let Some((permission, path)) = permission.zip(path) else { return Ok(decision) };
+    let rules = client.security_rules(None).await?;
+    // Principals, tokens and locks decide nothing here, and the node may have hidden the passwords.
+    let is_needed = |line: &&str| !line.starts_with("add ") && !line.starts_with("lock ");
+    let needed: Vec<&str> = rules.script.lines().filter(is_needed).collect();
+    let store = SecurityStore::restore(&needed.join("\n"))
+        .context("this version of the program cannot read the cluster's rules")?;
+    let identity = Identity::granted(&question.principal, &decision.roles, properties);
+    let (permitted, rule) = store.explain_for(identity, permission, path.as_str());
+    Ok(PermissionDecision { permitted, rule: rule.to_string(), ..decision })
+}
