@@ -177,6 +177,11 @@ pub const ALL: &[Metric] = &[
         "Requests refused before they reached the log, by error code.",
     ),
     counter(
+        "quorate_quota_refusals_total",
+        &[],
+        "Commands of this node's sessions that were refused by the quota of a branch.",
+    ),
+    counter(
         "quorate_web_requests_failed_total",
         &[STATUS],
         "Requests on the web port that were answered with an error, by HTTP status.",

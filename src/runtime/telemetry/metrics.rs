@@ -242,6 +242,11 @@ pub fn request_refused(code: u16) {
     counter!("quorate_requests_refused_total", "code" => code.to_string()).increment(1);
 }
 
+/// A command was refused because its branch is full.
+pub fn quota_refused() {
+    counter!("quorate_quota_refusals_total").increment(1);
+}
+
 /// A request on the port for browsers was answered with an error; `status` is that of HTTP.
 pub fn web_request_failed(status: u16) {
     counter!("quorate_web_requests_failed_total", "status" => status.to_string()).increment(1);

@@ -9,6 +9,7 @@ use quorate::client::{
 use quorate::clock::Clock;
 use quorate::domain::security::script::quoted;
 use quorate::protocol::ErrorCode;
+use quorate::protocol::read::security::REVOCATIONS_LISTED_MAX;
 use rcgen::{KeyPair, PKCS_ED25519, SigningKey as _};
 use serde_json::json;
 
@@ -122,6 +123,26 @@ async fn a_revocation_closes_sessions_and_refuses_older_tokens() {
     assert_eq!(app.refusal(&older).await, revoked);
     app.revoke(RevocationAction::Forget).await;
     assert_eq!(app.refusal(&older).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revocations_are_listed_page_by_page() {
+    let app = Application::start().await;
+    let names: Vec<String> =
+        (0..=REVOCATIONS_LISTED_MAX).map(|at| format!("app:{at:04}")).collect();
+    for some in names.chunks(16) {
+        let revoking =
+            some.iter().map(|name| app.admin.revoke_logins(name, RevocationAction::Revoke));
+        for revoked in soon(join_all(revoking)).await {
+            revoked.unwrap();
+        }
+    }
+    app.revoke(RevocationAction::Block).await;
+    let listed = soon(app.admin.revocations()).await.unwrap();
+    let found: Vec<_> = listed.iter().map(|it| (it.principal.as_str(), it.is_blocked)).collect();
+    let expected: Vec<_> =
+        names.iter().map(|name| (name.as_str(), false)).chain([("app:ann", true)]).collect();
+    assert_eq!(found, expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ mod limits;
 mod neighbours;
 mod peers;
 mod promises;
+mod quotas;
 mod resending;
 mod restart;
 mod sessions;
