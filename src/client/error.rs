@@ -23,7 +23,7 @@ pub enum ConnectFailed {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// A node refused the session for a reason that retrying cannot fix, usually wrong credentials.
-    #[error("{address} refused the session: {code}{}{text}", if text.is_empty() { "" } else { ": " })]
+    #[error("{address} refused the session: {}", code.explained(text))]
     Refused {
         /// The node's address, as configured.
         address: String,
@@ -73,7 +73,7 @@ pub enum AttemptFailed {
         address: String,
     },
     /// The node refused the session.
-    #[error("{address} refused: {code}{}{text}", if text.is_empty() { "" } else { ": " })]
+    #[error("{address} refused: {}", code.explained(text))]
     Refused {
         /// The address, as configured or learned from the cluster.
         address: String,

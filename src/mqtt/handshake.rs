@@ -221,6 +221,7 @@ async fn accept(
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
         use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
         match code {
+            BadCredentials if code.is_replaced_by(text) => log(text),
             // The text quotes the user name.
             BadCredentials => log(&code.to_string()),
             AnonymousRefused => log(text),

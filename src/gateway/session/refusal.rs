@@ -54,6 +54,14 @@ impl OpenRefused {
         Self::new(ErrorCode::BadCredentials, format!("for {principal:?}"))
     }
 
+    /// The refusal of other credentials than a password, with a message that mentions none. The cause may be logged,
+    /// so it must quote nothing that is unverified.
+    #[must_use]
+    pub(crate) fn bad_credentials(cause: &str) -> Self {
+        let code = ErrorCode::BadCredentials;
+        Self::new(code, format!("{cause} ({})", code.number()))
+    }
+
     /// A refusal that says when to try again, in milliseconds.
     #[must_use]
     pub(crate) fn passing(code: ErrorCode, text: impl ToString, retry_ms: u32) -> Self {

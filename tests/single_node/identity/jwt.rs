@@ -95,6 +95,30 @@ async fn a_token_gives_only_the_prefixed_name_and_the_listed_roles() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_for_a_token_has_its_cause_and_a_remedy_and_blames_no_password() {
+    let app = Application::start().await;
+    let early = "the token is not valid yet (nbf, iat); compare the clocks of the issuer and the nodes (402)";
+    let untrusted = "the token in the password was not accepted; check that the security rules trust \
+        its issuer (iss), and that the user name is not a stored principal (402)";
+    let unknown = "the token is not known, or no longer valid; request a new token (402)";
+    let wrong = r#"the principal or the password is wrong (402): for "a (402)""#;
+    for (credentials, expected) in [
+        (Credentials::Token(app.token("ann", 3_600)), early),
+        (as_password("ann", app.token("ann", 3_600)), early),
+        (as_password("ann", "e30.e30.".to_owned()), untrusted),
+        (Credentials::Token("opaque".to_owned()), unknown),
+        (as_password("a (402)", "wrong".to_owned()), wrong),
+    ] {
+        let change = |mut config: ClientConfig| {
+            config.credentials = credentials;
+            config
+        };
+        let message = app.node.try_client(change).await.err().unwrap().to_string();
+        assert_eq!(message.split_once(" refused the session: ").unwrap().1, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expired_tokens_are_not_guesses() {
     let app = Application::start().await;
     let stale = (0..16).map(|age| app.log_in(as_password("ann", app.token("ann", -1_000 - age))));

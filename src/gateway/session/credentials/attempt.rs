@@ -8,6 +8,8 @@ use crate::context::GatewayContext;
 use crate::session::credentials::authenticate::{Authenticated, Rules};
 use crate::session::credentials::control_handler;
 use crate::session::credentials::denial::{Denial, NotAuthenticated, Shown, loggable_reason};
+use crate::session::credentials::external::is_token;
+use crate::session::credentials::external::token::{Fault, TOKEN_BYTES_MAX};
 use crate::session::credentials::password::Verdict;
 use crate::session::credentials::password_gate::Login;
 use crate::session::open::ClientAddress;
@@ -23,8 +25,9 @@ use quorate_runtime::telemetry::{event, metrics};
 const HANDLER_TIME: Duration = Duration::from_secs(2);
 /// How long all of them may take, in equal parts: clients expect an answer within 3 s.
 const HANDLERS_TIME: Duration = Duration::from_millis(2_400);
-/// The longest token that is passed to handlers, in bytes.
-const HANDLER_TOKEN_BYTES_MAX: usize = 12 * 1024;
+/// The answer to a password that has the form of a JSON Web Token. It is the same whether or not the principal exists.
+const TOKEN_AS_PASSWORD: &str = "the token in the password was not accepted; check that the security rules trust \
+    its issuer (iss), and that the user name is not a stored principal";
 
 /// A client that shows a password, a token, or nothing.
 struct Attempt<'a> {
@@ -68,7 +71,7 @@ pub(super) async fn by_token(
     token: &str,
     proposed: &BTreeMap<String, String>,
 ) -> Result<Option<Authenticated>, NotAuthenticated> {
-    if !(1..=HANDLER_TOKEN_BYTES_MAX).contains(&token.len()) {
+    if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) {
         return Ok(None);
     }
     let token = Some(token);
@@ -223,8 +226,7 @@ impl Attempt<'_> {
     /// wrong, and counts as much.
     async fn refuse(&self, by: Option<(&str, &str)>) -> NotAuthenticated {
         if self.token.is_some() {
-            let text = "the token is not known, or no longer valid";
-            let refusal = OpenRefused::new(ErrorCode::BadCredentials, text);
+            let refusal = OpenRefused::bad_credentials(&Fault::Form.explained());
             return self.denial(Shown::Token, refusal, by).into();
         }
         let Some(password) = self.password else {
@@ -262,7 +264,11 @@ impl Attempt<'_> {
             }
             Verdict::Wrong | Verdict::Right => {
                 let principal: String = self.principal.chars().take(64).collect();
-                self.denial(Shown::Password, OpenRefused::wrong_password(&principal), by).into()
+                let refusal = match self.password.is_some_and(is_token) {
+                    true => OpenRefused::bad_credentials(TOKEN_AS_PASSWORD),
+                    false => OpenRefused::wrong_password(&principal),
+                };
+                self.denial(Shown::Password, refusal, by).into()
             }
         }
     }

@@ -364,10 +364,11 @@ impl Rules {
 }
 
 fn token_denial(fault: Fault) -> Denial {
-    Denial::explained(Shown::Token, fault.code(), &fault.to_string())
+    Denial::explained(Shown::Token, fault.code(), &fault.explained())
 }
 
 fn revoked(shown: Shown, principal: String) -> Denial {
-    let cause = "the name is blocked, or the credentials were issued before its revocation";
+    let cause = "the name is blocked, or the credentials were issued before its revocation; \
+        request new credentials, or ask an administrator";
     Denial { principal, ..Denial::explained(shown, ErrorCode::CredentialsRevoked, cause) }
 }

@@ -68,7 +68,11 @@ impl Denial {
 
     /// The same with a cause for both the client and the log. The cause must quote nothing that is unverified.
     pub(super) fn explained(shown: Shown, code: ErrorCode, cause: &str) -> Self {
-        Self { reason: Some(cause.to_owned()), ..Self::new(shown, OpenRefused::new(code, cause)) }
+        let refusal = match code == ErrorCode::BadCredentials {
+            true => OpenRefused::bad_credentials(cause),
+            false => OpenRefused::new(code, cause),
+        };
+        Self { reason: Some(cause.to_owned()), ..Self::new(shown, refusal) }
     }
 
     /// The shortest time from the decision to the answer.

@@ -15,8 +15,8 @@ use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
 use quorate_domain::security::store::{Issuer, SecurityStore};
 use quorate_protocol::ErrorCode;
 
-/// The longest token. It fits into the head of an HTTP request.
-const TOKEN_BYTES_MAX: usize = 12 * 1024;
+/// The longest token that is verified or passed to a handler. It fits into the head of an HTTP request.
+pub(in crate::session::credentials) const TOKEN_BYTES_MAX: usize = 12 * 1024;
 /// How far the issuer's clock may differ from this node's, in milliseconds.
 const CLOCK_DIFFERENCE_MS: u64 = 60_000;
 /// The latest time in a token, in seconds since 1970: the year 5138. Every time in milliseconds after 1973 is greater.
@@ -71,6 +71,27 @@ pub(in crate::session::credentials) struct Token<'a> {
 impl Fault {
     pub(in crate::session::credentials) fn code(self) -> ErrorCode {
         if self == Self::Expired { ErrorCode::TokenExpired } else { ErrorCode::BadCredentials }
+    }
+
+    /// What is wrong with the token, and what to do about it.
+    pub(in crate::session::credentials) fn explained(self) -> String {
+        let remedy = match self {
+            Self::Form | Self::Expired => "request a new token",
+            Self::Length => "request a token with fewer claims",
+            Self::Issuer => "it must equal the url of a `trust issuer` rule",
+            Self::Audience => "request a token for the audience of the `trust issuer` rule",
+            Self::Algorithm => {
+                "sign it with RS256, PS256, ES256, ES384 or EdDSA, as the key allows"
+            }
+            Self::UnknownKey | Self::Signature => {
+                "request a new token, and check that the cluster has the issuer's current keys"
+            }
+            Self::Extension | Self::Subject | Self::SubjectType | Self::Time | Self::TimeUnit => {
+                "correct the tokens that the issuer signs"
+            }
+            Self::Early => "compare the clocks of the issuer and the nodes",
+        };
+        format!("{self}; {remedy}")
     }
 }
 
