@@ -13,11 +13,12 @@ import { promisify } from 'node:util';
 import { connect } from '../../../clients/javascript/quorate.mjs';
 import { IdentityProvider, load } from './provider.mjs';
 
-const { QUORATE_URLS, QUORATE_PASSWORD, QUORATE_PROGRAM, QUORATE_DIR } = process.env;
+const { QUORATE_URLS, QUORATE_PASSWORD, QUORATE_PROGRAM, QUORATE_DIR, QUORATE_TIMED } = process.env;
 const NODES = QUORATE_URLS.split(',');
 const [EXPIRED, BAD_CREDENTIALS, REVOKED] = [225, 402, 409];
 const LIMIT = { timeout: 120_000 };
-const provider = await IdentityProvider.start();
+const REVOCATION_MS_MAX = 1_000;
+const provider = await IdentityProvider.start('trusted');
 
 const quorate = async (...words) => (await promisify(execFile)(QUORATE_PROGRAM, words)).stdout;
 const kill = (node) => process.kill(Number(readFileSync(`${QUORATE_DIR}/${node}/pid`, 'utf8')), 'SIGKILL');
@@ -102,9 +103,26 @@ test('a wrong audience, issuer or algorithm is refused with its cause', LIMIT, a
   await Promise.all(wrong.map(async ([token, cause], at) => {
     const { status, code, text } = await attempt(NODES[at % NODES.length], token);
     assert.deepEqual([status, code], [401, BAD_CREDENTIALS], text);
-    assert.match(text, cause);
+    const { detail } = JSON.parse(text);
+    assert.match(detail, cause);
+    assert.match(detail, /^the token's .*; .* \(402\)$/);
+    await assert.rejects(connect(NODES, { token, connectTimeout: 60_000 }), { code, message: detail });
   }));
   assert.equal(other.keyReads, 0);
+});
+
+test('keys are read only from a server with a trusted certificate for its name, or from loopback', LIMIT, async (context) => {
+  const all = await Promise.all(['untrusted', 'misnamed', undefined].map((name) => IdentityProvider.start(name)));
+  context.after(() => all.forEach((one) => one.stop()));
+  const [untrusted, misnamed, plain] = all;
+  const apply = (line) => asAdmin((admin) => admin.read({ change_security: { id: '0', script: all.map(line).join('\n') } }));
+  await apply(({ url }, at) => `trust issuer "p${at}" url "${url}" audience "quorate" roles ["USER"]`);
+  for (const one of [untrusted, misnamed]) {
+    while (one.handshakeErrors.length + one.keyReads === 0) await sleep(50);
+    assert.equal(one.keyReads, 0);
+  }
+  await accepted(await plain.token('ann'));
+  await apply((_, at) => `remove issuer "p${at}"`);
 });
 
 test('a revocation has ended the sessions and refuses the token on all nodes', LIMIT, async (context) => {
@@ -112,16 +130,23 @@ test('a revocation has ended the sessions and refuses the token on all nodes', L
   await accepted(token);
   const sessions = await Promise.all(NODES.map((node) => connect(node, { token })));
   const ends = Promise.all(sessions.map(ending));
-  await quorate('security', 'revoke', 'corp:eve');
+  const admins = await Promise.all(NODES.map((node) => connect(node, { principal: 'admin', password: QUORATE_PASSWORD })));
+  context.after(() => Promise.all(admins.map((admin) => admin.close())));
   const since = performance.now();
-  await ends;
-  context.diagnostic(`the last session ended ${Math.round(performance.now() - since)} ms after the command`);
-  for (const node of NODES) {
-    // The session of the HTTP requests may be closed by a later entry than the others.
-    let answer = await attempt(node, token);
-    for (let tries = 0; answer.code !== REVOKED && tries < 100; tries += 1) answer = await sleep(50).then(() => attempt(node, token));
-    assert.deepEqual([answer.status, answer.code], [401, REVOKED], answer.text);
-  }
+  await quorate('security', 'revoke', 'corp:eve');
+  // A node that acknowledges a later write has applied the revocation.
+  await Promise.all(admins.map((admin) => admin.set('shared/a', 1)));
+  const refusals = Promise.all(NODES.map(async (node, at) => {
+    const [answer, open] = await Promise.all([
+      attempt(node, token),
+      admins[at].sessions("$Principal is 'corp:eve'"),
+      assert.rejects(connect(node, { token, connectTimeout: 60_000 }), { code: REVOKED }),
+    ]);
+    assert.deepEqual([answer.status, answer.code, open], [401, REVOKED, []], answer.text);
+  }));
+  const [ms] = await Promise.all([ends.then(() => Math.round(performance.now() - since)), refusals]);
+  context.diagnostic(`${ms} ms from the start of the command until all nodes had applied it and all sessions had ended`);
+  if (QUORATE_TIMED) assert.ok(ms <= REVOCATION_MS_MAX, `the revocation took ${ms} ms`);
   await accepted(await provider.token('bob'));
 });
 

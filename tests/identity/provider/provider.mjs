@@ -4,7 +4,9 @@
 import assert from 'node:assert/strict';
 import { generateKeyPair, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import { createRequire } from 'node:module';
 import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -19,19 +21,28 @@ const USERS = ['ann', 'bob', 'eve', 'pump'];
 export class IdentityProvider {
   /** How often the key set was requested. */
   keyReads = 0;
+  /** The codes of the TLS handshakes that have failed. */
+  handshakeErrors = [];
   #keys = [];
   #answer;
-  #server = createServer((request, response) => {
+  #server;
+
+  #serve(request, response) {
     if (request.url === '/jwks') this.keyReads += 1;
     // On a busy machine an idle connection may be closed just as it is used again.
     response.setHeader('connection', 'close');
     this.#answer(request, response);
-  });
+  }
 
-  static async start() {
+  /** Serves HTTPS with the certificate of this name, which `run` has made, or else plain HTTP. */
+  static async start(certificate) {
     const provider = new IdentityProvider();
+    const file = (kind) => readFileSync(`${process.env.QUORATE_CERTIFICATES}/${certificate}.${kind}`);
+    provider.#server = certificate ? createTlsServer({ cert: file('pem'), key: file('key') }) : createServer();
+    provider.#server.on('request', (request, response) => provider.#serve(request, response));
+    provider.#server.on('tlsClientError', (error) => provider.handshakeErrors.push(error.code));
     await once(provider.#server.listen(0, '127.0.0.1'), 'listening');
-    provider.url = `http://127.0.0.1:${provider.#server.address().port}`;
+    provider.url = `${certificate ? 'https' : 'http'}://127.0.0.1:${provider.#server.address().port}`;
     await provider.rotate();
     return provider;
   }

@@ -153,6 +153,9 @@ fn tls_settings() -> Result<ClientConfig, String> {
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&bundle).filter_map(Result::ok));
+    if roots.is_empty() {
+        return Err("no CA certificate was found; set SSL_CERT_FILE to a PEM file".to_owned());
+    }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
