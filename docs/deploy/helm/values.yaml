@@ -12,6 +12,8 @@ image:
 
 # Has ca.pem, admin.password, and POD.pem and POD.key of each pod. Empty: the name of the release.
 secret: ""
+# A key of that Secret with the CA certificates (PEM) of your identity providers. Empty: the public authorities in the image.
+issuerCaKey: ""
 clusterDomain: cluster.local
 # A pause between two restarts of an update. Some versions of Kubernetes ignore it, and so do evictions.
 minReadySeconds: 30

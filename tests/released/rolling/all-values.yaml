@@ -3,6 +3,7 @@ replicas: 5
 bootstrap: false
 image: { repository: registry.example/quorate, tag: "1.2", pullSecrets: [registry] }
 secret: keys
+issuerCaKey: issuer-ca.pem
 clusterDomain: example.internal
 minReadySeconds: 0
 waitSafeSeconds: 45

@@ -67,6 +67,11 @@ def check_mqtt(plain: str, changed: str) -> None:
     assert "QUORATE_MQTT_LISTEN" not in encrypted.environment("quorate-0")
 
 
+def check_issuer_ca(plain: str, changed: str) -> None:
+    assert "SSL_CERT_FILE" not in Manifests(plain).environment("quorate-0")
+    assert Manifests(changed).environment("quorate-0")["SSL_CERT_FILE"] == "/etc/quorate/issuer-ca.pem"
+
+
 def check_workers() -> None:
     for value, workers in [
         ("resources.requests.cpu=2500m", "3"),
@@ -114,6 +119,7 @@ def main(program: Path) -> None:
     check_settings(program, changed)
     check_stop(plain, changed)
     check_mqtt(plain, changed)
+    check_issuer_ca(plain, changed)
     check_workers()
     check_refusals(plain)
     check_reused_values(plain)

@@ -78,6 +78,10 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            {{- with .Values.issuerCaKey }}
+            - name: SSL_CERT_FILE
+              value: /etc/quorate/{{ . }}
+            {{- end }}
             {{- range $key, $value := $settings }}
             - name: QUORATE_{{ $key | replace "." "_" | upper }}
               value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
