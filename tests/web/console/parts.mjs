@@ -227,10 +227,10 @@ test('the definition of a remote server has a column for each member', async () 
 
 test('the overview knows the alerts of Prometheus, and a healthy cluster has none', () => {
   const member = (name, more) => ({ name, state: 'ready', committed_index: 5000, last_index: 5000, ...more });
-  const open = (status, now = {}, free = []) => {
+  const open = (status, now = {}, free = [], restarts = [1, 2]) => {
     const usual = { quorum: { live: 3, needed: 2, voters: 3 }, nodes: [member('n1')], state_bytes: 80, state_limit_bytes: 100 };
     const before = { 'le 0.05': 0, 'le 20': 0, overloaded: 7, quorate_sessions_lagged_total: 3 };
-    const sampled = { recent: [before], now: { ...before, 'le 0.05': 199, 'le 20': 200, ...now }, points: { quorate_disk_free_bytes: free } };
+    const sampled = { recent: [before], now: { ...before, 'le 0.05': 199, 'le 20': 200, ...now }, points: { quorate_disk_free_bytes: free }, restarts };
     return alerts({ ...usual, ...status }, { nodes: new Map([['n1', sampled]]) }).map((alert) => alert.name.replace('Quorate', ''));
   };
   const hour = 3_600_000;
@@ -247,12 +247,21 @@ test('the overview knows the alerts of Prometheus, and a healthy cluster has non
     CertificateExpires: [{}, { quorate_certificate_remaining_seconds: 13 * 86400 }],
     WebCertificateExpires: [{}, { quorate_web_certificate_remaining_seconds: -1 }],
     StateNearLimit: [{ state_bytes: 81 }],
+    IssuerKeysUnreadable: [{}, { quorate_issuers_failing: 1 }],
+    RestartsOften: [{}, {}, [], [1, 2, 3]],
     Overloaded: [{}, { overloaded: 8 }],
     SessionsLag: [{}, { quorate_sessions_lagged_total: 4 }],
   };
   for (const [name, facts] of Object.entries(cases)) assert.deepEqual(open(...facts), [name]);
   const rules = readFileSync(new URL('../../../docs/deploy/prometheus/alerts.yaml', import.meta.url), 'utf8');
   for (const name of Object.keys(cases)) assert.ok(rules.includes(`alert: Quorate${name}\n`), name);
+});
+
+test('the restarts of a node count for an hour', () => {
+  const starts = [[100, 1], [90, 2], [50, 2], [40, 3], [30, 3], [20, 4], [0, 4]];
+  const text = ['age_ms,process_start_time_seconds', ...starts.map(([minutes, start]) => `${minutes * 60_000},${start}`)].join('\n');
+  const { now, restarts } = recorded([{ node: 'n1', text }]).get('n1');
+  assert.deepEqual(restarts.map((time) => (now.time - time) / 60_000), [40, 20]);
 });
 
 test('axes have round numbers around all values', () => {

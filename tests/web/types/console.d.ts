@@ -74,6 +74,8 @@ type Figure = [metric: string, title: string, print: Print, of?: (now: Reading, 
 interface Sampled {
   now?: Reading;
   recent: Reading[];
+  /** When the restarts of the last hour were noticed. */
+  restarts?: number[];
   points: Record<string, Point[]>;
 }
 

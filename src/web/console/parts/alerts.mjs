@@ -27,7 +27,7 @@ export function alerts(status, samples) {
     if (!state) continue;
     raise('critical', 'StateDiverged', state === 'quarantined' && `The state of ${name} differs from the majority's state.`);
     raise('warning', 'FollowerBehind', newest - last > 1000 && `${name} is ${count(newest - last)} entries behind the leader.`);
-    const { now, recent: [before] = [], points } = samples.nodes.get(name) ?? {};
+    const { now, recent: [before] = [], points, restarts = [] } = samples.nodes.get(name) ?? {};
     if (!now || !before || !points) continue;
     const rose = (/** @type {string} */ metric) => now[metric] - (before[metric] ?? 0);
     const flush = rose('le 20') >= FLUSHES_MIN && slowest(now, before);
@@ -41,6 +41,8 @@ export function alerts(status, samples) {
     ])) {
       raise('warning', alert, seconds < CERTIFICATE_SECONDS_MIN && `The ${what} of ${name} ${seconds > 0 ? `expires in ${span(1000 * seconds)}` : 'has expired'}.`);
     }
+    raise('warning', 'IssuerKeysUnreadable', now.quorate_issuers_failing > 0 && `${name} cannot read the keys of a token issuer.`);
+    raise('warning', 'RestartsOften', restarts.length > 2 && `${name} has restarted ${restarts.length} times within an hour.`);
     raise('warning', 'Overloaded', rose('overloaded') > 0 && `${name} has refused requests because it is overloaded.`);
     raise('warning', 'SessionsLag', rose('quorate_sessions_lagged_total') > 0 && `Clients of ${name} read more slowly than their topics change.`);
   }

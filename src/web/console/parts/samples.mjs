@@ -39,7 +39,7 @@ export const FIGURES = [
   ['quorate_requests_refused_total', 'Requests refused per second', count],
 ];
 const OTHERS = ['quorate_log_committed_index', 'quorate_log_bytes', 'quorate_build_info', 'quorate_peer_.*_seconds', 'quorate_quarantine_bytes',
-  'quorate_.*certificate_remaining_seconds', 'quorate_sessions_lagged_total'];
+  'quorate_.*certificate_remaining_seconds', 'quorate_sessions_lagged_total', 'quorate_issuers_failing', 'process_start_time_seconds'];
 const FILTER = [...FIGURES.map(([metric]) => metric), ...OTHERS].join('|');
 
 /** @param {string} metric @param {Reading} now @param {Reading} before */
@@ -95,6 +95,9 @@ function add(nodes, name, now) {
     if (Number.isFinite(value)) node.points[metric].push([now.time, value]);
     if (node.points[metric].length > POINTS_MAX) node.points[metric].shift();
   }
+  const started = node.now?.process_start_time_seconds;
+  node.restarts = (node.restarts ?? []).filter((time) => now.time - time < 3_600_000);
+  if (started && now.process_start_time_seconds > started) node.restarts.push(now.time);
   node.now = now;
   node.recent = [...node.recent.slice(-RECENT_MAX), now];
 }
