@@ -3,14 +3,94 @@
 
 use std::time::Duration;
 
-use quorate::domain::command::{Command, NodeStarted, OpenSession};
+use quorate::clock::Clock;
+use quorate::domain::command::{
+    ChangeSecurity, Command, NodeStarted, OpenSession, RevocationChange, RevokeLogins,
+};
 use quorate::domain::id::SessionId;
 use quorate::domain::limits::COMMAND_BYTES_MAX;
+use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::outcome::{Outcome, Rejection};
 use quorate::domain::session::state::SessionState;
 use quorate::replica::ProposeError;
 
-use crate::test_cluster::{PATIENCE, TestCluster, Writer, until};
+use crate::test_cluster::{PATIENCE, TestCluster, Writer, propose, until};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Starts the cluster, or restarts it, with its wall clock at this time.
+async fn start_at(cluster: &mut TestCluster, wall_ms: u64) {
+    cluster.stop_all().await;
+    cluster.clock = Clock::starting_at(wall_ms);
+    cluster.start_all().await;
+    let level = || cluster.node("n1").view().configuration().feature_level();
+    until("the feature level is the newest", || level() == FeatureLevel::NEWEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn credentials_expire_by_the_wall_clock_after_it_has_jumped() {
+    let mut cluster = TestCluster::new(1, &["n1"]);
+    let now_ms = Clock::system().wall_ms();
+    start_at(&mut cluster, now_ms).await;
+    start_at(&mut cluster, now_ms - 24 * HOUR_MS).await;
+    let expiries =
+        [now_ms - HOUR_MS, now_ms + HOUR_MS, now_ms + 3 * HOUR_MS, now_ms - 25 * HOUR_MS];
+    for (id, until_ms) in (1..).zip(expiries) {
+        let node = cluster.node("n1");
+        let open = Command::OpenSession(OpenSession {
+            properties: [("$ExpiryTime".to_owned(), until_ms.to_string())].into(),
+            reconnect_timeout_ms: 600_000,
+            ..OpenSession::plain(SessionId(id), node.member().id, node.member().incarnation)
+        });
+        let (outcome, _) = propose(node, &open).await;
+        assert!(matches!(outcome, Outcome::Session { .. }), "{outcome:?}");
+    }
+    let left = |cluster: &TestCluster| {
+        [1, 2, 3, 4].map(|id| cluster.node("n1").view().session(SessionId(id)).is_some())
+    };
+    until("the last session has ended", || !left(&cluster)[3]).await;
+    assert_eq!(left(&cluster), [true, true, true, false]);
+
+    start_at(&mut cluster, now_ms + 2 * HOUR_MS).await;
+    until("only the third session is left", || left(&cluster) == [false, false, true, false]).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clock_that_jumps_back_does_not_undo_a_revocation() {
+    let mut cluster = TestCluster::new(1, &["n1"]);
+    let now_ms = Clock::system().wall_ms();
+    start_at(&mut cluster, now_ms + 24 * HOUR_MS).await;
+    let expected = cluster.node("n1").view().configuration().security().version();
+    let trust = Command::ChangeSecurity(ChangeSecurity {
+        id: 7,
+        expected,
+        replaces: false,
+        principal: "admin".to_owned(),
+        address: String::new(),
+        script: r#"trust issuer "corp" url "https://id.example" audience "q" roles []"#.to_owned(),
+        asked_by: None,
+    });
+    assert_eq!(propose(cluster.node("n1"), &trust).await.0, Outcome::Done);
+    // Of tokens that were issued an hour ago, in an hour, and in two days.
+    let issued = [now_ms - HOUR_MS, now_ms + HOUR_MS, now_ms + 48 * HOUR_MS];
+    let after = |cluster: &TestCluster, change: RevocationChange| {
+        let node = cluster.node("n1").clone();
+        let [principal, by, address] = ["corp:ann", "admin", ""].map(str::to_owned);
+        let revoke = RevokeLogins { principal, change, by, address, asked_by: None };
+        async move {
+            assert_eq!(propose(&node, &Command::RevokeLogins(revoke)).await.0, Outcome::Done);
+            issued.map(|ms| node.view().configuration().logins().refuses("corp:ann", Some(ms)))
+        }
+    };
+    assert_eq!(after(&cluster, RevocationChange::Revoke).await, [true, true, false]);
+
+    start_at(&mut cluster, now_ms).await;
+    assert_eq!(after(&cluster, RevocationChange::Revoke).await, [true, true, false]);
+    assert_eq!(after(&cluster, RevocationChange::Forget).await, [false; 3]);
+    assert_eq!(after(&cluster, RevocationChange::Revoke).await, [true, false, false]);
+    cluster.stop_all().await;
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_of_a_lost_node_are_detached_and_expire() {

@@ -1,0 +1,26 @@
+// The blocks of code in the manual that are not whole programs.
+
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { test } from 'node:test';
+
+const read = (path) => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
+const blocks = (page, languages) => [...read(page).matchAll(new RegExp(`\`\`\`(?:${languages})\n(.*?)\`\`\``, 'gs'))].map(([, text]) => text);
+const unindented = (text) => text.replace(/^ +/gm, '');
+
+test('the JavaScript blocks have a correct syntax', () => {
+  const AsyncFunction = (async () => {}).constructor;
+  const all = ['docs/javascript.md', 'docs/login.md'].flatMap((page) => blocks(page, 'js'));
+  assert.ok(all.length > 10);
+  for (const block of all) assert.doesNotThrow(() => new AsyncFunction(block.replace(/^import .*$/gm, '')), block);
+});
+
+test('the code in the tutorial comes from the example that tests/web/example runs', () => {
+  const files = ['backend', 'page/src'].flatMap((folder) => {
+    const names = readdirSync(new URL(`../../../examples/market/${folder}`, import.meta.url));
+    return names.filter((name) => /\.(py|tsx?)$/.test(name)).map((name) => unindented(read(`examples/market/${folder}/${name}`)));
+  });
+  const all = blocks('docs/tutorial.md', 'python|tsx');
+  assert.ok(all.length > 5);
+  for (const block of all) assert.ok(files.some((file) => file.includes(unindented(block))), block);
+});
