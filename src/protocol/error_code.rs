@@ -287,11 +287,18 @@ impl ErrorCode {
         let known = self.to_string();
         if text.is_empty() || known.starts_with(text) {
             known
-        } else if text.ends_with(&known) {
+        } else if text.ends_with(&known) || self.is_replaced_by(text) {
             text.to_owned()
         } else {
             format!("{known}: {text}")
         }
+    }
+
+    /// Whether the node's explanation is shown in place of the code's text. The text of `BadCredentials` is about
+    /// passwords, so a node explains other credentials with a whole message, which ends with the number.
+    #[must_use]
+    pub fn is_replaced_by(self, text: &str) -> bool {
+        self == Self::BadCredentials && text.ends_with(" (402)")
     }
 
     /// Whether the code reports the fate of a request to another client, and not a mistake of its
