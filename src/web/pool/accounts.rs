@@ -36,8 +36,11 @@ const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
 const VALUES_UNIT_BYTES: usize = 1024;
 /// Requests of one principal of whose answers much waits to be read.
 const UNREAD_MAX: usize = 4;
-/// Principals and networks that are counted; while all of these are in use, further ones are not limited.
-const ACCOUNTS_MAX: usize = 4_096;
+/// So many accounts are kept before idle ones are looked for.
+const SWEEP_ACCOUNTS_MIN: usize = 4_096;
+/// Accounts that a sweep keeps only for their rates. If there are more, it drops them, which gives each of their principals
+/// one further burst. Accounts with a request, a stream or a ticket always stay: the limits on those bound their number.
+const RATED_ACCOUNTS_MAX: usize = 16_384;
 
 /// Something of which a principal may take so much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +84,14 @@ struct Used {
 
 /// All principals that use the listener.
 #[derive(Debug, Default)]
-pub(super) struct Accounts(Mutex<HashMap<String, Arc<Account>>>);
+pub(super) struct Accounts(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    by_name: HashMap<String, Arc<Account>>,
+    /// How many accounts the last sweep has left. The next one waits for twice as many, so a new account costs constant time.
+    kept: usize,
+}
 
 impl Accounts {
     /// The account of a principal, or of a network if it is empty. Clients without both share none: many
@@ -98,15 +108,27 @@ impl Accounts {
             ("", Some(network)) => format!("\0{network}"),
             (principal, _) => principal.to_owned(),
         };
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if accounts.len() >= ACCOUNTS_MAX && !accounts.contains_key(&name) {
-            accounts.retain(|_, account| Arc::strong_count(account) > 1 || !account.is_idle(now));
-            if accounts.len() >= ACCOUNTS_MAX {
-                return Arc::new(Account::new(now));
-            }
+        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(account) = table.by_name.get(&name) {
+            return Arc::clone(account);
         }
-        let account = accounts.entry(name).or_insert_with(|| Arc::new(Account::new(now)));
-        Arc::clone(account)
+        if table.by_name.len() >= SWEEP_ACCOUNTS_MIN.max(2 * table.kept) {
+            table.sweep(now);
+        }
+        let account = Arc::new(Account::new(now));
+        table.by_name.insert(name, Arc::clone(&account));
+        account
+    }
+}
+
+impl Table {
+    fn sweep(&mut self, now: Instant) {
+        let is_held = |account: &Arc<Account>| Arc::strong_count(account) > 1 || account.is_held();
+        self.by_name.retain(|_, account| is_held(account) || !account.has_whole_bursts(now));
+        if self.by_name.values().filter(|account| !is_held(account)).count() > RATED_ACCOUNTS_MAX {
+            self.by_name.retain(|_, account| is_held(account));
+        }
+        self.kept = self.by_name.len();
     }
 }
 
@@ -203,13 +225,16 @@ impl Account {
         self.created + now.saturating_duration_since(self.created) / 60
     }
 
-    /// Nothing is taken that a new account would not have.
-    fn is_idle(&self, now: Instant) -> bool {
+    /// Whether it has open streams or valid tickets, which keep their permits and not the account.
+    fn is_held(&self) -> bool {
+        self.streams.available_permits() < STREAMS_MAX
+            || self.valid_tickets.available_permits() < PRINCIPAL_TICKETS_MAX
+    }
+
+    /// Whether its rates allow as much as the rates of a new account.
+    fn has_whole_bursts(&self, now: Instant) -> bool {
         let used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        // Open streams and valid tickets keep their permits and not the account.
-        self.streams.available_permits() == STREAMS_MAX
-            && self.valid_tickets.available_permits() == PRINCIPAL_TICKETS_MAX
-            && used.requests.is_idle(now)
+        used.requests.is_idle(now)
             && used.tickets.is_idle(now)
             && used.log_ins.is_idle(self.in_minutes(now))
     }
@@ -320,14 +345,31 @@ mod tests {
     }
 
     #[test]
+    fn every_principal_is_limited_however_many_are_active() {
+        let (accounts, now) = (Accounts::default(), Clock::system().now());
+        let open =
+            |number: usize| accounts.of(&format!("listens {number}"), None, now).open_stream();
+        let _open: Vec<_> = (0..5_000).map(open).collect();
+        let take = |name: &str| accounts.of(name, None, now).take(Taken::Ticket, now).is_ok();
+        assert_eq!((0..1_000).take_while(|_| take("late")).count(), TICKETS.count as usize);
+
+        for number in 0..4 * RATED_ACCOUNTS_MAX {
+            assert!(take(&number.to_string()));
+        }
+        assert!(accounts.0.lock().unwrap().by_name.len() <= 2 * (RATED_ACCOUNTS_MAX + 5_000));
+        let last = accounts.of("listens 4999", None, now);
+        assert_eq!(last.streams.available_permits(), STREAMS_MAX - 1);
+    }
+
+    #[test]
     fn accounts_that_took_nothing_make_room() {
         let (accounts, now) = (Accounts::default(), Clock::system().now());
         let kept = accounts.of("kept", None, now);
         let _open = accounts.of("listens", None, now).open_stream();
-        for number in 0..2 * ACCOUNTS_MAX {
+        for number in 0..2 * SWEEP_ACCOUNTS_MIN {
             let _idle = accounts.of(&number.to_string(), None, now);
         }
-        assert!(accounts.0.lock().unwrap().len() <= ACCOUNTS_MAX);
+        assert!(accounts.0.lock().unwrap().by_name.len() <= SWEEP_ACCOUNTS_MIN);
         assert!(Arc::ptr_eq(&kept, &accounts.of("kept", None, now)));
         assert_eq!(accounts.of("listens", None, now).streams.available_permits(), STREAMS_MAX - 1);
     }
