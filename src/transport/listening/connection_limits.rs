@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ipnet::IpNet;
 use rustls::pki_types::CertificateDer;
@@ -130,13 +130,17 @@ impl ConnectionLimits {
 
     /// A place for a TCP connection in the queue of its address.
     pub(super) fn enqueue(self: &Arc<Self>, address: SocketAddr) -> Option<QueuedConnection> {
-        let open = self.connections.load(Ordering::Relaxed);
-        // The queues take at most half of the connections that are left, so that other addresses find room.
-        if self.queues.waiting() >= self.limits.connections_max.saturating_sub(open) {
+        if !self.may_queue() {
             return None;
         }
         let permit = self.reserve(self.network(address), Carrier::Tcp)?;
         Some(QueuedConnection { place: self.queues.join(permit.network)?, permit })
+    }
+
+    /// The queues take at most half of the connections that are left, so that other addresses find room.
+    fn may_queue(&self) -> bool {
+        let open = self.connections.load(Ordering::Relaxed);
+        self.queues.waiting() < self.limits.connections_max.saturating_sub(open)
     }
 
     /// One of the endpoint's connections, which does not count for its address yet.
@@ -150,6 +154,7 @@ impl ConnectionLimits {
             connection_limits: Arc::clone(self),
             half_open: false,
             network,
+            proxied: OnceLock::new(),
             carrier,
             is_unauthenticated: AtomicBool::new(false),
         };
@@ -180,6 +185,8 @@ pub struct ConnectionPermit {
     half_open: bool,
     /// `None`: a shared address.
     network: Option<IpAddr>,
+    /// The network of the one client to which a reverse proxy has given the connection.
+    proxied: OnceLock<IpAddr>,
     carrier: Carrier,
     is_unauthenticated: AtomicBool,
 }
@@ -196,9 +203,34 @@ impl ConnectionPermit {
         self.count_as(true);
     }
 
+    /// The connection of a reverse proxy carries only this client from now on, as a WebSocket does. It waits and counts
+    /// like a connection from the client's own address. False if too many wait. Other connections are counted already.
+    ///
+    /// Cancel-safe: the connection remains the proxy's until this returns true.
+    pub async fn assign_to(&self, client: SocketAddr) -> bool {
+        let limits = &self.connection_limits;
+        let (None, Some(network)) = (self.counted_network(), limits.network(client)) else {
+            return true;
+        };
+        if limits.queues.has_waiting(Some(network)) || !self.try_count_for(network) {
+            let place = limits.may_queue().then(|| limits.queues.join(Some(network)));
+            let Some(place) = place.flatten() else { return false };
+            place.take(|| self.try_count_for(network).then_some(())).await;
+        }
+        self.proxied.get_or_init(|| network);
+        true
+    }
+
+    fn counted_network(&self) -> Option<IpAddr> {
+        self.network.or_else(|| self.proxied.get().copied())
+    }
+
     /// Begins to count a new connection for its address; false if the address may not have another one now.
     fn try_count(&self) -> bool {
-        let Some(network) = self.network else { return true };
+        self.network.is_none_or(|network| self.try_count_for(network))
+    }
+
+    fn try_count_for(&self, network: IpAddr) -> bool {
         let now = self.connection_limits.clock.now();
         let mut address_limits = self.connection_limits.address_limits();
         let is_allowed = address_limits.address_state(network, now) == AddressState::Allowed;
@@ -210,7 +242,7 @@ impl ConnectionPermit {
     }
 
     fn count_as(&self, is_unauthenticated: bool) {
-        let Some(network) = self.network else { return };
+        let Some(network) = self.counted_network() else { return };
         if self.is_unauthenticated.load(Ordering::Relaxed) == is_unauthenticated {
             return;
         }
@@ -308,6 +340,32 @@ mod tests {
         drop((open, last));
         assert_eq!(limits.connections.load(Ordering::Relaxed), 0);
         assert!(limits.tcp_permit(here).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn websockets_through_a_reverse_proxy_count_for_their_clients() {
+        let x_forwarded_for = vec!["10.0.0.0/24".parse().unwrap()];
+        let trusted_proxies = TrustedProxies { x_forwarded_for, ..TrustedProxies::default() };
+        let limits = EndpointLimits { trusted_proxies, ..EndpointLimits::default() };
+        let limits = Arc::new(ConnectionLimits::new(limits));
+        let upgrade = async |client: &str| {
+            let permit = limits.tcp_permit("10.0.0.1:1".parse().unwrap()).unwrap();
+            let assigning = permit.assign_to(client.parse().unwrap());
+            let assigned = tokio::time::timeout(Duration::from_secs(9), assigning).await;
+            (assigned == Ok(true)).then_some(permit)
+        };
+        let mut silent = Vec::new();
+        while let Some(permit) = upgrade("192.0.2.7:0").await {
+            silent.push(permit);
+            assert!(silent.len() <= 1_024, "the client has no limit");
+        }
+        assert!(silent.len() >= 128);
+        assert!(upgrade("192.0.2.8:0").await.is_some(), "another client is not affected");
+        assert!(upgrade("10.0.0.1:1").await.is_some(), "nor is a client without a name");
+        silent[0].authenticated();
+        assert!(upgrade("192.0.2.7:0").await.is_some());
+        drop(silent);
+        assert!(upgrade("192.0.2.7:0").await.is_some());
     }
 
     #[test]

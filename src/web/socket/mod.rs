@@ -17,6 +17,7 @@ mod unseen;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
@@ -49,6 +50,8 @@ const JSON_SUBPROTOCOL: &str = "quorate.json.1";
 const WEBSOCKET_VERSION: &str = "13";
 /// What is read at once, in bytes. Each connection keeps a buffer of this size, and most of them are idle.
 const READ_BYTES: usize = 1_024;
+/// How long a WebSocket from a reverse proxy waits until its client may have another one without a session.
+const ADMISSION_TIME: Duration = Duration::from_secs(30);
 
 /// The WebSocket of a client.
 type ClientSocket = WebSocketStream<FrameStream<TokioIo<Upgraded>>>;
@@ -70,6 +73,9 @@ pub(super) async fn upgrade(
     let supervisor = web.gateway.supervisor.clone();
     let upgrade = upgrade.protocols([JSON_SUBPROTOCOL, SUBPROTOCOL]);
     if upgrade.selected_protocol().is_some_and(|protocol| protocol == SUBPROTOCOL) {
+        if let Err(problem) = Box::pin(admit(&connection, remote)).await {
+            return problem.into_response();
+        }
         supervisor.clone().spawn("web socket upgrade", async move {
             let config = native::config();
             if let Some(socket) = socket_of(upgraded, Arc::clone(&connection), config).await {
@@ -87,6 +93,9 @@ pub(super) async fn upgrade(
         let text = format!("request the subprotocol {JSON_SUBPROTOCOL} or {SUBPROTOCOL}");
         return Problem::new(ErrorCode::Version, text).into_response();
     }
+    if let Err(problem) = Box::pin(admit(&connection, remote)).await {
+        return problem.into_response();
+    }
     supervisor.spawn("web socket upgrade", async move {
         let config = config(MESSAGE_BYTES_MAX);
         if let Some(socket) = socket_of(upgraded, Arc::clone(&connection), config).await {
@@ -96,6 +105,17 @@ pub(super) async fn upgrade(
         }
     });
     switch_protocols(&headers, JSON_SUBPROTOCOL)
+}
+
+/// Counts the connection of a reverse proxy for its client. Nothing may refuse the request afterwards: the proxy would use the
+/// connection for other clients.
+async fn admit(connection: &ClientConnection, client: SocketAddr) -> Result<(), Problem> {
+    let permit = connection.permit();
+    if tokio::time::timeout(ADMISSION_TIME, permit.assign_to(client)).await == Ok(true) {
+        return Ok(());
+    }
+    let text = "this address has too many connections without a session";
+    Err(Problem::new(ErrorCode::TooManyRequests, text))
 }
 
 /// The parts of a request that asks for a WebSocket, or the answer to another one.

@@ -68,6 +68,9 @@ pub(crate) async fn upgrade(
     let Some(front) = web.gateway.stream_front.get().cloned() else {
         return Problem::new(ErrorCode::Version, "this node does not serve MQTT").into_response();
     };
+    if let Err(problem) = Box::pin(super::admit(&connection, remote)).await {
+        return problem.into_response();
+    }
     let clock = web.gateway.clock;
     web.gateway.supervisor.spawn("MQTT client", async move {
         let packet_bytes_max = front.packet_bytes_max();
