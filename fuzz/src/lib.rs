@@ -34,6 +34,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("mqtt_server", quorate::gateway::mqtt_fuzzing::server_packets),
     #[cfg(feature = "replication")]
     ("web_token", quorate::gateway::session::credentials::external::fuzz_web_token),
+    #[cfg(feature = "replication")]
+    ("ticket", quorate::gateway::fuzz_ticket),
     ("selector", quorate::domain::selector::fuzz_selector),
     ("constraint", quorate::domain::constraint::fuzz_constraint),
     ("session_filter", quorate::domain::session::filter::fuzz_session_filter),

@@ -72,6 +72,9 @@ use quorate_protocol::{ErrorCode, VERSION};
 use quorate_runtime::telemetry::{event, metrics};
 use quorate_transport::Endpoint;
 
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use credentials::fuzzing::fuzz_ticket;
 pub use listener::WebListener;
 
 /// Bytes of a request's body: a value, and what is written around it.

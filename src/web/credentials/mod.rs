@@ -1,7 +1,10 @@
 //! Credentials of HTTP requests: the `Authorization` header, else the [cookie](log_in_cookie) of the console.
 
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 pub(super) mod log_in_cookie;
 pub(super) mod ticket_calls;
+mod ticket_room;
 pub(super) mod ticket_users;
 pub(super) mod tickets;
 

@@ -46,7 +46,7 @@ pub(crate) fn serve_members(replication: &Replication, tickets: Arc<Tickets>) {
     });
 }
 
-fn answer(tickets: &Tickets, question: &[u8]) -> Option<Bytes> {
+pub(super) fn answer(tickets: &Tickets, question: &[u8]) -> Option<Bytes> {
     let TicketCall { name, asked } = minicbor::decode(question).ok()?;
     minicbor::to_vec(tickets.apply(&name, asked)).ok().map(Bytes::from)
 }

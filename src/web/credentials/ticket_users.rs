@@ -2,6 +2,7 @@
 //!
 //! The user `ann` of the backend `shop` is the principal `shop:ann`, so a backend can name neither a principal of the rules
 //! nor a user of somebody else. The session has only the requested roles, each of which the rules must let the backend give.
+//! The backend is a stored principal, so that the rules know these names, and no authentication handler can give them.
 //! All of this is checked when the ticket is issued, and again whenever it is used.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,9 @@ pub(crate) struct TicketUser {
     /// neither affect them nor are relaxed by them.
     #[n(4)]
     backend_address: String,
+    /// The newest entry of the log that the issuing node knew. A later revocation of the user makes the ticket invalid.
+    #[n(5)]
+    pub(crate) seen: u64,
 }
 
 impl TicketUser {
@@ -93,6 +97,7 @@ impl TicketUser {
             properties: properties.collect(),
             until_ms: valid_ms.map(|ms| now_ms.saturating_add(ms)),
             backend_address: backend.to_string(),
+            seen: 0,
         }))
     }
 
@@ -107,7 +112,12 @@ impl TicketUser {
     ) -> Result<Authenticated, OpenRefused> {
         let decide = || {
             let view = web.gateway.replication.view();
-            self.granted_by(view.configuration().security().store(), backend)
+            let user = self.granted_by(view.configuration().security().store(), backend)?;
+            let revocation = view.configuration().logins().revocation(&user.principal);
+            if revocation.is_some_and(|record| record.is_blocked) {
+                return Err(format!("the name {:?} is blocked", user.principal));
+            }
+            Ok::<_, String>(user)
         };
         if let Ok(user) = decide() {
             return Ok(user);
@@ -147,6 +157,13 @@ impl TicketUser {
             })?);
         let backend = Box::pin(authenticate(&web.gateway, &from, &hello.credentials)).await;
         let user = self.identify(web, &backend.map_err(hidden)?).await.map_err(hidden)?;
+        // A revocation that this node has not applied yet rejects the command that opens the session.
+        let revocation =
+            web.gateway.replication.view().configuration().logins().revocation(&user.principal);
+        if revocation.is_some_and(|record| record.entry > self.seen) {
+            let text = "the user was revoked after the ticket was issued";
+            return Err(OpenRefused::new(ErrorCode::CredentialsRevoked, text));
+        }
         Box::pin(open::open_as(&web.gateway, client, hello, user, front, deadline)).await
     }
 
@@ -170,6 +187,9 @@ impl TicketUser {
         }
         if store.principal(&principal).is_some() || store.split_external(&principal).is_some() {
             return Err(format!("the name {principal:?} belongs to the security rules"));
+        }
+        if !store.is_ticket_user(&principal) {
+            return Err("tickets for users need a stored principal with ticket roles".to_owned());
         }
         // What confines the backend, such as its tenant or its expiry time, confines its users.
         let mut properties = backend.properties.clone();
@@ -251,7 +271,8 @@ mod tests {
 
     #[test]
     fn a_user_is_confined_like_its_backend() {
-        let script = Script::parse(r#"set "BACKEND" ticket roles ["USER"]"#).unwrap();
+        let rules = "set \"BACKEND\" ticket roles [\"USER\"]\nadd principal \"shop\" \"secret\" [\"BACKEND\"]";
+        let script = Script::parse(rules).unwrap();
         let store = SecurityStore::defaults().changed(&script, "admin").unwrap();
         let grant = |principal: &str, fields: &str| {
             let backend = Authenticated {
@@ -269,5 +290,6 @@ mod tests {
         assert_eq!(grant("shop", r#","valid_ms":2000,"properties":{"Tenant":"a"}"#), until("3000"));
         assert_eq!(grant("shop", r#","properties":{"Tenant":"b"}"#), None);
         assert_eq!([grant("", ""), grant("shop:bob", "")], [None, None]);
+        assert_eq!(grant("known only to a handler", ""), None);
     }
 }

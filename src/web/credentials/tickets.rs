@@ -10,14 +10,15 @@
 //! of which it keeps the hash only. Other nodes [ask it](super::ticket_calls), and find it by the ticket's first eight
 //! bytes; the other 24 are random.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::credentials::ticket_room::{Place, Room};
 use crate::credentials::ticket_users::TicketUser;
 use crate::pool::Account;
 use crate::problem::Problem;
@@ -33,10 +34,8 @@ use quorate_runtime::telemetry::metrics;
 pub(crate) const TICKET_TIME: Duration = Duration::from_secs(30);
 /// How long the ticket of an event stream remains valid after the stream was last known to be open.
 const STREAM_TICKET_TIME: Duration = Duration::from_secs(60);
-/// Tickets for their callers' own credentials that are kept at the same time. One principal has few of them.
-const TICKETS_MAX: usize = 16_384;
-/// Such a ticket counts once more for every so many bytes of its credentials.
-const TICKET_UNIT_BYTES: usize = 4 * 1024;
+/// Memory of the tickets for their callers' own credentials, in bytes.
+const OWN_TICKETS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory of the tickets for the users of backends, in bytes.
 const USER_TICKETS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Estimated memory of a ticket without its content, in bytes.
@@ -111,16 +110,20 @@ pub(crate) struct Tickets {
     node: NodeId,
     clock: Clock,
     table: Mutex<Table>,
-    /// Permits for the tickets without a user.
-    own_room: Arc<Semaphore>,
-    /// A permit for each byte of the tickets for users.
-    user_room: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
 struct Table {
     held: HashMap<Name, Held>,
+    rooms: Rooms,
     swept_at: Instant,
+}
+
+/// A backend has far more tickets than any other principal, and would always be the first to lose them in a shared room.
+#[derive(Debug)]
+struct Rooms {
+    own: Room,
+    users: Room,
 }
 
 /// What the node keeps of a ticket.
@@ -130,10 +133,10 @@ struct Held {
     sealed: Vec<u8>,
     until: Instant,
     state: State,
-    /// Among the tickets of the node.
-    _room: OwnedSemaphorePermit,
+    is_for_user: bool,
+    place: Place,
     /// Among the tickets of its principal, unless it is for a user.
-    _place: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,40 +199,42 @@ impl Tickets {
     /// None are issued yet.
     #[must_use]
     pub(crate) fn new(node: NodeId, clock: Clock) -> Self {
-        Self {
-            node,
-            clock,
-            table: Mutex::new(Table { held: HashMap::default(), swept_at: clock.now() }),
-            own_room: Arc::new(Semaphore::new(TICKETS_MAX)),
-            user_room: Arc::new(Semaphore::new(USER_TICKETS_BYTES_MAX)),
-        }
+        let (own, users) = (Room::new(OWN_TICKETS_BYTES_MAX), Room::new(USER_TICKETS_BYTES_MAX));
+        let rooms = Rooms { own, users };
+        let table = Table { held: HashMap::default(), rooms, swept_at: clock.now() };
+        Self { node, clock, table: Mutex::new(table) }
     }
 
-    /// A new ticket, whose content is not checked here. `account` belongs to the principal that requests it.
+    /// A new ticket, whose content is not checked here. `account` belongs to `principal`, which requests it. If the node has
+    /// too many tickets, [others are evicted](super::ticket_room).
     ///
     /// # Errors
-    /// [`Problem`]: too many are valid, or there is no randomness.
-    pub(crate) fn draw(&self, content: &Content, account: &Account) -> Result<String, Problem> {
+    /// [`Problem`]: the principal has too many, or there is no randomness.
+    pub(crate) fn draw(
+        &self,
+        content: &Content,
+        principal: &str,
+        account: &Account,
+    ) -> Result<String, Problem> {
         let failed = || Problem::of(ErrorCode::Internal);
         let ticket = Ticket::draw(self.node).ok_or_else(failed)?;
         let sealed = ticket.seal(content).ok_or_else(failed)?;
-        let now = self.clock.now();
+        let (name, is_for_user, now) = (ticket.name(), content.user.is_some(), self.clock.now());
         let mut table = self.lock(now);
-        let (room, permits, place) = if content.user.is_some() {
-            (&self.user_room, TICKET_BYTES + sealed.len(), None)
-        } else {
-            let place = account.hold_ticket().ok_or_else(|| {
-                let text = "this principal has too many unused tickets";
-                Problem::new(ErrorCode::TooManyRequests, text)
-            })?;
-            (&self.own_room, 1 + sealed.len() / TICKET_UNIT_BYTES, Some(place))
+        let too_many = || {
+            let text = "this principal has too many unused tickets";
+            Problem::new(ErrorCode::TooManyRequests, text)
         };
-        let room = Arc::clone(room)
-            .try_acquire_many_owned(u32::try_from(permits).unwrap_or(u32::MAX))
-            .map_err(|_| Problem::new(ErrorCode::Overloaded, "the node has too many tickets"))?;
-        let until = now + TICKET_TIME;
-        let held = Held { sealed, until, state: State::Unused, _room: room, _place: place };
-        table.held.insert(ticket.name(), held);
+        let permit =
+            if is_for_user { None } else { Some(account.hold_ticket().ok_or_else(too_many)?) };
+        let place = table.rooms.of(is_for_user).enter(principal, name, TICKET_BYTES + sealed.len());
+        let (until, state) = (now + TICKET_TIME, State::Unused);
+        table.held.insert(name, Held { sealed, until, state, is_for_user, place, _permit: permit });
+        while let Some(evicted) = table.rooms.of(is_for_user).excess()
+            && table.remove(&evicted)
+        {
+            metrics::ticket_evicted();
+        }
         metrics::tickets_held(table.held.len());
         Ok(hexadecimal(&ticket.0.reveal()))
     }
@@ -260,7 +265,7 @@ impl Tickets {
             }
             (Use::Prolong(_), State::Stream { .. }) => Used::Superseded,
             (Use::Discard, _) => {
-                table.held.remove(name);
+                table.remove(name);
                 metrics::tickets_held(table.held.len());
                 Used::Done
             }
@@ -272,11 +277,33 @@ impl Tickets {
     fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         if now >= table.swept_at + SWEEP_INTERVAL {
-            table.held.retain(|_, held| held.until > now);
+            let Table { held, rooms, .. } = &mut *table;
+            held.retain(|_, ticket| {
+                let is_valid = ticket.until > now;
+                if !is_valid {
+                    rooms.of(ticket.is_for_user).leave(&ticket.place);
+                }
+                is_valid
+            });
             table.swept_at = now;
             metrics::tickets_held(table.held.len());
         }
         table
+    }
+}
+
+impl Table {
+    /// False if there is no such ticket.
+    fn remove(&mut self, name: &Name) -> bool {
+        let Some(held) = self.held.remove(name) else { return false };
+        self.rooms.of(held.is_for_user).leave(&held.place);
+        true
+    }
+}
+
+impl Rooms {
+    fn of(&mut self, is_for_user: bool) -> &mut Room {
+        if is_for_user { &mut self.users } else { &mut self.own }
     }
 }
 
@@ -313,7 +340,8 @@ mod tests {
         content: &Content,
     ) -> Result<Ticket, Problem> {
         let client = crate::pool::tests::client("10.0.0.1:1");
-        let text = tickets.draw(content, &pool.account(principal, &client, tickets.clock.now()))?;
+        let account = pool.account(principal, &client, tickets.clock.now());
+        let text = tickets.draw(content, principal, &account)?;
         Ok(Ticket::read(&text).unwrap())
     }
 
@@ -378,16 +406,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn their_number_is_limited() {
+    async fn a_full_table_evicts_the_tickets_of_its_largest_holders() {
+        const ROOM_BYTES: usize = 256 * 1024;
         let (tickets, pool) = start();
-        for _ in 0..TICKETS_MAX {
-            assert!(draw(&tickets, &pool, "").is_ok());
+        tickets.table.lock().unwrap().rooms.own = Room::new(ROOM_BYTES);
+        let early = draw(&tickets, &pool, "ann").unwrap();
+        for number in 0..2_048 {
+            assert!(draw(&tickets, &pool, &format!("greedy {}", number % 32)).is_ok());
         }
-        let refused = draw(&tickets, &pool, "").unwrap_err();
-        assert_eq!((refused.code, refused.retry_ms.is_some()), (ErrorCode::Overloaded, true));
+        assert!(count(&tickets) < ROOM_BYTES / TICKET_BYTES);
+        assert!(redeem(&tickets, &early, Use::Session).is_some());
+
+        // Against principals with one ticket each, a new ticket lasts until the table has been replaced.
+        let flood = |numbers: std::ops::Range<u32>| {
+            for number in numbers {
+                assert!(draw(&tickets, &pool, &number.to_string()).is_ok());
+            }
+        };
+        flood(0..1_000);
+        let pages = [(); 2].map(|()| draw(&tickets, &pool, "bob").unwrap());
+        flood(1_000..1_100);
+        assert!(pages.iter().all(|page| redeem(&tickets, page, Use::Session).is_some()));
+
         tokio::time::advance(TICKET_TIME).await;
-        assert!(draw(&tickets, &pool, "").is_ok());
-        assert_eq!(count(&tickets), 1);
+        flood(0..100);
+        assert_eq!(count(&tickets), 100, "expired tickets have given their memory back");
     }
 
     #[tokio::test(start_paused = true)]
@@ -396,10 +439,14 @@ mod tests {
         let (tickets, pool) = start();
         let credentials = Credentials::Token("t".repeat(BYTES));
         let content = Content { credentials, user: Some(TicketUser::default()) };
-        let drawn = (0..).take_while(|_| draw_with(&tickets, &pool, "shop", &content).is_ok());
+        let own = draw(&tickets, &pool, "shop").unwrap();
+        let other = draw_with(&tickets, &pool, "bank", &content).unwrap();
         let most = USER_TICKETS_BYTES_MAX / BYTES;
-        assert!((most * 9 / 10..most).contains(&drawn.take(2 * most).count()));
-        assert!(draw(&tickets, &pool, "shop").is_ok());
+        for _ in 0..most + 10 {
+            assert!(draw_with(&tickets, &pool, "shop", &content).is_ok());
+        }
+        assert!((most * 9 / 10..most).contains(&count(&tickets)));
+        assert!([own, other].iter().all(|kept| redeem(&tickets, kept, Use::Session).is_some()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -421,7 +468,7 @@ mod tests {
                 Err(refused) => break refused,
             }
         };
-        assert!(drawn.len() <= TICKETS_MAX / 32, "{}", drawn.len());
+        assert_eq!(drawn.len(), 512);
         assert_eq!((refused.status.as_u16(), refused.retry_ms.is_some()), (429, true));
         assert!(draw(&tickets, &pool, "bob").is_ok());
         // One that is discarded makes room, and so do those that are no longer valid.

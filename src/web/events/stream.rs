@@ -195,7 +195,7 @@ async fn serve(
         };
     };
     drop(inbox);
-    // The rules know nothing of a backend's user, so only this keeps the browser from returning after a revocation.
+    // Only this keeps the browser of a backend's user from returning after an operator has closed its session.
     if let Some(ticket) = asked.ticket.filter(|_| asked.user.is_some())
         && matches!(&end, End::Ended(ending) if !ending.code.is_transient())
     {

@@ -32,6 +32,7 @@ use quorate_protocol::handshake::Credentials;
 use quorate_protocol::read::security::{SecurityChange, TokenRequest};
 use quorate_protocol::read::{Answer, Level, Query, Read};
 use quorate_runtime::clock::milliseconds;
+use quorate_runtime::telemetry::metrics;
 
 /// How long the console stays logged in.
 const LOG_IN_TIME: Duration = Duration::from_secs(12 * 3_600);
@@ -74,7 +75,7 @@ pub(super) async fn ticket(
     let until = gateway.clock.now() + gateway.limits.head_timeout;
     let body = whole(until, body, LOG_IN_BYTES_MAX).await?;
     let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
-    let user = TicketUser::read(&body, remote, gateway.clock.wall_ms())?;
+    let mut user = TicketUser::read(&body, remote, gateway.clock.wall_ms())?;
     let shown = credentials_of(&headers, context.log_in_cookie())?;
     let credentials = shown.unwrap_or(Credentials::Anonymous);
     let client = context.client(remote);
@@ -85,8 +86,12 @@ pub(super) async fn ticket(
         Some(user) => Some(user.identify(&context, &shown).await?.principal),
         None => None,
     };
+    if let Some(user) = &mut user {
+        user.seen = gateway.replication.view().applied();
+    }
     let account = context.pool.account(&shown.principal, &client, gateway.clock.now());
-    let ticket = context.tickets.draw(&Content { credentials, user }, &account)?;
+    let ticket =
+        context.tickets.draw(&Content { credentials, user }, &shown.principal, &account)?;
     let ticket = json(&Ticket { ticket, expires_in_ms: milliseconds(TICKET_TIME), principal });
     Ok(([(header::CACHE_CONTROL, "no-store")], ticket).into_response())
 }
@@ -130,6 +135,7 @@ pub(super) async fn log_in(
             }
         }
     };
+    metrics::console_login();
     let set = [
         (header::SET_COOKIE, context.log_in_cookie().set(&token, LOG_IN_TIME.as_secs())),
         (header::CACHE_CONTROL, "no-store".to_owned()),

@@ -319,7 +319,15 @@ async fn instances_serve_together_and_decide_on_unclaimed_tokens() {
     soon(admin.change_security(issuer, ScriptOptions::default())).await.unwrap();
     let refused = with_password("n1", "corp:ann", "any").await;
     assert!(matches!(refused, Err(ConnectFailed::Refused { code: ErrorCode::BadCredentials, .. })));
-    for token in ["admin", "nameless"].into_iter().chain(["expired"; 9]) {
+    // Nor for the name of a backend's user. Other names with a colon remain theirs.
+    let backend =
+        "add principal \"shop\" \"secret\" [\"BACKEND\"]\nset \"BACKEND\" ticket roles [\"USER\"]";
+    soon(admin.change_security(backend, ScriptOptions::default())).await.unwrap();
+    cluster.settle().await;
+    let refused = with_password("n1", "shop:ann", "any").await;
+    assert!(matches!(refused, Err(ConnectFailed::Refused { code: ErrorCode::BadCredentials, .. })));
+    with_token("n1", "urn:ann").await.unwrap();
+    for token in ["admin", "nameless", "corp:ann", "shop:ann"].into_iter().chain(["expired"; 9]) {
         assert!(is_refused(token).await, "{token}");
     }
 

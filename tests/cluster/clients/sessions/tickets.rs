@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::{SinkExt, StreamExt};
-use quorate::client::{ScriptOptions, SessionControl};
+use quorate::client::{RevocationAction, ScriptOptions, SessionControl};
 use quorate::gateway::WebListener;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -205,4 +205,50 @@ async fn a_backend_gives_its_users_only_its_ticket_roles() {
         assert_eq!(connect(webs[2], &ticket).await.0["refused"]["code"], 402, "{script}");
         apply(&gateways, r#"set password "shop" "secret""#).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_refuses_the_unused_tickets_of_a_user() {
+    let (cluster, gateways, webs) = start().await;
+    let admin = gateways.client(&["n1"]).await;
+    let older = draw(webs[0], SHOP, ANN).await.unwrap();
+    let for_stream = draw(webs[0], SHOP, ANN).await.unwrap();
+    let of_bob = draw(webs[0], SHOP, r#"{"user":"bob","roles":["USER"]}"#).await.unwrap();
+    soon(admin.revoke_logins("shop:ann", RevocationAction::Revoke)).await.unwrap();
+    cluster.settle().await;
+    assert_eq!(connect(webs[1], &older).await.0["refused"]["code"], 409);
+    assert_eq!(stream(webs[2], "prices", &for_stream).await.0, 401);
+    let newer = draw(webs[0], SHOP, ANN).await.unwrap();
+    for ticket in [of_bob, newer] {
+        let (first, _page) = connect(webs[0], &ticket).await;
+        assert!(first["welcome"].is_object(), "{first}");
+    }
+
+    soon(admin.revoke_logins("shop:ann", RevocationAction::Block)).await.unwrap();
+    cluster.settle().await;
+    assert_eq!(draw(webs[1], SHOP, ANN).await, Err(403));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_continues_with_a_new_ticket_while_the_issuer_is_down() {
+    let (mut cluster, mut gateways, webs) = start().await;
+    // The nodes are in the order of their names.
+    let issuer = cluster.follower().await;
+    let at = gateways.by_node.keys().position(|node| *node == issuer).unwrap();
+    let other = webs[(at + 1) % webs.len()];
+    let lost = draw(webs[at], SHOP, ANN).await.unwrap();
+    gateways.close(&issuer).await;
+    cluster.stop(&issuer).await;
+
+    // On this code the JavaScript client, and the manual's event stream, request another ticket.
+    assert_eq!(Box::pin(try_connect(other, &lost)).await.0["refused"]["code"], 504);
+    let (_, mut events) =
+        send(other, &format!("GET /v1/events?select=prices&ticket={lost}"), "", "").await;
+    let mut parked = String::new();
+    soon(events.read_to_string(&mut parked)).await.unwrap();
+    assert!(parked.contains("event: parked\ndata: {\"code\":504,"), "{parked}");
+
+    let ticket = draw(other, SHOP, ANN).await.unwrap();
+    let (first, _page) = connect(other, &ticket).await;
+    assert!(first["welcome"].is_object(), "{first}");
 }
