@@ -24,8 +24,8 @@ export interface Options {
   password?: string;
   /** Instead of a password. A function is called to connect, and again before each of its tokens expires. */
   token?: string | TokenSource;
-  /** Instead of a password: a ticket from `POST /v1/tickets`, which is valid once. */
-  ticket?: string;
+  /** Instead of a password: a ticket from `POST /v1/tickets`, which is valid once. A function is called again if its ticket fails. */
+  ticket?: string | TokenSource;
   /** Properties of the session, for others to find it by. */
   properties?: Record<string, string>;
   /** Milliseconds for which the cluster keeps the session while no node can be reached. Default: 60,000. */

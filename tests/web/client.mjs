@@ -143,6 +143,67 @@ describe('client', { concurrency: true }, () => {
     await session.close();
   });
 
+  test('a ticket callback replaces tickets that are lost with their node', async () => {
+    const [node, shown] = [await FakeNode.start(), []];
+    let calls = 0;
+    const ticket = async () => {
+      calls += 1;
+      if (calls === 2) throw new Error('the backend has lost its node too');
+      return `ticket ${calls}`;
+    };
+    const connecting = connect(node.url, { ticket });
+    const next = () => node.connections.next('a connection');
+    for (const code of [504, undefined, 402, 503]) {
+      const link = await next();
+      if (!code) continue;
+      shown.push((await link.lines.next('a hello')).hello.credentials.ticket);
+      link.send({ refused: { code, text: 'refused' } });
+    }
+    shown.push((await (await next()).welcome()).credentials.ticket);
+    const session = await connecting;
+    assert.deepEqual(shown, ['ticket 1', 'ticket 3', 'ticket 4', 'ticket 4']);
+    node.stop();
+    await session.close();
+
+    const refusing = await FakeNode.start((link) => link.send({ refused: { code: 402, text: 'not valid' } }));
+    await assert.rejects(connect(refusing.url, { ticket }), { code: 402 });
+    assert.equal(calls, 7);
+    refusing.stop();
+  });
+
+  test("the manual's event stream continues with a new ticket", async () => {
+    const manual = readFileSync(new URL('../../docs/http.md', import.meta.url), 'utf8');
+    const [code] = manual.match(/^async function listen\([^]*?^\}$/m);
+    const sources = new Arrivals();
+    class EventSource extends EventTarget {
+      constructor(url) {
+        super();
+        this.query = new URL(url).searchParams;
+        sources.push(this);
+      }
+
+      close() {
+        this.readyState = 2;
+      }
+
+      emit(type, data, lastEventId = '') {
+        this.dispatchEvent(Object.assign(new Event(type), { data: JSON.stringify(data), lastEventId }));
+      }
+    }
+    const listen = new Function('EventSource', 'setTimeout', `return ${code}`)(EventSource, (run) => setTimeout(run));
+    const values = [];
+    let tickets = 0;
+    listen('http://node', '?prices//', async () => `t${++tickets}`, { value: (value) => values.push(value) });
+    const first = await sources.next('a stream');
+    first.emit('value', 1, '9:78.3');
+    first.emit('parked', { code: 504 });
+    const second = await sources.next('a stream after the issuer has failed');
+    second.close();
+    second.emit('error');
+    const { query } = await sources.next('a stream after a refusal');
+    assert.deepEqual([first.readyState, values, query.get('ticket'), query.get('after')], [2, [1], 't3', '9:78.3']);
+  });
+
   test('a ticket is given to the next node if the first is down', async () => {
     const [down, node] = [await FakeNode.start((link) => link.cut()), await FakeNode.start((link) => link.welcome())];
     const session = await connect([down.url, node.url], { ticket: 'once' });

@@ -34,8 +34,17 @@ async function logInByTicket(page) {
   const code = example.replace('http://127.0.0.1:7403', node);
   for (const password of ['pässwörd', 'пароль']) {
     quorate(['security', 'apply', '-'], `add principal "page" "${password}" ["CLIENT"]`);
-    const run = `async (name, password) => {${code} window.example = { prices, source }; return typeof ticket; }`;
-    assert.equal(await page.evaluate(`(${run})('page', '${password}')`), 'string', `a ticket for ${password}`);
+    const run = `async (name, password) => {
+      class EventSource extends window.EventSource {
+        constructor(url) {
+          super(url);
+          window.example.source = this;
+        }
+      }
+      ${code}
+      window.example = { prices };
+    }`;
+    await page.evaluate(`(${run})('page', '${password}')`);
     await page.waitForFunction(`example.prices.get('prices/gold')?.bid === 1943.5`);
     await page.evaluate('example.source.close()');
     quorate(['security', 'apply', '-'], 'remove principal "page"');

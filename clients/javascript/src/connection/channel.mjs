@@ -5,11 +5,16 @@ import { Handlers } from '../services/handlers.mjs';
 import { within } from '../time.mjs';
 import { Subscriptions } from '../topics/subscriptions.mjs';
 import { Commands } from './commands.mjs';
+import { credentialsOf } from './credentials.mjs';
 import { Liveness } from './liveness.mjs';
 import { Reads } from './reads.mjs';
 import { Search } from './search.mjs';
 
 const CLOSE_MS = 2_000;
+/** A node waits only a few seconds for a hello. */
+const TICKET_MS = 5_000;
+/** So many tickets of a callback may be called invalid before that is final. */
+const INVALID_TICKETS_MAX = 3;
 
 /** Features of a hello: the client answers calls, and skips unknown values. */
 const FEATURES = 8 + 32;
@@ -30,6 +35,9 @@ export class Channel {
   #options;
   /** @type {Wire.Credentials | undefined} */
   #credentials;
+  /** The callback's ticket may be used up, or lost with the node that issued it. */
+  #needsTicket = false;
+  #invalidTickets = 0;
   /** @type {string | undefined} */
   #cluster;
   /** Of the newest welcome, and the one that was sent for it. @type {string[]} */
@@ -149,6 +157,12 @@ export class Channel {
 
   /** @param {Own.Connection} connection */
   async greet(connection) {
+    if (this.#needsTicket && !this.id && this.needsNode) {
+      this.#credentials = await credentialsOf(this.#options, TICKET_MS).catch((error) => {
+        connection.close();
+        throw new QuorateError(0, `the ticket callback has failed: ${error?.message}`);
+      });
+    }
     if (!this.needsNode) return connection.close();
     const before = this.link;
     // What the hello says has to be true until the welcome.
@@ -169,7 +183,11 @@ export class Channel {
     // Only a node of its own lineage knows that a session has ended.
     const isOwn = origin.cluster === this.#cluster && origin.lineage === this.#deliveries.lineage;
     // Nodes of earlier releases know only the tickets that they have issued.
-    const mayNotKnow = code === 402 && this.#options.ticket && connection.url !== this.search.urls[0];
+    let mayNotKnow = code === 402 && this.#options.ticket && connection.url !== this.search.urls[0];
+    if (typeof this.#options.ticket === 'function') {
+      this.#needsTicket = [0, 402, 504].includes(code);
+      if (code === 402 && ++this.#invalidTickets < INVALID_TICKETS_MAX) mayNotKnow = true;
+    }
     refusal.isFinal = this.id ? isOwn && ENDED.includes(code) : code !== 0 && !TRANSIENT.includes(code) && !mayNotKnow;
     if (refusal.isFinal) this.refuse(refusal);
     throw refusal;

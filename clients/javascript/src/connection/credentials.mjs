@@ -12,7 +12,7 @@ const RENEWAL_PAUSE_MS_MAX = 10_000;
 
 /** @param {Api.Options} options @param {number} timeout @returns {Promise<Wire.Credentials | undefined>} */
 export async function credentialsOf({ principal, password, token, ticket }, timeout) {
-  if (ticket) return { ticket };
+  if (ticket) return { ticket: typeof ticket === 'function' ? await askForToken(ticket, timeout) : ticket };
   if (typeof token === 'function') return { token: await askForToken(token, timeout) };
   if (token) return { token };
   return principal === undefined ? undefined : { password: { principal, password } };
