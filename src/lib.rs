@@ -60,4 +60,7 @@ pub mod gateway {
     pub use quorate_mqtt::fuzzing as mqtt_fuzzing;
     pub use quorate_mqtt::{MqttFront, MqttListener};
     pub use quorate_web::WebListener;
+    #[cfg(feature = "fuzzing")]
+    #[doc(hidden)]
+    pub use quorate_web::fuzz_ticket;
 }

@@ -1,4 +1,5 @@
-//! `quorate security revoke`, `unblock` and `revocations` for the identities of trusted issuers and authorities.
+//! `quorate security revoke`, `unblock` and `revocations` for the identities of trusted issuers and authorities, and for
+//! ticket users.
 
 use serde_json::json;
 
@@ -7,8 +8,8 @@ use quorate_client::{Client, ErrorCode, ListedRevocation, RevocationAction};
 use quorate_domain::security::script::quoted;
 use quorate_domain::security::store::SecurityStore;
 
-/// Revokes the credentials of an identity, and gives the number of its sessions. `None`: the name belongs to no issuer
-/// or authority.
+/// Revokes the credentials of an identity, and gives the number of its sessions. `None`: the name belongs to no issuer,
+/// authority or backend.
 pub(super) async fn revoke(
     client: &Client,
     principal: &str,
@@ -20,7 +21,7 @@ pub(super) async fn revoke(
     // Nodes of earlier versions do not know the request, and have no issuers in their rules.
     if let Ok(rules) = client.security_rules(None).await
         && SecurityStore::restore(&rules.script)
-            .is_ok_and(|it| it.split_external(principal).is_none())
+            .is_ok_and(|it| it.split_external(principal).is_none() && !it.is_ticket_user(principal))
     {
         return Ok(None);
     }

@@ -138,7 +138,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails. The code is `NoSuchIssuer` (322) if the name does not belong to a
-    /// trusted issuer or authority.
+    /// trusted issuer or authority, or to a backend with ticket roles.
     pub async fn revoke_logins(
         &self,
         principal: &str,

@@ -147,7 +147,10 @@ impl RevokeLogins {
                 known.map(|it| Revocation { is_blocked: false, entry, ..it })
             }
             RevocationChange::Revoke | RevocationChange::Block => {
-                if configuration.security().store().split_external(&self.principal).is_none() {
+                let store = configuration.security().store();
+                if store.split_external(&self.principal).is_none()
+                    && !store.is_ticket_user(&self.principal)
+                {
                     return Err(Rejection::NoSuchIssuer);
                 }
                 if known.is_none() && logins.revocations_len() >= REVOCATIONS_MAX {

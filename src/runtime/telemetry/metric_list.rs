@@ -188,6 +188,12 @@ pub const ALL: &[Metric] = &[
     ),
     gauge("quorate_web_tickets", Unit::Count, "Tickets that this node has issued and still keeps."),
     counter(
+        "quorate_web_tickets_evicted_total",
+        &[],
+        "Tickets that were dropped early because the memory for tickets was full.",
+    ),
+    counter("quorate_console_logins_total", &[], "Successful logins to the console on this node."),
+    counter(
         "quorate_publish_rate_limited_total",
         &[],
         "Writes after which a connection was delayed by limits.publish_rate_max.",

@@ -459,6 +459,16 @@ pub fn publish_rate_limited() {
     counter!("quorate_publish_rate_limited_total").increment(1);
 }
 
+/// A valid ticket has made room for a new one.
+pub fn ticket_evicted() {
+    counter!("quorate_web_tickets_evicted_total").increment(1);
+}
+
+/// A principal has logged in to the console.
+pub fn console_login() {
+    counter!("quorate_console_logins_total").increment(1);
+}
+
 /// The number of tickets that this node keeps.
 pub fn tickets_held(count: usize) {
     gauge!("quorate_web_tickets").set(count as f64);

@@ -190,6 +190,15 @@ impl SecurityStore {
         &mut self.console_tokens
     }
 
+    /// Whether a name such as `shop:ann` belongs to the users of a stored principal that has ticket roles.
+    #[must_use]
+    pub fn is_ticket_user(&self, principal: &str) -> bool {
+        let Some((backend, _)) = principal.split_once(':') else { return false };
+        self.principal(principal).is_none()
+            && self.principal(backend).is_some()
+            && self.roles_of(backend).iter().any(|role| !self.ticket_roles(role).is_empty())
+    }
+
     /// The roles that one role, without the roles that it includes, may give to others in tickets.
     #[must_use]
     pub fn ticket_roles(&self, role: &str) -> &[String] {

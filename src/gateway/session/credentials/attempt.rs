@@ -194,6 +194,9 @@ impl Attempt<'_> {
                 "the handler allowed a name that belongs to a trusted issuer or authority",
             );
         }
+        if store.is_ticket_user(principal) {
+            return Some("the handler allowed a name that belongs to the tickets of a backend");
+        }
         if self.token.is_none() {
             return (principal != self.principal)
                 .then_some("the handler named another principal than the client did");
