@@ -35,6 +35,20 @@ async fn native_clients_of_a_principal_share_its_rate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_connection_waits_while_its_principal_is_over_the_rate() {
+    let limits = LimitSettings { publish_rate_max: Some(1), ..LimitSettings::default() };
+    let node = Node::start_with(limits.into()).await;
+    let first = node.client().await;
+    let began = Clock::system().now();
+    for path in ["a", "b"] {
+        soon(first.add_topic(path, TopicType::Int64)).await.unwrap();
+    }
+    let second = node.client().await;
+    soon(second.add_topic("c", TopicType::Int64)).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_of_http_updates_is_delayed_and_applied() {
     let node = limited_node().await;
     let listener = WebListener::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();

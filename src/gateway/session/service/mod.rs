@@ -97,6 +97,9 @@ impl Session {
         attached: Attached,
     ) -> Self {
         let Attached { client, commands, local, done, events } = attached;
+        let rates = context.permits.publish_rates.as_ref();
+        let limited_until =
+            rates.and_then(|rates| rates.waits_until(record.principal(), context.clock.now()));
         Self {
             context: Arc::clone(context),
             session: record.id(),
@@ -109,7 +112,7 @@ impl Session {
             commands,
             local,
             rate_limiter: RateLimiter::default(),
-            limited_until: None,
+            limited_until,
             answered: Index::default(),
             reads: ReadPermits {
                 all: Arc::new(Semaphore::new(READS_MAX)),

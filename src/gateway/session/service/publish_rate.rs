@@ -48,6 +48,13 @@ impl PublishRates {
         limiter.record_at_most(self.quota, WRITE_PAUSE_MAX, now);
         limiter.waits_until(self.quota, now)
     }
+
+    /// The time until which a new connection waits. Without that wait, a client could evade the limit by connecting for
+    /// each write.
+    pub(super) fn waits_until(&self, principal: &str, now: Instant) -> Option<Instant> {
+        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.by_principal.get(principal)?.waits_until(self.quota, now)
+    }
 }
 
 impl Session {
