@@ -21,6 +21,8 @@ pub enum Denied {
     Path(PathPermission, String),
     /// One at a path or somewhere below it.
     Branch(PathPermission, String),
+    /// One for a topic that the client has named by its identifier, and whose path it must not learn.
+    HiddenTopic(PathPermission),
     /// A role for which this group of shared subscriptions is reserved.
     Group(String),
 }
@@ -99,7 +101,16 @@ impl Authorizer<'_> {
             return Ok(());
         }
         match self.topics.get(topic) {
-            Some(topic) => self.updates_at(&topic.info().path),
+            Some(topic) => {
+                let path = &topic.info().path;
+                // Identifiers are a counter, so errors with paths would list all topics.
+                self.updates_at(path).map_err(|denied| {
+                    match self.rights.may(PathPermission::ReadTopic, path.as_str()) {
+                        true => denied,
+                        false => Denied::HiddenTopic(PathPermission::UpdateTopic),
+                    }
+                })
+            }
             // There is nothing to protect, but who may not write need not learn that.
             None if self.rights.may_anywhere(PathPermission::UpdateTopic) => Ok(()),
             None => Err(Denied::Path(PathPermission::UpdateTopic, String::new())),
@@ -181,6 +192,9 @@ impl fmt::Display for Denied {
             }
             Self::Branch(permission, branch) => {
                 write!(to, "this needs the permission {permission} at {branch} and all paths below")
+            }
+            Self::HiddenTopic(permission) => {
+                write!(to, "this needs the permission {permission} for the topic")
             }
             Self::Group(group) => {
                 write!(to, "the shared group {group} is reserved for other roles")

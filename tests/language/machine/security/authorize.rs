@@ -32,6 +32,24 @@ fn what_concerns_a_whole_branch_is_permitted_in_all_of_it() {
 }
 
 #[test]
+fn a_refused_update_by_identifier_names_only_a_readable_path() {
+    let rules = "set \"R\" path \"prices\" permissions [READ_TOPIC]\n\
+        set \"R\" path \"users/ann\" permissions [READ_TOPIC UPDATE_TOPIC]";
+    let rules = SecurityStore::defaults().changed(&Script::parse(rules).unwrap(), "").unwrap();
+    let rights = rules.rights(&["R".to_owned()]);
+    let mut fixture = Fixture::newest();
+    for (name, expected) in [
+        ("users/ann/note", None),
+        ("prices/gold", Some("this needs the permission UPDATE_TOPIC at prices/gold")),
+        ("users/bob/note", Some("this needs the permission UPDATE_TOPIC for the topic")),
+    ] {
+        let command = update(fixture.add(name, plain(TopicType::String)), "x");
+        let denied = authorize(&command, &rights, "ann", fixture.machine.topics()).err();
+        assert_eq!(denied.map(|it| it.to_string()).as_deref(), expected, "{name}");
+    }
+}
+
+#[test]
 fn what_may_concern_another_topic_by_then_is_not_decided() {
     let mut fixture = Fixture::newest();
     let known = fixture.add("a", plain(TopicType::String));
