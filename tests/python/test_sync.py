@@ -55,6 +55,20 @@ class Blocking(ClusterCase):
             self.assertEqual([next(values) for _ in range(9)], list(range(9)))
             self.assertEqual([thread.name for thread in threading.enumerate()].count("quorate"), 1)
 
+    def test_an_exit_in_a_token_callback_does_not_block_the_clients(self) -> None:
+        program = self.program(f"""
+            import logging
+            quorate._protocol.credentials.RENEWAL_SHARE = 0
+            client, warned = connect(), threading.Event()
+            logging.getLogger("quorate").addFilter(lambda record: warned.set())
+            query = dict(add_token=dict(principal="admin", valid_ms=3_600_000))
+            tokens = [client._runner.run(lambda: client._inner._session.read(query, 30))["token"]]
+            quorate.sync.connect({self.cluster.urls[0]!r}, token=lambda: tokens.pop() if tokens else sys.exit(3))
+            warned.wait()
+            print(client.get("nothing", "served"))
+        """)
+        self.assertEqual((program.communicate(timeout=60)[0], program.returncode), ("served\n", 0))
+
     def test_time_limits_lose_nothing(self) -> None:
         with self.client.subscribe("late") as events, self.connect() as other:
             self.assertEqual(events.next(timeout=0).kind, "initial")

@@ -46,6 +46,48 @@ class Renewal(FakeCase):
         await asyncio.sleep(0.5)
         self.assertTrue(peer.lines.empty())
 
+    async def test_a_callback_that_hangs_or_is_cancelled_is_called_again(self) -> None:
+        self.enterContext(patch.object(credentials, "CALLBACK_S_MIN", 0.1))
+        numbers = itertools.count(1)
+
+        async def token() -> str:
+            if (number := next(numbers)) in (2, 3):
+                pending = asyncio.Future[None]()
+                if number == 3:
+                    pending.cancel()
+                await pending
+            return f"token {number}"
+
+        connecting = asyncio.ensure_future(quorate.connect(URLS["n1"], token=token, timeout=3600))
+        peer = await self.accept("n1")
+        await peer.next()
+        await peer.welcome()
+        self.addAsyncCleanup((await connecting).close)
+        with self.assertLogs("quorate", "WARNING") as logs:
+            times = {"$StartTime": "0", "$ExpiryTime": "500"}
+            await peer.answer((await peer.next())["r"], {"session": {"properties": times}})
+            self.assertEqual((await peer.next())["read"]["query"], {"reauthenticate": {"token": "token 4"}})
+        self.assertRegex(" ".join(logs.output), "did not return.*was cancelled")
+
+    async def test_a_change_of_credentials_waits_for_a_renewal_that_was_sent(self) -> None:
+        connecting = asyncio.ensure_future(quorate.connect(URLS["n1"], token=lambda: "old"))
+        peer = await self.accept("n1")
+        await peer.next()
+        await peer.welcome()
+        self.addAsyncCleanup((client := await connecting).close)
+        await peer.answer(
+            (await peer.next())["r"], {"session": {"properties": {"$StartTime": "0", "$ExpiryTime": "0"}}}
+        )
+        renewal = await peer.next()
+        changing = asyncio.create_task(client.reauthenticate(token="new"))
+        await asyncio.sleep(0.2)
+        self.assertTrue(peer.lines.empty())
+        await peer.answer(renewal["r"], "configured")
+        while (line := await peer.next())["read"]["query"] != {"reauthenticate": {"token": "new"}}:
+            self.assertEqual(line["read"]["query"], "session_info")
+        await peer.answer(line["r"], "configured")
+        await changing
+
     async def test_a_faulty_callback_fails_the_connect(self) -> None:
         with self.assertRaises(ZeroDivisionError):
             await quorate.connect(URLS["n1"], token=lambda: str(1 / 0))

@@ -14,6 +14,7 @@ from .session import Session
 Token = str | Callable[[], str | Awaitable[str]]
 RENEWAL_SHARE = 0.75  # Of a token's remaining lifetime, after which it is replaced.
 RETRY_SHARE = 0.25  # Of the remaining lifetime, after which a failed renewal is repeated.
+CALLBACK_S_MIN = 2  # In a renewal, a callback gets half of the remaining lifetime, but at least this time.
 PAUSE_S_MIN = 0.25
 PAUSE_S_MAX = 30  # The event loop's clock may stop while the machine is suspended, so long waits are cut into steps.
 
@@ -41,8 +42,13 @@ async def _call(callback: Callable[[], str | Awaitable[str]], timeout: float) ->
             token: object = await result if inspect.isawaitable(result) else result
     except TimeoutError:
         if limit.expired():
-            raise TimeoutError(f"the token callback did not return within {timeout} s") from None
+            raise TimeoutError(f"the token callback did not return within {timeout:.3g} s") from None
         raise
+    except asyncio.CancelledError as error:
+        if (task := asyncio.current_task()) and task.cancelling():
+            raise
+        # Only something that the callback awaited was cancelled, which must not end the renewals unnoticed.
+        raise RuntimeError("the token callback was cancelled") from error
     if not isinstance(token, str):
         raise TypeError(f"the token callback returned {type(token).__name__}; it must return a str")
     return token
@@ -54,18 +60,21 @@ class Login:
     def __init__(self, session: Session, credentials: Credentials, timeout: float) -> None:
         self._session, self._timeout = session, timeout
         self._renewal: asyncio.Task[None] | None = None
+        # A node does not decide on credentials in the order of their arrival, so they are presented one at a time.
+        self._turn = asyncio.Lock()
         self._use(credentials)
         session.ended.add_done_callback(lambda _: self._stop())
 
     async def change(self, credentials: Credentials) -> None:
         """Presents other credentials. If they are refused, the previous ones stay in use."""
-        self._stop()  # A renewal of the previous token would undo the change.
-        try:
-            await self._present(credentials)
-        except BaseException:
-            self._use(self.credentials)
-            raise
-        self._use(credentials)
+        async with self._turn:
+            self._stop()  # A renewal of the previous token would undo the change.
+            try:
+                await self._present(await credentials.present(self._timeout))
+            except BaseException:
+                self._use(self.credentials)
+                raise
+            self._use(credentials)
 
     def _use(self, credentials: Credentials) -> None:
         self._stop()
@@ -77,8 +86,8 @@ class Login:
         if self._renewal:
             self._renewal.cancel()
 
-    async def _present(self, credentials: Credentials) -> None:
-        await self._session.read({"reauthenticate": await credentials.present(self._timeout)}, self._timeout)
+    async def _present(self, shown: Json | str) -> None:
+        await self._session.read({"reauthenticate": shown}, self._timeout)
 
     async def _renew(self) -> None:
         while True:
@@ -98,8 +107,12 @@ class Login:
 
     async def _renew_once(self, expiry: float) -> None:
         while True:
+            # A callback that hangs must leave time for another call.
+            callback_timeout = min(max((expiry - time.time()) / 2, CALLBACK_S_MIN), self._timeout)
             try:
-                return await self._present(self.credentials)
+                shown = await self.credentials.present(callback_timeout)
+                async with self._turn:
+                    return await self._present(shown)
             except Exception as error:
                 if self._session.ended.done():
                     return

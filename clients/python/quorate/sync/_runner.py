@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import logging
 import os
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
@@ -41,7 +42,7 @@ class Runner:
         self._tasks: set[asyncio.Task[None]] = set()
         # What is open, with the client that it belongs to. Only the background thread uses it.
         self._open: dict[Resource, Resource] = {}
-        self._thread = threading.Thread(target=self._loop.run_forever, name="quorate", daemon=True)
+        self._thread = threading.Thread(target=self._serve, name="quorate", daemon=True)
         self._thread.start()
         # Otherwise the cluster would keep the sessions, and their locks, until the reconnect timeout.
         atexit.register(self.close, None)
@@ -101,6 +102,14 @@ class Runner:
         """Closes a resource and what belongs to it, or everything. A forked process leaves them to its parent."""
         if not self.is_inherited:
             self.run(lambda: self._close(resource))
+
+    def _serve(self) -> None:
+        """These two exceptions stop an event loop. Without the loop, every later call would wait for ever."""
+        while True:
+            try:
+                return self._loop.run_forever()
+            except (SystemExit, KeyboardInterrupt) as error:
+                logging.getLogger("quorate").warning("a token callback raised %r, and is not called again", error)
 
     async def _close(self, resource: Resource | None) -> None:
         chosen = [other for other, owner in self._open.items() if resource in (None, other, owner)]
