@@ -18,6 +18,8 @@ export class Session extends EventTarget {
   #locks;
   /** @type {Renewal | undefined} */
   #renewal;
+  /** Resolves when the last call of `reauthenticate` is over. */
+  #changed = Promise.resolve();
 
   /** @param {string[]} urls @param {Own.Options} options */
   constructor(urls, options) {
@@ -46,7 +48,6 @@ export class Session extends EventTarget {
   /** @param {Api.Options} options @param {Wire.Credentials} [credentials] */
   #keepRenewing({ token: source }, credentials) {
     const token = credentials?.token;
-    this.#renewal?.stop();
     this.#renewal = token && typeof source === 'function' ? new Renewal(this.#channel, source, token) : undefined;
   }
 
@@ -155,9 +156,23 @@ export class Session extends EventTarget {
   }
 
   /** @type {Api.Session['reauthenticate']} */
-  async reauthenticate(given) {
+  reauthenticate(given) {
+    const change = this.#changed.then(() => this.#changeCredentials(given));
+    this.#changed = change.catch(() => {});
+    return change;
+  }
+
+  /** @param {Api.Options} given */
+  async #changeCredentials(given) {
     const credentials = await credentialsOf(given, CONNECT_MS);
-    await this.read({ reauthenticate: credentials ?? 'anonymous' });
+    // A renewal of the previous token would undo the change.
+    await this.#renewal?.stop();
+    try {
+      await this.read({ reauthenticate: credentials ?? 'anonymous' });
+    } catch (error) {
+      this.#renewal = this.#renewal?.restarted();
+      throw error;
+    }
     this.#keepRenewing(given, credentials);
   }
 

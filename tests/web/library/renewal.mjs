@@ -40,6 +40,50 @@ test('a token is renewed by the clock of the cluster, in spite of failures', asy
   await assert.rejects(Promise.race([link.lines.next('a read', 1_000), failures.next('a failure', 1_000)]), /nothing has come/);
 });
 
+/** A session whose token callback has been called for a renewal. `asked` has a function for each call, which returns from it. */
+async function renewing(t) {
+  const node = await FakeNode.start();
+  t.after(() => node.stop());
+  const asked = new Arrivals();
+  const connecting = connect(node.url, { token: () => new Promise((resolve) => asked.push(resolve)) });
+  (await asked.next('a call'))('first');
+  const link = await node.connections.next('a connection');
+  await link.welcome();
+  const session = await connecting;
+  t.after(() => session.close());
+  await answer(link, 'session_info', lasting(0));
+  return { session, link, asked, give: await asked.next('a call') };
+}
+
+test('a late token does not undo a change of credentials, and renewals continue if the change is refused', async (t) => {
+  const { session, link, asked, give } = await renewing(t);
+  const refused = assert.rejects(session.reauthenticate({ token: 'other' }), { code: 402 });
+  const { r } = await link.lines.next('a read');
+  give('late');
+  link.send({ r, reply: { index: '1.0', answer: { refused: { code: 402 } } } });
+  await refused;
+  await answer(link, 'session_info', lasting(0));
+  (await asked.next('a call'))('second');
+  await answer(link, { reauthenticate: { token: 'second' } }, 'configured');
+});
+
+test('changes of credentials wait for a renewal that was sent, and for each other', async (t) => {
+  const { session, link, give } = await renewing(t);
+  give('second');
+  const { r } = await link.lines.next('a read');
+  const changes = [session.reauthenticate({ token: 'other' }), session.reauthenticate({})];
+  await assert.rejects(link.lines.next('a read', 200), /nothing has come/);
+  link.send({ r, reply: { index: '1.0', answer: 'configured' } });
+  for (const expected of [{ token: 'other' }, 'anonymous']) {
+    let line;
+    do line = await link.lines.next('a read');
+    while (!line.read.query.reauthenticate);
+    assert.deepEqual(line.read.query.reauthenticate, expected);
+    link.send({ r: line.r, reply: { index: '1.0', answer: 'configured' } });
+  }
+  await Promise.all(changes);
+});
+
 test('an expired token is replaced once', async (t) => {
   const shown = [];
   const node = await FakeNode.start(async (link) => {
