@@ -38,6 +38,10 @@ const REASON_LETTERS_MAX = 1_024;
 
 /** What was thrown, as a text that a node can read: short, and without half characters. @param {unknown} error */
 export function reasonOf(error) {
-  const text = String(error instanceof Error ? error.message : error);
-  return text.slice(0, REASON_LETTERS_MAX).replace(/\p{Cs}/gu, '\ufffd');
+  try {
+    const text = String(error instanceof Error ? error.message : error);
+    return text.slice(0, REASON_LETTERS_MAX).replace(/\p{Cs}/gu, '\ufffd');
+  } catch {
+    return 'the reason cannot be converted to a text';
+  }
 }

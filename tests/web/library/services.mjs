@@ -27,11 +27,14 @@ test('a handler that fails rejects the request and keeps its session', async (t)
     number: () => 1,
     half: () => '\ud800',
     large: () => 'x'.repeat(1024 * 1024 + 1),
+    escaped: () => '\x01'.repeat(400_000),
+    bare: () => Promise.reject(Object.create(null)),
     never: () => new Promise(() => {}),
     good: () => 'yes',
   };
   await server.handleRequests('faulty', (name) => replies[name](), { type: 'json', replyType: 'string' });
-  for (const [name, message] of Object.entries({ throws: /no😀/, number: /type string/, half: /type string/, large: /limit/ })) {
+  const messages = { throws: /no😀/, number: /type string/, half: /type string/, large: /limit/, escaped: /308/, bare: /text/ };
+  for (const [name, message] of Object.entries(messages)) {
     await assert.rejects(client.request('faulty', name), { name: 'RequestRejected', message });
   }
   await assert.rejects(client.request('faulty', 'never', { timeout: 100 }), { name: 'RequestTimeout' });

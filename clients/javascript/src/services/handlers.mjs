@@ -1,7 +1,7 @@
 // Calls of the node: passes requests and notifications of missing topics to the program's handlers.
 
 import { QuorateError, reasonOf, throwLater } from '../errors.mjs';
-import { encode, typeOf, untyped } from '../values.mjs';
+import { checked, encode, typeOf, untyped } from '../values.mjs';
 
 const VALUE_BYTES_MAX = 1024 * 1024;
 
@@ -63,13 +63,15 @@ export class Handlers {
 
   /** A call is answered on its own connection or not at all. @param {Wire.Call} line @param {Own.Connection} link */
   async take({ call, asked: { request, missing_topics: missing } }, link) {
-    let answer;
+    let line;
     try {
-      answer = request ? await this.#serve(request) : missing && this.#notify(missing);
+      const answer = request ? await this.#serve(request) : missing && this.#notify(missing);
+      // Escapes can make a string six times as long.
+      line = checked(JSON.stringify({ call, answer: answer ?? 'no_stream' }));
     } catch (error) {
-      answer = { rejected: reasonOf(error) };
+      line = JSON.stringify({ call, answer: { rejected: reasonOf(error) } });
     }
-    link.send(JSON.stringify({ call, answer: answer ?? 'no_stream' }));
+    link.send(line);
   }
 
   /** @param {Wire.Request} request */
