@@ -43,6 +43,8 @@ export class Renewal {
   /** @type {Timer} */
   #timer;
   #isStopped = false;
+  /** The answer to the last token that was sent. @type {Promise<unknown> | undefined} */
+  #answer;
 
   /** @param {Own.Channel} channel @param {Api.TokenSource} source @param {string | undefined} token */
   constructor(channel, source, token) {
@@ -53,9 +55,16 @@ export class Renewal {
     this.#step();
   }
 
-  stop() {
+  /** Resolves when no token is on its way to the cluster. */
+  async stop() {
     this.#isStopped = true;
     clearTimeout(this.#timer);
+    await this.#answer?.catch(() => {});
+  }
+
+  /** A renewal that continues the work of this stopped one. @returns {Renewal} */
+  restarted() {
+    return new Renewal(this.#channel, this.#source, this.#token);
   }
 
   async #step() {
@@ -86,7 +95,8 @@ export class Renewal {
     const token = await askForToken(this.#source, left > 0 ? Math.min(Math.max(left / 2, 2_000), READ_MS) : READ_MS);
     // Libraries of identity providers return the same token until shortly before its end.
     if (token === this.#token || this.#isStopped) return;
-    await this.#channel.reads.read({ reauthenticate: { token } });
+    this.#answer = this.#channel.reads.read({ reauthenticate: { token } });
+    await this.#answer;
     [this.#token, this.#expiry] = [token, undefined];
     this.#channel.subscriptions.emit({ type: 'renewed' });
   }
