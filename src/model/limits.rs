@@ -142,6 +142,11 @@ pub const SESSIONS_BYTES_MAX: usize = 1024 * 1024 * 1024;
 pub const SMALL_SESSION_BYTES_MAX: usize = 16 * 1024;
 /// Estimated memory of the sessions of one principal, in bytes.
 pub const PRINCIPAL_SESSIONS_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Estimated memory of the sessions of one external identity, while all sessions take more than half of their limit. The
+/// answers of its detached sessions have a separate share of the same size.
+pub const IDENTITY_SESSIONS_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Detached sessions of one external identity, while the cluster has more than half of its limit.
+pub const IDENTITY_DETACHED_SESSIONS_MAX: usize = 256;
 /// Levels of nesting in a JSON value.
 pub const JSON_DEPTH_MAX: usize = 128;
 /// Roles of one session, and the length of each.

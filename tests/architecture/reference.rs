@@ -36,6 +36,10 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("members", &["MEMBERS_MAX"]),
     ("memory for all sessions", &["SESSIONS_BYTES_MAX"]),
     ("memory for one principal's sessions", &["PRINCIPAL_SESSIONS_BYTES_MAX"]),
+    (
+        "memory for one [external identity's](quotas.md#sessions-of-external-identities) sessions, once half is used",
+        &["IDENTITY_SESSIONS_BYTES_MAX"],
+    ),
     ("topics with a removal policy", &["REMOVAL_POLICIES_MAX"]),
     ("topic views", &["VIEWS_MAX"]),
     ("reference topics per view", &["VIEW_REFERENCES_MAX"]),

@@ -137,7 +137,10 @@ impl Machine {
         let is_near_limit = context.state_limit.is_some_and(is_near);
         // Most commands are updates, which have neither expressions nor constraints.
         if is_near_limit || !matches!(command, Command::Update(_)) {
-            return self.check_and_apply(command, is_near_limit, context, effects);
+            self.note_identities();
+            let decision = self.check_and_apply(command, is_near_limit, context, effects);
+            self.sessions.set_identities(None);
+            return decision;
         }
         command.apply(self.parts(), context, effects)
     }

@@ -12,6 +12,7 @@ mod execution;
 pub mod fuzzing;
 #[cfg(test)]
 mod hash_tests;
+mod identities;
 pub mod invariants;
 mod new_cluster;
 mod quotas;

@@ -22,7 +22,7 @@ pub(crate) use self::ending::PageWork;
 use self::messaging::MessagingTable;
 pub use self::sharing::SharingLimit;
 use self::unused::UnusedSessions;
-pub(crate) use self::usage::Bounds;
+pub(crate) use self::usage::{Bounds, Identities};
 use super::handlers::HandlerTable;
 use super::locks::LockTable;
 use super::profile::Profile;
@@ -47,6 +47,8 @@ pub struct SessionTable {
     by_principal: OrdMap<Arc<str>, Usage>,
     usage: Usage,
     bounds: Bounds,
+    /// Set only during a command, and only while the table is crowded.
+    identities: Option<Arc<dyn Identities>>,
     sum: ItemSum,
     locks: LockTable,
     wills: WillTable,

@@ -1,5 +1,6 @@
 //! The resources that sessions use, and whether they may use more.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use super::SessionTable;
@@ -40,7 +41,43 @@ impl Default for Bounds {
     }
 }
 
+/// Knows the external identities: the principals that no administrator has created, and of which one person may get many.
+pub(crate) trait Identities: Debug + Send + Sync {
+    fn is_external(&self, principal: &str) -> bool;
+}
+
 impl SessionTable {
+    /// Whether more than half of any limit for all sessions is used.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let (used, all) = (self.usage, self.bounds.all);
+        used.bytes > all.bytes / 2
+            || used.detached > all.detached / 2
+            || used.answers_bytes > all.answers_bytes / 2
+    }
+
+    /// Says who has only a small share during the next command. It is no part of the state.
+    pub(crate) fn set_identities(&mut self, identities: Option<Arc<dyn Identities>>) {
+        self.identities = identities;
+    }
+
+    /// The limits of a principal. An external identity has a small share of each resource that is more than half used.
+    /// Until then it has the usual share, because thousands of devices may use one certificate.
+    fn bounds_of(&self, principal: &str) -> Usage {
+        let (used, Bounds { all, principal: usual }) = (self.usage, self.bounds);
+        if !self.identities.as_ref().is_some_and(|known| known.is_external(principal)) {
+            return usual;
+        }
+        let share = |of: fn(Usage) -> usize, small: usize| {
+            if of(used) > of(all) / 2 { small } else { of(usual) }
+        };
+        Usage {
+            detached: share(|it| it.detached, limits::IDENTITY_DETACHED_SESSIONS_MAX),
+            bytes: share(|it| it.bytes, limits::IDENTITY_SESSIONS_BYTES_MAX),
+            answers_bytes: share(|it| it.answers_bytes, limits::IDENTITY_SESSIONS_BYTES_MAX),
+            ..usual
+        }
+    }
+
     /// The resources that all sessions use.
     #[must_use]
     pub fn usage(&self) -> Usage {
@@ -70,13 +107,14 @@ impl SessionTable {
         let own = self.usage_of(session.principal());
         let bytes = session.usage().bytes;
         (ends_with_its_connection
-            || may_wait(own, self.bounds.principal) && may_wait(self.usage, self.bounds.all))
+            || may_wait(own, self.bounds_of(session.principal()))
+                && may_wait(self.usage, self.bounds.all))
             && self.has_room(session, bytes, bytes)
     }
 
     /// Whether a session may grow to `bytes`, which is `growth` more than now. An eighth of each limit is
     /// reserved for small sessions that end with their connections: to fill it takes thousands of
-    /// connections that stay open.
+    /// connections that stay open. The small share of an external identity does not apply to them either.
     pub(super) fn has_room(&self, session: &Session, bytes: usize, growth: usize) -> bool {
         let may_have_all =
             bytes <= limits::SMALL_SESSION_BYTES_MAX && session.reconnect_timeout_ms() == 0;
@@ -84,7 +122,9 @@ impl SessionTable {
             let left = if may_have_all { 0 } else { bound.bytes / 8 };
             usage.bytes + growth <= bound.bytes - left
         };
-        fits(self.usage_of(session.principal()), self.bounds.principal)
+        let own = self.usage_of(session.principal());
+        fits(own, self.bounds.principal)
+            && (may_have_all || own.bytes + growth <= self.bounds_of(session.principal()).bytes)
             && fits(self.usage, self.bounds.all)
     }
 

@@ -1,0 +1,102 @@
+//! Lets the session table recognize the users of issuers, authorities and ticket backends, whose shares are small.
+
+use std::sync::Arc;
+
+use super::Machine;
+use crate::node::feature_level::FeatureLevel;
+use crate::security::store::SecurityStore;
+use crate::session::table::Identities;
+
+impl Identities for SecurityStore {
+    fn is_external(&self, principal: &str) -> bool {
+        self.split_external(principal).is_some() || self.is_ticket_user(principal)
+    }
+}
+
+impl Machine {
+    /// Gives the session table the present rules, if it needs them for the next command.
+    pub(super) fn note_identities(&mut self) {
+        if self.sessions.is_crowded() && self.configuration.feature_level() >= FeatureLevel::BUDGETS
+        {
+            let store = self.configuration.security().store().clone();
+            self.sessions.set_identities(Some(Arc::new(store)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use crate::apply::fixture::{Fixture, opening};
+    use crate::command::archive::StoredCommand;
+    use crate::command::{ChangeSecurity, Command, DetachSession, OpenSession};
+    use crate::id::SessionId;
+    use crate::limits::{IDENTITY_DETACHED_SESSIONS_MAX, IDENTITY_SESSIONS_BYTES_MAX};
+    use crate::outcome::{Outcome, Rejection};
+    use crate::session::record::Usage;
+    use crate::session::table::{Bounds, SessionTable};
+
+    const RULES: &str = r#"trust issuer "corp" url "https://a" audience "q" roles ["USER"]
+set "BACKEND" ticket roles ["USER"]
+add principal "shop" hash "$argon2id$x" ["BACKEND"]"#;
+    const OPENED: Outcome = Outcome::Session { epoch: 1 };
+    const REFUSED: Outcome = Outcome::Rejected(Rejection::TooManySessions);
+    /// Each principal, and what happens to its next session when it has used more than half of a limit.
+    const CASES: [(&str, Outcome); 3] =
+        [("corp:ann", REFUSED), ("shop:ann", REFUSED), ("other:ann", OPENED)];
+
+    fn bounded(all: Usage) -> Fixture {
+        let mut fixture = Fixture::newest();
+        fixture.machine.sessions = SessionTable::bounded(Bounds { all, ..Bounds::default() });
+        let expected = fixture.machine.configuration().security().version();
+        let (script, sample) = (RULES.to_owned(), ChangeSecurity::sample());
+        let change = ChangeSecurity { id: 0, expected, replaces: false, script, ..sample };
+        assert_eq!(fixture.cluster(Command::ChangeSecurity(change)).0, Outcome::Done);
+        fixture
+    }
+
+    fn of(principal: &str, id: u64, seen: u64) -> OpenSession {
+        OpenSession { principal: principal.to_owned(), seen, ..opening(SessionId(id)) }
+    }
+
+    fn assert_shares(fixture: &mut Fixture, principal: &str, next: &Outcome) {
+        let seen = fixture.entry;
+        let mut open = |open: OpenSession| fixture.cluster(Command::OpenSession(open)).0;
+        assert_eq!(&open(of(principal, 1_000, seen)), next, "{principal}");
+        assert_eq!(open(of("corp:bob", 1_001, seen)), OPENED);
+        let guest = OpenSession { reconnect_timeout_ms: 0, ..of(principal, 1_002, seen) };
+        assert_eq!(open(guest), OPENED);
+    }
+
+    #[test]
+    fn an_identity_has_few_detached_sessions_once_half_are_taken() {
+        let half = IDENTITY_DETACHED_SESSIONS_MAX + 10;
+        for (principal, next) in CASES {
+            let mut fixture = bounded(Usage { detached: 2 * half, ..Bounds::default().all });
+            let seen = fixture.entry;
+            let commands = (1..=half as u64 + 1).flat_map(|id| {
+                let detach = DetachSession { session: SessionId(id), epoch: 1 };
+                [Command::OpenSession(of(principal, id, seen)), Command::DetachSession(detach)]
+            });
+            fixture.send_all(SessionId::CLUSTER, commands);
+            assert_shares(&mut fixture, principal, &next);
+        }
+    }
+
+    #[test]
+    fn an_identity_has_little_memory_once_half_is_taken() {
+        let half = IDENTITY_SESSIONS_BYTES_MAX + 500_000;
+        let properties: BTreeMap<String, String> =
+            (0..60).map(|key| (format!("k{key}"), "x".repeat(4_000))).collect();
+        for (principal, next) in CASES {
+            let mut fixture = bounded(Usage { bytes: 2 * half, ..Bounds::default().all });
+            while fixture.machine.sessions.usage().bytes <= half {
+                let small = of(principal, fixture.entry, fixture.entry);
+                let large = OpenSession { properties: properties.clone(), ..small };
+                fixture.send_all(SessionId::CLUSTER, [Command::OpenSession(large)]);
+            }
+            assert_shares(&mut fixture, principal, &next);
+        }
+    }
+}
