@@ -57,6 +57,9 @@ impl Connection {
     ) -> (Self, Inbox) {
         let conversation = Conversation::new(context, front, &accepted);
         let Accepted { opened, keep_alive_s, .. } = accepted;
+        let now = context.clock.now();
+        let mut timers = Timers::new(keep_alive_s, now);
+        timers.limit(publish_rate::waits_until(front, opened.session.principal(), now));
         let connection = Self {
             context: Arc::clone(context),
             front: Arc::clone(front),
@@ -66,7 +69,7 @@ impl Connection {
             responses: Vec::new(),
             events: None,
             phase: Phase::START,
-            timers: Timers::new(keep_alive_s, context.clock.now()),
+            timers,
             in_flight: 0,
         };
         (connection, opened.inbox)

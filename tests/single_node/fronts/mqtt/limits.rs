@@ -176,6 +176,18 @@ async fn the_rate_for_all_protocols_delays_messages() {
 }
 
 #[tokio::test]
+async fn connecting_for_each_message_does_not_evade_the_rate() {
+    let mqtt = MqttSettings { publish_rate_max: Some(1), ..Default::default() };
+    let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
+    let (address, began) = (serve_mqtt(&node).await, Clock::system().now());
+    for _ in 0..3 {
+        let mut device = Device::connect(address, FIVE).await;
+        assert_eq!(device.publish("a", "1", false).await, 0);
+    }
+    assert!(began.elapsed() >= Duration::from_secs(1));
+}
+
+#[tokio::test]
 async fn the_clients_of_a_principal_share_its_rate_and_wait() {
     let mqtt = MqttSettings { publish_rate_max: Some(20), ..Default::default() };
     let node = Node::start_with(GatewayLimits { mqtt, ..GatewayLimits::default() }).await;
