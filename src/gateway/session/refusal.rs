@@ -57,7 +57,7 @@ impl OpenRefused {
     /// The refusal of other credentials than a password, with a message that mentions none. The cause may be logged,
     /// so it must quote nothing that is unverified.
     #[must_use]
-    pub(crate) fn bad_credentials(cause: &str) -> Self {
+    pub fn bad_credentials(cause: &str) -> Self {
         let code = ErrorCode::BadCredentials;
         Self::new(code, format!("{cause} ({})", code.number()))
     }

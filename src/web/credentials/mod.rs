@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use self::log_in_cookie::LogInCookie;
 use crate::problem::Problem;
-use quorate_protocol::ErrorCode;
+use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::handshake::Credentials;
 
 /// The credentials that a request names; none if it names none.
@@ -29,7 +29,7 @@ pub(super) fn credentials_of(
         Some(value) => {
             let text = "the Authorization header must be Basic with NAME:PASSWORD in base64, or Bearer TOKEN";
             let read = of_authorization(value);
-            read.map(Some).ok_or_else(|| Problem::new(ErrorCode::BadCredentials, text))
+            read.map(Some).ok_or_else(|| Problem::from(OpenRefused::bad_credentials(text)))
         }
         None => {
             let token = cookie.tokens(headers).next();
@@ -57,6 +57,7 @@ fn of_authorization(value: &HeaderValue) -> Option<Credentials> {
 mod tests {
     use super::*;
     use quorate_domain::id::ClusterId;
+    use quorate_protocol::ErrorCode;
 
     fn headers(name: header::HeaderName, value: &str) -> HeaderMap {
         HeaderMap::from_iter([(name, HeaderValue::from_str(value).unwrap())])
@@ -77,6 +78,7 @@ mod tests {
         for wrong in ["", "Basic", "Basic ?", "Basic YW5u", "Digest a=b", "Basic /w=="] {
             let refused = authorization(wrong).unwrap_err();
             assert_eq!(refused.code, ErrorCode::BadCredentials, "{wrong:?}");
+            assert!(refused.detail.starts_with("the Authorization header"), "{refused:?}");
         }
         assert_eq!(credentials_of(&HeaderMap::new(), cookie), Ok(None));
     }

@@ -62,7 +62,7 @@ pub(crate) async fn redeem(
 ) -> Result<(Content, Redeemed), OpenRefused> {
     let invalid = || {
         let text = "the ticket is not valid: a ticket works only once, and for a short time; request a new one";
-        OpenRefused::new(ErrorCode::BadCredentials, text)
+        OpenRefused::bad_credentials(text)
     };
     let ticket = Ticket::read(text).ok_or_else(invalid)?;
     let asked = match selector {

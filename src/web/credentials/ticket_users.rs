@@ -143,18 +143,16 @@ impl TicketUser {
             true => OpenRefused { text: "the ticket cannot be checked now".to_owned(), ..refusal },
             false => {
                 let text = "the backend that requested the ticket may no longer issue it";
-                OpenRefused::new(ErrorCode::BadCredentials, text)
+                OpenRefused::bad_credentials(text)
             }
         };
         if self.until_ms.is_some_and(|until_ms| until_ms <= web.gateway.clock.wall_ms()) {
             let text = "the lifetime that the ticket gives is over; request a new ticket";
-            return Err(OpenRefused::new(ErrorCode::BadCredentials, text));
+            return Err(OpenRefused::bad_credentials(text));
         }
         let address = self.backend_address.parse();
-        let from =
-            web.client(address.map_err(|_| {
-                OpenRefused::new(ErrorCode::BadCredentials, "the ticket is not valid")
-            })?);
+        let from = web
+            .client(address.map_err(|_| OpenRefused::bad_credentials("the ticket is not valid"))?);
         let backend = Box::pin(authenticate(&web.gateway, &from, &hello.credentials)).await;
         let user = self.identify(web, &backend.map_err(hidden)?).await.map_err(hidden)?;
         // A revocation that this node has not applied yet rejects the command that opens the session.

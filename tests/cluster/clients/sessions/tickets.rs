@@ -147,7 +147,10 @@ async fn a_ticket_opens_one_session_or_stream_at_any_node() {
     let (first, _page) = connect(webs[1], &ticket).await;
     assert!(first["welcome"].is_object(), "{first}");
     for web in webs {
-        assert_eq!(connect(web, &ticket).await.0["refused"]["code"], 402);
+        let answer = connect(web, &ticket).await.0;
+        assert_eq!(answer["refused"]["code"], 402);
+        let text = answer["refused"]["text"].as_str().unwrap();
+        assert!(text.starts_with("the ticket is not valid") && text.ends_with(" (402)"), "{text}");
     }
 
     let ticket = draw(webs[0], ADMIN, "").await.unwrap();
