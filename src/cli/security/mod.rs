@@ -88,11 +88,11 @@ enum Subcommands {
     /// Unless the principal is also removed, it can still log in with its password.
     ///
     /// For an identity of a trusted issuer or authority, such as corp:ann, the tokens or certificates that have been issued
-    /// until now are refused.
+    /// until now are refused. For a user of a ticket backend, such as shop:ann, the same applies to tickets.
     Revoke {
         /// The principal whose sessions and tokens are revoked.
         principal: String,
-        /// Remove the principal as well, or block the name of an identity of an issuer or authority.
+        /// Remove the principal as well, or block the name of a user of an issuer, authority or ticket backend.
         #[arg(long)]
         remove: bool,
         /// Print one JSON object.
