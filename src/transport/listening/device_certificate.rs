@@ -48,6 +48,11 @@ pub enum DeviceRefusal {
     /// It is for servers only.
     #[error("the extended key usage of the certificate does not allow client authentication")]
     Purpose,
+    /// Its key may not sign the handshake.
+    #[error(
+        "the critical key usage of the certificate lacks digitalSignature; issue it again with that usage"
+    )]
+    KeyUsage,
     /// It names nobody.
     #[error(
         "the certificate must have one common name of 1 to {COMMON_NAME_BYTES_MAX} bytes, without control characters"
@@ -85,6 +90,11 @@ impl DeviceChain {
             .map_err(|_| DeviceRefusal::UnknownAuthority)?
             .verify_client_cert(leaf, intermediates, UnixTime::since_unix_epoch(at))
             .map_err(refusal_of)?;
+        // The verifier ignores this extension.
+        let usage = parsed.key_usage().map_err(|_| DeviceRefusal::Unreadable)?;
+        if usage.is_some_and(|usage| usage.critical && !usage.value.digital_signature()) {
+            return Err(DeviceRefusal::KeyUsage);
+        }
         let name = name_in(&parsed).ok_or(DeviceRefusal::Name)?;
         if now_ms < issued_ms {
             return Err(DeviceRefusal::NotYetValid(name));

@@ -97,9 +97,13 @@ class Devices(unittest.TestCase):
         self.authority("foreign", is_trusted=False)
         self.issue("late", "strict", days=0)
         self.issue("server", "strict", "extendedKeyUsage=serverAuth")
+        self.issue("mute", "strict", f"{CLIENT}\nkeyUsage=critical,keyAgreement")
+        self.issue("signer", "strict", f"{CLIENT}\nkeyUsage=critical,digitalSignature")
         self.issue("outsider", "foreign")
         self.assert_refused("late", "has expired")
         self.assert_refused("server", "client authentication")
+        self.assert_refused("mute", "lacks digitalSignature")
+        self.assertEqual(self.publish("signer"), 0)
         self.assert_refused("outsider", "no trusted authority")
 
     def test_a_device_is_refused_after_its_revocation_or_the_removal_of_its_authority(self) -> None:
