@@ -36,6 +36,8 @@ from nodes import MIB, MQTT, NODES, PATIENCE_S, WEB, Nodes, Unable, arguments, j
 
 URL, AUDIENCE = "https://app.example", "quorate"
 CLIENTS_AT_ONCE = 8
+# Logins that arrive together share log entries, which shortens the run.
+LOGINS_AT_ONCE = 128
 # Messages that are published before the readers take them.
 BATCH = 100
 BATCHES = 200
@@ -198,18 +200,18 @@ class Trial:
         code, _, errors = self.nodes.call(1, "security", "apply", str(rules))
         if code != 0:
             raise Unable(f"the rules are refused: {errors}")
-        self.for_each(range(self.options.identities), self.visit_branches)
+        self.for_each(range(self.options.identities), self.visit_branches, CLIENTS_AT_ONCE)
         say(f"{self.options.identities} identities have tried their own branch and another: {self.nodes.memories()}")
         self.log_in_many()
         self.compare_fan_out()
 
-    def for_each(self, numbers: range, work: Callable[[int], None]) -> None:
+    def for_each(self, numbers: range, work: Callable[[int], None], at_once: int) -> None:
         def share(first: int) -> None:
-            for number in numbers[first::CLIENTS_AT_ONCE]:
+            for number in numbers[first::at_once]:
                 work(number)
 
-        with concurrent.futures.ThreadPoolExecutor(CLIENTS_AT_ONCE) as pool:
-            list(pool.map(share, range(CLIENTS_AT_ONCE)))
+        with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
+            list(pool.map(share, range(at_once)))
 
     def visit_branches(self, number: int) -> None:
         front, node = FRONTS[number % len(FRONTS)], NODES[number % len(NODES)]
@@ -228,10 +230,10 @@ class Trial:
     def log_in_many(self) -> None:
         # The first tenth fills the audit trail, which has a fixed size.
         logins, began = self.options.logins, time.monotonic()
-        self.for_each(range(logins // 10), self.log_in)
+        self.for_each(range(logins // 10), self.log_in, LOGINS_AT_ONCE)
         before = self.state_bytes()
         say(f"{logins // 10} logins: the state has {before:.0f} bytes, the nodes {self.nodes.memories()}")
-        self.for_each(range(logins // 10, logins), self.log_in)
+        self.for_each(range(logins // 10, logins), self.log_in, LOGINS_AT_ONCE)
         rate = logins / (time.monotonic() - began)
         if not within(PATIENCE_S, lambda: self.state_bytes() <= before + MIB, 1):
             self.nodes.fault("the state has grown with the logins")
