@@ -122,8 +122,12 @@ async fn print(events: &mut EventStream, watch: &Watch) -> Option<String> {
             return Some(reason.unwrap_or_else(|| "the session has ended".to_owned()));
         };
         let mut next = Some(event);
+        let mut skipped_values: u64 = 0;
         // Events that arrived together are printed in one write.
         while let Some(event) = next.take() {
+            if let Event::Lagged { skipped, .. } = &event {
+                skipped_values = skipped_values.saturating_add(*skipped);
+            }
             let line = if watch.json { json_line(&event) } else { text_line(&event, watch.text) };
             if let Some(line) = line {
                 batch.push_str(&line);
@@ -138,8 +142,18 @@ async fn print(events: &mut EventStream, watch: &Watch) -> Option<String> {
             output::lines(&batch);
             batch.clear();
         }
+        // Not on standard output, whose readers rely on the known kinds of lines.
+        if skipped_values > 0 {
+            output::note(skipped_text(skipped_values));
+        }
     }
     None
+}
+
+/// The notice of values that conflation has left out.
+fn skipped_text(count: u64) -> String {
+    let values = if count == 1 { "value" } else { "values" };
+    format!("warning: skipped {count} {values}, because topics change faster than this watch reads")
 }
 
 /// The word for an event, or none for those that are not printed.
