@@ -58,6 +58,9 @@ pub(super) struct Set {
     /// Add the topic with this type if it is missing.
     #[arg(long, value_name = "TYPE")]
     add: Option<TopicType>,
+    /// A property for --add, such as CONFLATION=off. Can be repeated. An existing topic must have the same properties.
+    #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "add")]
+    properties: Vec<(String, String)>,
     /// Publish the value even if it equals the current value.
     #[arg(long, conflicts_with = "locked")]
     always: bool,
@@ -251,6 +254,10 @@ async fn set_value(
     set: Set,
     constraint: &[ConstraintNode],
 ) -> anyhow::Result<Answered> {
+    let properties = set.properties;
+    let specification = set.add.map(|topic_type| Specification::new(topic_type, properties));
+    let specification =
+        specification.transpose().map_err(|error| Failure::usage(error.to_string()))?;
     let found = find(client, path).await?;
     let topic_type = match (set.add, &found) {
         (_, Some(topic)) => known_type(topic)?,
@@ -267,7 +274,6 @@ async fn set_value(
             "warning: {path} holds text, but the value is read as base64; to send it as text, add --text"
         ));
     }
-    let specification = set.add.map(Specification::plain);
     let value = quorate_client::Value::of_type(topic_type, bytes.as_deref())
         .with_context(|| format!("a {topic_type} topic cannot have the null value"))?;
     let specification = specification.as_ref();

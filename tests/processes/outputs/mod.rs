@@ -6,6 +6,7 @@ mod imports;
 mod mosquitto;
 mod origins;
 mod signals;
+mod topics;
 mod variables;
 
 use std::fs::File;
