@@ -91,7 +91,10 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         Subcommands::Reload { dir } => {
             signal(dir, Signal::HUP)?;
-            output::line(format!("{} reads its certificates; see its log", dir.display()));
+            output::line(format!(
+                "{} reads its certificates; its log shows Q-510 if it accepts a new certificate, or Q-511 if it refuses it",
+                dir.display()
+            ));
         }
         Subcommands::Password { dir, principal, file } => {
             let password = new_password(file.as_deref())?;
