@@ -42,6 +42,7 @@ LOGINS_AT_ONCE = 128
 BATCH = 100
 BATCHES = 200
 ROUNDS = 5
+SERVER_UNAVAILABLE = 0x88
 # Whether a client could write its value, and whether it could read it.
 Access = tuple[bool, bool]
 
@@ -77,13 +78,20 @@ class Issuer:
         return f"{signed}.{encoded(self.key.sign(signed.encode()))}"
 
 
+class Unavailable(ConnectionError):
+    """The node asks the client to try again, as it does during an election."""
+
+
 class Device(Mqtt5):
     def __init__(self, nodes: Nodes, node: int, token: str) -> None:
         Tcp.__init__(self, nodes, node, MQTT)
         head = sized("MQTT") + struct.pack(">BBH", self.version, 0xC2, 0) + self.no_properties
         self.send(0x10, head + sized("") + sized("token") + sized(token))
-        if code := self.receive(2)[1]:
-            raise ConnectionError(f"CONNECT is refused with {code:#x}")
+        answer = self.receive(2)
+        if code := answer[1]:
+            Tcp.close(self)
+            error = Unavailable if code == SERVER_UNAVAILABLE else ConnectionError
+            raise error(f"CONNECT is refused with {code:#x}: {answer[3:]!r}")
 
     def close(self) -> None:
         """The node closes first, so that a million connections do not use up the client's ports."""
@@ -222,7 +230,16 @@ class Trial:
             self.nodes.fault(f"{front.__name__}: writing and reading give {own} at home, and {other} next door")
 
     def log_in(self, number: int) -> None:
-        Device(self.nodes, NODES[number % len(NODES)], self.issuer.token(f"visitor{number}")).close()
+        """Tries again as a device would, and reports each such attempt."""
+        token, end = self.issuer.token(f"visitor{number}"), time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return Device(self.nodes, NODES[number % len(NODES)], token).close()
+            except Unavailable as error:
+                if time.monotonic() > end:
+                    raise
+                say(f"login {number} is repeated: {error}")
+                time.sleep(1)
 
     def state_bytes(self) -> float:
         return self.nodes.metrics(1)["state_bytes"]
