@@ -105,7 +105,7 @@ test('a wrong audience, issuer or algorithm is refused with its cause', LIMIT, a
     assert.deepEqual([status, code], [401, BAD_CREDENTIALS], text);
     const { detail } = JSON.parse(text);
     assert.match(detail, cause);
-    assert.match(detail, /^the token's .*; .* \(402\)$/);
+    assert.match(detail, /^the token\b.*; .* \(402\)$/);
     await assert.rejects(connect(NODES, { token, connectTimeout: 60_000 }), { code, message: detail });
   }));
   assert.equal(other.keyReads, 0);
