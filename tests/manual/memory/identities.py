@@ -40,8 +40,8 @@ CLIENTS_AT_ONCE = 8
 LOGINS_AT_ONCE = 128
 # Messages that are published before the readers take them.
 BATCH = 100
-BATCHES = 200
-ROUNDS = 5
+BATCHES = 10
+ROUNDS = 40
 SERVER_UNAVAILABLE = 0x88
 # Whether a client could write its value, and whether it could read it.
 Access = tuple[bool, bool]
@@ -258,32 +258,36 @@ class Trial:
         say(f"{logins} logins, {rate:.0f} a second: the state has {after:.0f} bytes, the nodes {self.nodes.memories()}")
 
     def compare_fan_out(self) -> None:
-        rates: dict[str, list[float]] = {"plain": [], "user": []}
-        for _ in range(ROUNDS):
-            for kind, found in rates.items():
-                found.append(self.fan_out(kind))
-        plain, bound = (statistics.median(found) for found in rates.values())
-        say(f"deliveries per second of CPU time: {plain:.0f} without a template, {bound:.0f} with one")
-        if bound < 0.9 * plain:
-            self.nodes.fault(f"the fan-out with a template has {bound / plain:.0%} of the rate without one")
-
-    def fan_out(self, kind: str) -> float:
-        """Deliveries per second of the CPU time of the first node."""
+        """The rounds are short and take turns, because a machine's speed drifts by more than the difference."""
         with contextlib.ExitStack() as stack:
-            tokens = (self.issuer.token(f"u{number}", kind) for number in range(self.options.readers))
-            readers = [stack.enter_context(contextlib.closing(Device(self.nodes, 1, token))) for token in tokens]
-            for reader in readers:
-                reader.subscribe("prices")
+            groups = {kind: self.connect_readers(stack, kind) for kind in ("plain", "user")}
             sender = stack.enter_context(contextlib.closing(Mqtt5(self.nodes, 1)))
-            # With QoS 0, each reader gets the very bytes that were sent.
-            body = sized("prices/gold") + sender.no_properties + b"x" * 100
-            batch = (bytes([0x30, len(body)]) + body) * BATCH
-            before = self.cpu_seconds()
-            for _ in range(BATCHES):
-                sender.socket.sendall(batch)
-                if any(reader.take(len(batch)) != batch for reader in readers):
-                    raise ConnectionError("a reader has received other messages")
-            return len(readers) * BATCH * BATCHES / (self.cpu_seconds() - before)
+            rounds = [[self.fan_out(sender, kind, readers) for kind, readers in groups.items()] for _ in range(ROUNDS)]
+        plain, bound = (statistics.median(rates) for rates in zip(*rounds, strict=True))
+        ratio = statistics.median(second / first for first, second in rounds)
+        say(f"deliveries per second of CPU time: {plain:.0f} without a template, {bound:.0f} with one")
+        say(f"the median ratio within a round is {ratio:.2f}")
+        if ratio < 0.9:
+            self.nodes.fault(f"the fan-out with a template has {ratio:.0%} of the rate without one")
+
+    def connect_readers(self, stack: contextlib.ExitStack, kind: str) -> list[Device]:
+        tokens = (self.issuer.token(f"{kind}{number}", kind) for number in range(self.options.readers))
+        readers = [stack.enter_context(contextlib.closing(Device(self.nodes, 1, token))) for token in tokens]
+        for reader in readers:
+            reader.subscribe(f"prices/{kind[0]}")
+        return readers
+
+    def fan_out(self, sender: Mqtt5, kind: str, readers: list[Device]) -> float:
+        """Deliveries per second of the CPU time of the first node."""
+        # With QoS 0, each reader gets the very bytes that were sent.
+        body = sized(f"prices/{kind[0]}/gold") + sender.no_properties + b"x" * 100
+        batch = (bytes([0x30, len(body)]) + body) * BATCH
+        before = self.cpu_seconds()
+        for _ in range(BATCHES):
+            sender.socket.sendall(batch)
+            if any(reader.take(len(batch)) != batch for reader in readers):
+                raise ConnectionError("a reader has received other messages")
+        return len(readers) * BATCH * BATCHES / (self.cpu_seconds() - before)
 
     def cpu_seconds(self) -> float:
         fields = pathlib.Path(f"/proc/{self.nodes.processes['n1'].pid}/stat").read_text().rsplit(")", 1)[1].split()
