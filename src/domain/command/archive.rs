@@ -36,10 +36,6 @@ pub(crate) trait StoredCommand: Sized {
     fn read(version: u16, bytes: &Bytes) -> Result<Self, CommandError>;
 
     /// A command with no field at its default: `tests/fixtures/commands` keeps its bytes.
-    #[cfg_attr(
-        not(any(test, feature = "fuzzing")),
-        expect(dead_code, reason = "for tests and fuzz targets")
-    )]
     fn sample() -> Self;
 
     /// A command of a fuzz input, as `sender` may send it.
