@@ -156,12 +156,12 @@ async fn every_wrong_directory_is_refused(n2_leads: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_directory_of_the_leader_is_refused() {
-    every_wrong_directory_is_refused(true).await;
+    Box::pin(every_wrong_directory_is_refused(true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_directory_of_a_follower_is_refused() {
-    every_wrong_directory_is_refused(false).await;
+    Box::pin(every_wrong_directory_is_refused(false)).await;
 }
 
 /// A state of n2 from its current run, restored after n2 has acknowledged more: like a volume
