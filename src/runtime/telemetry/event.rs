@@ -46,7 +46,7 @@ events! {
     HANGUP = "Q-026";
     /// The node was drained. It no longer serves clients, but continues to replicate and vote.
     NODE_DRAINED = "Q-027";
-    /// A new password was requested by `quorate node password`; it is set unless the line has a `refusal`.
+    /// `quorate node password` requested a password change. The password was changed unless the line has a `refusal` field.
     PASSWORD_REQUESTED = "Q-028";
     /// The socket for `quorate node password` could not be opened; the node runs without it.
     PASSWORD_SOCKET_FAILED = "Q-029";
@@ -100,18 +100,18 @@ events! {
     DIRECTORY_GONE = "Q-121";
     /// The cluster has lost entries that this node knew to be committed.
     COMMITTED_LOST = "Q-122";
-    /// A new lineage begins after committed entries were lost: clients start over.
+    /// Committed entries were lost, so the log begins a new history (lineage), and clients start over.
     LINEAGE_BEGUN = "Q-123";
     /// The log and the snapshots were checked for corruption.
     SCRUBBED = "Q-124";
-    /// The log after a snapshot is being retained for the member that is receiving the snapshot.
+    /// A member is receiving a snapshot, so this node keeps the log entries that follow the snapshot.
     LOG_KEPT = "Q-125";
     /// The node's record of its peers cannot be read or written.
     PEERS_FORGOTTEN = "Q-130";
 
     /// The cluster was bootstrapped.
     CLUSTER_FOUNDED = "Q-200";
-    /// The node pledged itself to the node that proposes the new cluster.
+    /// The node agreed to join the new cluster that another node proposed.
     PLEDGE_GIVEN = "Q-201";
     /// The leader changed, or there is none.
     LEADER_CHANGED = "Q-202";
@@ -127,12 +127,12 @@ events! {
     FORWARD_GARBLED = "Q-207";
     /// A snapshot offered by a peer was not accepted.
     SNAPSHOT_REFUSED = "Q-208";
-    /// The cluster rejected this node's start.
+    /// The cluster rejected this node's startup announcement.
     START_REJECTED = "Q-209";
     /// The leader declared an unreachable node lost. Its sessions now count as disconnected.
     NODE_LOST = "Q-210";
-    /// The node may vote again: its log holds everything that it could have acknowledged, or no other node relies
-    /// on its votes.
+    /// The node can vote again. Either its log has every entry that it might have acknowledged, or no other node
+    /// relies on its votes.
     VOTES_AGAIN = "Q-211";
     /// The node's state had diverged and was replaced with the majority's state.
     STATE_RESYNCED = "Q-212";
@@ -204,7 +204,7 @@ events! {
     HTTP_OPEN = "Q-410";
     /// An MQTT listener is open.
     MQTT_OPEN = "Q-411";
-    /// A login, will, message or filter of an MQTT client was refused (each once per connection), or it violated the protocol.
+    /// An MQTT client violated the protocol, or the node refused its login, will, message or filter. Each kind is logged once per connection.
     MQTT_REFUSED = "Q-412";
     /// Messages for an MQTT session were not queued, because its queue is full or no node has them any more.
     MQTT_NOT_QUEUED = "Q-413";
@@ -220,7 +220,7 @@ events! {
     REMOTE_FAILS = "Q-421";
     /// A value from a remote server is invalid in this cluster. The copy keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
-    /// A security script that was applied or checked has a permission template whose branches every principal can read.
+    /// Every principal can read the branches of a permission template in a security script that was applied or checked.
     TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     ISSUER_KEYS_READ = "Q-424";

@@ -122,7 +122,7 @@ pub const ALL: &[Metric] = &[
     ),
     seconds(
         "quorate_command_seconds",
-        "Time from accepting a command until it is answered. Commands that are answered together yield one sample, for the oldest.",
+        "Time from accepting a command until it is answered. If several commands are answered together, only the oldest is measured.",
     ),
     counter(
         "quorate_commands_applied_total",
@@ -331,7 +331,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_revocations",
         Unit::Count,
-        "Identities of token issuers and certificate authorities that have a record of a revocation.",
+        "Users and devices whose logins have been revoked or blocked.",
     ),
     gauge(
         "quorate_journal_bytes",
@@ -341,23 +341,27 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_states_held",
         Unit::Count,
-        "Previous states of the topics that are kept for clients that have not yet read the initial values of a changed selection.",
+        "Previous states of the topic tree that the node keeps until new subscribers have read their initial values.",
     ),
     gauge(
         "quorate_reader_bytes",
         Unit::Bytes,
-        "Estimated memory for slow readers and readers of the past.",
+        "Estimated memory used for clients that read slowly or replay past events.",
     ),
-    gauge("quorate_reader_limit_bytes", Unit::Bytes, "The node's limit for the memory of readers."),
+    gauge(
+        "quorate_reader_limit_bytes",
+        Unit::Bytes,
+        "The node's memory limit for clients that read slowly or replay past events.",
+    ),
     counter(
         "quorate_readers_displaced_total",
         &[],
-        "Times that a reader lost a previous state of the topics, or could not read the past, for lack of memory.",
+        "Times that the node lacked the memory to keep a previous state for a slow client, or to replay past events.",
     ),
     counter(
         "quorate_wills_published_total",
         &[],
-        "Wills that were published at this node's request.",
+        "Will messages whose publication this node triggered.",
     ),
     // MQTT
     counter(
@@ -392,7 +396,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_mqtt_messages_not_queued_total",
         &[],
-        "Unacknowledged messages that a full queue did not take, and that are lost if the log is purged before their delivery.",
+        "Unacknowledged messages that did not fit into a session's queue. They are lost if the log is purged before they are delivered.",
     ),
     counter(
         "quorate_mqtt_refusals_total",
