@@ -297,10 +297,14 @@ impl Machine {
         running.filter(|node| !node.replication.has_stopped())
     }
 
+    /// The node's replication, even if the node does not serve yet.
+    pub(crate) fn replication(&self) -> Option<Replication> {
+        self.power.as_ref()?.replication.borrow().clone().filter(|node| !node.has_stopped())
+    }
+
     /// The term in which the node leads, even if it does not serve yet.
     pub(crate) fn led_term(&self) -> Option<u64> {
-        let replication = self.power.as_ref()?.replication.borrow();
-        let status = replication.as_ref().filter(|node| !node.has_stopped())?.consensus_status();
+        let status = self.replication()?.consensus_status();
         status.leads.then_some(status.term)
     }
 

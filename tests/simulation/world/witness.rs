@@ -135,11 +135,11 @@ impl Witness {
         self.newest
     }
 
-    /// Records what a running node has committed since the last call: often enough that no entry is
-    /// purged before it was observed.
+    /// Records what a node has committed since the last call: often enough that no entry is purged
+    /// before it was observed. A node commits and purges before it serves, too.
     pub(crate) fn read_log(&mut self, machine: &Machine, recorder: &Recorder) {
-        if let Some(running) = machine.running() {
-            self.read_log_of(machine.node, &running.replication, recorder);
+        if let Some(replication) = machine.replication() {
+            self.read_log_of(machine.node, &replication, recorder);
         }
     }
 
