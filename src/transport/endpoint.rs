@@ -13,10 +13,9 @@ use super::error::{BindError, Closed, ConnectError};
 #[cfg(feature = "server")]
 use super::listening::{ConnectionLimits, SharedPort};
 use super::profile::{EndpointRole, PACKET_BYTES_MAX};
+use super::quic_io::{QuicRuntime, ReceiveFault, Receiving, SocketLayer as _, SteadySocket};
 #[cfg(feature = "simulation")]
 use super::simulated;
-use super::socket_layer::SocketLayer as _;
-use super::steady_socket::{ReceiveFault, Receiving, SteadySocket};
 use super::tls::ClientTls;
 use quorate_runtime::telemetry::event;
 
@@ -78,7 +77,7 @@ impl IdleSocket {
         role: EndpointRole,
     ) -> Result<Self, BindError> {
         let buffers = granted_buffers(&socket);
-        let socket = quinn::TokioRuntime
+        let socket = QuicRuntime
             .wrap_udp_socket(socket.into())
             .map_err(|source| BindError::Socket { address, source })?;
         let receiving = Arc::default();
@@ -105,7 +104,7 @@ impl IdleSocket {
         let unusable = |source| BindError::Socket { address, source };
         config.max_udp_payload_size(packet_bytes).map_err(|_| unusable(packet_size()))?;
         config.supported_versions(vec![QUIC_VERSION]);
-        let runtime = Arc::new(quinn::TokioRuntime);
+        let runtime = Arc::new(QuicRuntime);
         let inner = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime)
             .map_err(unusable)?;
         Ok(Endpoint {

@@ -22,10 +22,9 @@ mod frame_sender;
 #[cfg(feature = "server")]
 mod listening;
 pub mod profile;
+mod quic_io;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-mod socket_layer;
-mod steady_socket;
 pub mod tls;
 #[cfg(feature = "websocket")]
 pub mod websocket;
@@ -44,4 +43,4 @@ pub use listening::{
     DeviceRefusal, DeviceRules, EndpointLimits, ForwardedHeader, QueuedConnection, ResetKey,
     TrustedProxies, check_device_authority,
 };
-pub use steady_socket::ReceiveFault;
+pub use quic_io::ReceiveFault;

@@ -26,7 +26,7 @@ use super::datagrams;
 use super::packet_queue::{ENTRIES, FIRST_DATAGRAM_BYTES_MIN, InitialPacketQueue};
 use crate::endpoint::QUIC_VERSION;
 use crate::profile::EndpointRole;
-use crate::socket_layer::SocketLayer;
+use crate::quic_io::SocketLayer;
 use quorate_runtime::telemetry::metrics;
 
 /// A socket that queues the Initial packets of new connections.

@@ -46,9 +46,9 @@ use super::connection::Connection;
 use super::endpoint::{Endpoint, IdleSocket, Inner, bind, unbound};
 use super::error::{AcceptError, BindError, Closed};
 use super::profile::{EndpointRole, HANDSHAKE_TIMEOUT};
+use super::quic_io::SocketLayer as _;
 #[cfg(feature = "simulation")]
 use super::simulated;
-use super::socket_layer::SocketLayer as _;
 use quorate_runtime::telemetry::metrics;
 
 /// TLS alerts about bad, untrusted or missing certificates (RFC 8446 §6).

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use super::connection_ids::{ConnectionIds, destination_id};
 use super::datagrams::{self, QueuedPacket};
 use crate::profile::PACKET_BYTES_MAX;
-use crate::socket_layer::SocketLayer;
+use crate::quic_io::SocketLayer;
 use quorate_runtime::telemetry::event;
 
 /// Sockets of one port: a connection id names its socket by one byte.

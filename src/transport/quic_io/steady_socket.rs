@@ -16,8 +16,8 @@ use quinn::AsyncUdpSocket;
 use quinn::udp::{RecvMeta, Transmit};
 use tokio::time::{Instant, Sleep};
 
-use super::profile::EndpointRole;
 use super::socket_layer::SocketLayer;
+use crate::profile::EndpointRole;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::event;
 #[cfg(feature = "server")]
@@ -42,7 +42,7 @@ pub struct ReceiveFault {
 
 /// Whether an endpoint receives, shared with its owner.
 #[derive(Debug, Default)]
-pub(super) struct Receiving {
+pub(crate) struct Receiving {
     is_failing: AtomicBool,
     fault: Mutex<Option<ReceiveFault>>,
 }
@@ -53,7 +53,7 @@ impl Receiving {
     }
 
     /// The current receive fault, once it has lasted for a moment.
-    pub(super) fn fault(&self) -> Option<ReceiveFault> {
+    pub(crate) fn fault(&self) -> Option<ReceiveFault> {
         self.lock().clone().filter(|fault| fault.failures >= REPORTED_FROM)
     }
 
@@ -99,7 +99,7 @@ impl Receiving {
 
 /// The socket.
 #[derive(Debug)]
-pub(super) struct SteadySocket {
+pub(crate) struct SteadySocket {
     socket: Arc<dyn AsyncUdpSocket>,
     role: EndpointRole,
     receiving: Arc<Receiving>,
@@ -111,7 +111,7 @@ pub(super) struct SteadySocket {
 }
 
 impl SteadySocket {
-    pub(super) fn new(
+    pub(crate) fn new(
         socket: Arc<dyn AsyncUdpSocket>,
         role: EndpointRole,
         receiving: Arc<Receiving>,

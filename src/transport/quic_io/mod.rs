@@ -1,0 +1,53 @@
+//! What the QUIC library runs on: sockets, timers and tasks. Every endpoint uses [`QuicRuntime`].
+//!
+//! The library's own adapter for tokio makes system calls that a short exchange does not need: a receive that finds
+//! nothing, an event for writing after each send, and a wake-up of the runtime whenever a timer is brought forward.
+
+mod lazy_timer;
+#[cfg(target_os = "linux")]
+mod lean_socket;
+#[cfg(target_os = "linux")]
+mod send_buffer;
+mod socket_layer;
+mod steady_socket;
+
+use std::io;
+use std::net::UdpSocket;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+
+use self::lazy_timer::LazyTimer;
+pub(crate) use self::socket_layer::SocketLayer;
+pub use self::steady_socket::ReceiveFault;
+pub(crate) use self::steady_socket::{Receiving, SteadySocket};
+
+/// The current tokio runtime, as the QUIC library sees it.
+#[derive(Debug)]
+pub(crate) struct QuicRuntime;
+
+impl Runtime for QuicRuntime {
+    fn new_timer(&self, due: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        Box::pin(LazyTimer::new(due))
+    }
+
+    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        TokioRuntime.spawn(future);
+    }
+
+    #[cfg(target_os = "linux")]
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        Ok(Arc::new(lean_socket::LeanSocket::new(socket)?))
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        TokioRuntime.wrap_udp_socket(socket)
+    }
+
+    fn now(&self) -> Instant {
+        TokioRuntime.now()
+    }
+}
