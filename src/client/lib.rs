@@ -155,6 +155,7 @@ use shared::{Shared, scope_of};
 
 use quorate_model::selector::Selector;
 use quorate_protocol::command::ClientCommand;
+use quorate_runtime::polling;
 use quorate_runtime::supervisor::Supervisor;
 
 /// A client with one session in a cluster. Clones share the session. It ends when you call [`close`](Self::close) or
@@ -206,11 +207,13 @@ impl Client {
         }
         let shared = Arc::new(Shared::new(config, &welcomed.link.welcome));
         let supervisor = Supervisor::new("client");
-        // The task ends with the session; it is not joined.
-        drop(
-            supervisor
-                .spawn("client session", driver::drive(Arc::clone(&shared), dialer, welcomed.link)),
-        );
+        let limit = shared.config.poll;
+        let poller = (!limit.is_zero())
+            .then(|| supervisor.spawn("client polling", polling::run(limit)).abort_on_drop());
+        let session = driver::drive(Arc::clone(&shared), dialer, welcomed.link);
+        let session = futures::FutureExt::map(session, move |()| drop(poller));
+        // The tasks end with the session; they are not joined.
+        drop(supervisor.spawn("client session", session));
         Ok(Self { handle: Arc::new(Handle { shared }) })
     }
 

@@ -101,7 +101,11 @@ pub(super) async fn build(
     let waiting = Waiting::default();
     let figures: Arc<OnceLock<NodeFigures>> = Arc::default();
     let workers = match network {
-        Network::System { .. } => supervisor.with_workers(part_settings::workers(&settings))?,
+        Network::System { .. } => {
+            let workers = supervisor.with_workers(part_settings::workers(&settings))?;
+            workers.poll_on_workers(settings.node.poll.0);
+            workers
+        }
         Network::Simulated(_) => {
             supervisor.with_workers_in_place(settings.node.workers.unwrap_or(1) as usize)
         }

@@ -102,6 +102,12 @@ pub fn wall_time_text(wall_time_ms: u64) -> String {
     text.unwrap_or_else(|| wall_time_ms.to_string())
 }
 
+/// The machine's monotonic time, even under paused tokio time. A loop that never sleeps would wait for that time for ever.
+#[expect(clippy::disallowed_methods, reason = "this file is the reader of time")]
+pub(crate) fn real_now() -> std::time::Instant {
+    std::time::Instant::now()
+}
+
 #[expect(clippy::disallowed_methods, reason = "this file is the reader of time")]
 fn now() -> Instant {
     Instant::now()

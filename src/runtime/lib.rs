@@ -7,10 +7,12 @@ pub mod allocator;
 pub mod clock;
 #[cfg(feature = "profile")]
 pub mod config;
+mod control_group;
 pub mod entropy;
 pub mod exit_code;
 #[cfg(feature = "server")]
 pub mod memory;
+pub mod polling;
 #[cfg(feature = "server")]
 pub mod rate_limit;
 pub mod resolver;

@@ -1,10 +1,11 @@
 //! How much memory the process may use, and how a node divides it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::settings::LimitSettings;
+use crate::control_group::Limit;
 
 const MIB: u64 = 1 << 20;
 /// What a node needs without any state: the program, the caches of log and index, and the commands in flight.
@@ -69,27 +70,13 @@ fn machine_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The smallest limit of the process's control group and of the groups above it, in version 1 or 2. A container sees its
-/// own group at the root, whatever path `/proc/self/cgroup` names.
 fn control_group_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let mut files: Vec<PathBuf> = Vec::new();
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let (root, names): (_, &[&str]) = match controllers {
-            "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
-            }
-            _ => continue,
-        };
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            files.extend(names.iter().map(|name| Path::new(root).join(group).join(name)));
-        }
-    }
-    // A group without a limit has the word `max`.
-    files.iter().filter_map(|file| read(file)?.trim().parse().ok()).min()
+    let memory = Limit {
+        controller: "memory",
+        in_version_1: &["memory.limit_in_bytes"],
+        in_version_2: &["memory.max", "memory.high"],
+    };
+    memory.smallest(read)
 }
 
 #[cfg(test)]

@@ -66,6 +66,9 @@ pub struct ClientConfig {
     /// A channel that receives the progress of each search for a node, so that the application can show what it is
     /// waiting for.
     pub search: Option<watch::Sender<Search>>,
+    /// How long the client's thread polls the network after a send, before it sleeps. The default is zero, which turns
+    /// polling off. See the method [`poll`](Self::poll()).
+    pub poll: Duration,
 }
 
 /// The timeouts of a client. Write `..Patience::default()` after the fields that you set, because a later version may
@@ -139,6 +142,7 @@ impl ClientConfig {
             event_batches: 16,
             patience: Patience::default(),
             search: None,
+            poll: Duration::ZERO,
         }
     }
 
@@ -183,6 +187,21 @@ impl ClientConfig {
     #[must_use]
     pub fn search(self, search: watch::Sender<Search>) -> Self {
         Self { search: Some(search), ..self }
+    }
+
+    /// Lets the client's thread poll the network for up to `limit` after it has sent a packet, before it sleeps. This
+    /// uses more CPU time, and lowers the latency of requests to a nearby node. 200 µs is a good limit, and a limit above
+    /// 1 ms counts as 1 ms. Polling is off by default.
+    ///
+    /// The thread polls only while most of its recent packets were answered within the limit, and it backs off when other
+    /// threads need the core. An idle client does not poll.
+    ///
+    /// This has an effect only on tokio's current-thread runtime, as in `#[tokio::main(flavor = "current_thread")]`, and
+    /// only for QUIC. It has none on the multi-thread runtime, or in a process with a CPU quota or only one core. Clients
+    /// on the same thread poll together, with the limit of the oldest one that has set a limit.
+    #[must_use]
+    pub fn poll(self, limit: Duration) -> Self {
+        Self { poll: limit, ..self }
     }
 
     pub(crate) fn board(&self) -> Board<'_> {

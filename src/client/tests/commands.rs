@@ -19,6 +19,20 @@ async fn updates_are_numbered_sent_and_answered() {
 }
 
 #[tokio::test]
+async fn a_client_that_polls_leaves_its_thread_to_other_tasks() {
+    let certificates = TestCertificates::new();
+    let node = certificates.node("n1");
+    // The node runs on the same thread. A limit above the maximum is reduced.
+    let config = certificates.config(&[&node]).patience(patient()).poll(Duration::MAX);
+    let (client, mut served) = connected(config, &node).await;
+    for request in 1..=100 {
+        let pending = update(&client).await;
+        assert_eq!(served.accept().await, request);
+        assert_eq!(soon(pending).await.unwrap().index, Index::new(request, 0));
+    }
+}
+
+#[tokio::test]
 async fn the_window_bounds_what_is_unanswered() {
     let certificates = TestCertificates::new();
     let node = certificates.node("n1");

@@ -6,6 +6,7 @@ const SIZES: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 const DURATIONS_MS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const DURATIONS_US: [(&str, u64); 3] = [("s", 1_000_000), ("ms", 1_000), ("us", 1)];
 
 /// The bytes in `512KiB`, `64MiB`, `1.5GiB`, `1TiB` or `100B`.
 pub(super) fn parse_bytes(text: &str) -> Option<u64> {
@@ -16,6 +17,22 @@ pub(super) fn parse_bytes(text: &str) -> Option<u64> {
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     parse(text, &DURATIONS_MS).map(Duration::from_millis)
+}
+
+/// The duration in `200us`, `0.5ms` or `0`.
+pub(super) fn parse_short_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
+    }
+    parse(&text.replace('µ', "u"), &DURATIONS_US).map(Duration::from_micros)
+}
+
+/// The shortest text that means this duration, of whole microseconds.
+pub(super) fn short_duration_text(duration: Duration) -> String {
+    match u64::try_from(duration.as_micros()).unwrap_or(u64::MAX) {
+        0 => "0".to_owned(),
+        microseconds => text(microseconds, &DURATIONS_US),
+    }
 }
 
 /// The shortest text that means these bytes.

@@ -33,6 +33,7 @@ name = "eu-1"
 dir = "/var/lib/quorate"
 [node]
 workers = 4
+poll = "50us"
 [client]
 listen = "0.0.0.0:0"
 packet_bytes = 6000
@@ -155,6 +156,13 @@ fn mqtt_sessions_last_a_week_unless_a_setting_limits_them() {
     let of_all = "limits.session_reconnect_timeout_max = '2h'";
     let both = format!("{of_all}\nmqtt.session_expiry_max = '30d'");
     assert_eq!([hours(""), hours(of_all), hours(&both)], [7 * 24, 2, 30 * 24]);
+}
+
+#[test]
+fn the_limit_of_polling_is_written_in_microseconds_or_as_zero() {
+    let limits = ["'150us'", "'150µs'", "'0.5ms'", "'1ms'", "'0us'", "'0'", "0"]
+        .map(|text| parse(&format!("node.poll = {text}")).unwrap().node.poll.0.as_micros());
+    assert_eq!(limits, [150, 150, 500, 1_000, 0, 0, 0]);
 }
 
 #[test]
@@ -362,6 +370,8 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\nquorum = 2", "cluster.quorum = 2: from 1 to 1"),
         ("[cluster]\non_quorum_loss = 'panic'", "suspend or shutdown"),
         // Timing.
+        ("node.poll = '2ms'", "node.poll = 2ms: from 0 to 1ms"),
+        ("node.poll = 200", "node.poll = 200: not a valid duration"),
         ("[cluster]\nheartbeat = '10ms'", "cluster.heartbeat = 10ms: from 25ms to 5s"),
         ("[cluster]\nheartbeat = '50'", "cluster.heartbeat = 50: not a valid duration"),
         ("[cluster]\nheartbeat = '100ms'", "cluster.election_min = 150ms: from 300ms"),

@@ -8,8 +8,13 @@ use hyper::http::uri::Authority;
 use ipnet::IpNet;
 use toml::{Table, Value};
 
-use super::quantity::{bytes_text, duration_text, parse_bytes, parse_duration};
-use super::settings::{LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen, TlsVersion};
+use super::quantity::{
+    bytes_text, duration_text, parse_bytes, parse_duration, parse_short_duration,
+    short_duration_text,
+};
+use super::settings::{
+    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, PollLimit, StartWhen, TlsVersion,
+};
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::name::NodeName;
 use quorate_model::topic::path::TopicPath;
@@ -172,6 +177,18 @@ impl SettingValue for u32 {
 
     fn show(&self) -> Option<Value> {
         Some(i64::from(*self).into())
+    }
+}
+
+impl SettingValue for PollLimit {
+    fn read(value: &Value, _base: &Path) -> Result<Self, Invalid> {
+        let fix = "write a number and the unit us or ms, as in \"200us\", or 0 for no polling";
+        let limit = parse_short_duration(&unquoted(value));
+        limit.map(Self).ok_or_else(|| invalid(value, "not a valid duration", fix))
+    }
+
+    fn show(&self) -> Option<Value> {
+        Some(short_duration_text(self.0).into())
     }
 }
 

@@ -7,12 +7,14 @@ use std::borrow::Cow;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use super::{SpawnError, Supervisor, Task};
-use crate::allocator;
+use crate::telemetry::event;
+use crate::{allocator, polling};
 
 /// Connections by which a worker may be ahead of the one that has the fewest: a connection that is served on the thread
 /// which receives its packets, and beside the clients that it talks to, wakes no other thread.
@@ -64,6 +66,20 @@ impl Supervisor {
             drop(running);
         });
         Ok(Self { workers, ..self.clone() })
+    }
+
+    /// Lets each worker poll for up to `limit` after a send, before it sleeps; see [`polling`]. Zero turns that off.
+    pub fn poll_on_workers(&self, limit: Duration) {
+        if limit.is_zero() {
+            return;
+        }
+        if let Some(reason) = polling::obstacle() {
+            tracing::info!(event = event::POLLING_OFF, reason, "node.poll has no effect");
+            return;
+        }
+        for number in 0..self.workers.len() {
+            self.on_worker(number, || self.spawn_until_stop("polling", polling::run(limit)));
+        }
     }
 
     /// The same group with `count` workers that all run on the current runtime, for the simulation.
@@ -170,8 +186,6 @@ impl Drop for Detached {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
@@ -210,6 +224,17 @@ mod tests {
         }
         open.retain(|(worker, _)| worker != "worker 2");
         assert_eq!(connect(&gateway).await.0, "worker 2");
+        assert!(root.stop(PATIENCE).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn each_worker_polls_unless_that_is_off_and_stops_with_its_group() {
+        let root = Supervisor::new("node").with_workers(2).unwrap();
+        let before = root.running();
+        root.poll_on_workers(Duration::ZERO);
+        assert_eq!(root.running(), before);
+        root.poll_on_workers(polling::POLL_MAX);
+        assert_eq!(root.running() - before, if polling::obstacle().is_some() { 0 } else { 2 });
         assert!(root.stop(PATIENCE).await.is_empty());
     }
 

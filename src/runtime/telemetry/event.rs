@@ -230,6 +230,8 @@ events! {
     PROXY_HEADER_REFUSED = "Q-428";
     /// A request from a listed reverse proxy does not name its client.
     CLIENT_NOT_FORWARDED = "Q-429";
+    /// The workers do not poll, because the process has a CPU quota or only one core.
+    POLLING_OFF = "Q-435";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";

@@ -3,6 +3,8 @@
 //! The QUIC library ends an endpoint, and with it all its connections, at the first error of a receive.
 //! The system reports such errors for temporary reasons (no memory, a filter, a removed interface), so
 //! the receive is retried after a pause, and reported if it keeps failing.
+//!
+//! Every datagram passes through this layer, so it also reports the traffic to the metrics and to adaptive polling.
 
 use std::future::Future as _;
 use std::io::{self, IoSliceMut};
@@ -19,6 +21,7 @@ use tokio::time::{Instant, Sleep};
 use super::socket_layer::SocketLayer;
 use crate::profile::EndpointRole;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::polling;
 use quorate_runtime::telemetry::event;
 #[cfg(feature = "server")]
 use quorate_runtime::telemetry::metrics::{self, Traffic};
@@ -135,6 +138,7 @@ impl SocketLayer for SteadySocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         self.socket.try_send(transmit)?;
+        polling::sent();
         #[cfg(feature = "server")]
         self.traffic.sent.increment(transmit.contents.len() as u64);
         Ok(())
@@ -159,6 +163,9 @@ impl SocketLayer for SteadySocket {
                 }
                 received => {
                     self.receiving.works(self.role);
+                    if received.is_ready() {
+                        polling::received();
+                    }
                     #[cfg(feature = "server")]
                     if let Poll::Ready(Ok(count)) = received {
                         let bytes = metas.iter().take(count).map(|meta| meta.len as u64).sum();

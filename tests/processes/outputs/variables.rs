@@ -26,6 +26,7 @@ fn variables_of_every_type_complete_the_file() {
         ("QUORATE_LIMITS_PERMITS", "2000", "/limits/permits", json!(3000)),
         ("QUORATE_DIR", "data", "/dir", json!("HERE/data")),
         ("QUORATE_NODE_WORKERS", "7", "/node/workers", json!(7)),
+        ("QUORATE_NODE_POLL", "0", "/node/poll", json!("0")),
         ("QUORATE_SECURITY_ANONYMOUS", "true", "/security/anonymous", json!(true)),
         ("QUORATE_LOG_RETAIN_BYTES", "3GiB", "/log/retain_bytes", json!("3GiB")),
         ("QUORATE_PEER_LISTEN", "[::1]:9", "/peer/listen", json!("[::1]:9")),

@@ -16,17 +16,20 @@ use ipnet::IpNet;
 pub use self::load::RunFlags;
 pub use self::node::{NodeSettings, TlsFiles};
 pub use self::value_types::{
-    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, StartWhen, TlsVersion,
+    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, PollLimit, StartWhen, TlsVersion,
 };
 use super::error::ConfigError;
 use super::table::{Row, Written, default_text, settings, within};
 use super::value::SettingValue;
+use crate::polling::POLL_MAX;
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::feature_level::FeatureLevel;
 use quorate_model::node::name::NodeName;
 use quorate_model::topic::replicated::ReplicatedTopics;
 use quorate_model::topic::specification::TopicType;
 
+/// The default of `node.poll`: longer than a client on the same network takes to answer.
+const POLL_DEFAULT: Duration = Duration::from_micros(200);
 /// Below this a busy machine alone makes the leader lose its leadership.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(25);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
@@ -49,6 +52,9 @@ settings! { written;
     MachineSettings "node." {
         /// The number of threads that serve clients. Replication uses two additional threads.
         workers: Option<u32> = None, shown "the cores that it may use", from Some(1) => Some(1_024);
+        /// How long a worker polls the network after it has sent a packet, before it sleeps. The maximum is 1ms, and 0 turns
+        /// polling off.
+        poll: PollLimit = PollLimit(POLL_DEFAULT), from PollLimit(Duration::ZERO) => PollLimit(POLL_MAX);
     }
 
     /// Where and when a node serves clients.

@@ -1,4 +1,10 @@
-//! The types of the settings whose value is a choice among a few words.
+//! The types of the settings whose value is a choice among a few words, or has a special notation.
+
+use std::time::Duration;
+
+/// How long a thread polls before it sleeps. Unlike other durations, it is written in microseconds, or as `0`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PollLimit(pub Duration);
 
 /// What must hold before the client port opens. Sessions always wait until the node has caught up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
