@@ -56,6 +56,13 @@ impl Replication {
         self.core.log_state.state.view()
     }
 
+    /// The newest applied state, for frequent readers. A clone counts a reference for each table of the state; this view
+    /// is cloned once, and shared until the state changes.
+    #[must_use]
+    pub fn shared_view(&self) -> Arc<Machine> {
+        self.core.log_state.state.shared_view()
+    }
+
     /// The events that the applied entries caused.
     #[must_use]
     pub fn journal(&self) -> &Journal {
@@ -138,6 +145,12 @@ impl Replication {
     #[must_use]
     pub fn quorum(&self) -> watch::Receiver<Quorum> {
         self.core.quorum.subscribe()
+    }
+
+    /// Whether this node sees a quorum at the moment.
+    #[must_use]
+    pub fn is_quorate(&self) -> bool {
+        self.core.quorum.is_quorate()
     }
 
     /// The node's state, and every change of it.

@@ -60,6 +60,8 @@ pub(crate) struct State {
     pub(super) peak: Peak,
     /// The entry that an operator wants a snapshot to include.
     pub(super) requested_snapshot: Option<u64>,
+    /// A clone of the machine that readers share until the state may change.
+    shared: Option<Arc<Machine>>,
 }
 
 /// The time for which the thread has applied commands without yielding. No result depends on it.
@@ -136,6 +138,14 @@ impl State {
 impl AppliedState {
     /// The state, locked for one entry or one clone.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = self.lock_to_read();
+        // The caller may change the machine, which would copy every part that a clone still holds.
+        state.shared = None;
+        state
+    }
+
+    /// The state, locked for a caller that does not change the machine.
+    fn lock_to_read(&self) -> MutexGuard<'_, State> {
         // Apply catches panics of the machine and stops the node; a reader could at most see the
         // state before or within that entry, and nothing is served any more.
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -166,24 +176,31 @@ impl AppliedState {
 
     /// An O(1) clone of the newest applied state.
     pub(crate) fn view(&self) -> Machine {
-        self.lock().machine.clone()
+        self.lock_to_read().machine.clone()
+    }
+
+    /// The newest applied state. All callers get the same clone until the state changes.
+    pub(crate) fn shared_view(&self) -> Arc<Machine> {
+        let mut state = self.lock_to_read();
+        let State { machine, shared, .. } = &mut *state;
+        Arc::clone(shared.get_or_insert_with(|| Arc::new(machine.clone())))
     }
 
     /// The newest applied entry.
     pub(crate) fn last(&self) -> Option<EntryId> {
-        self.lock().last
+        self.lock_to_read().last
     }
 
     /// The memory of the state, now and at its peak since the newest snapshot.
     pub(super) fn size(&self) -> StateSize {
-        let state = self.lock();
+        let state = self.lock_to_read();
         StateSize { now: state.machine.state_bytes(), peak: state.peak.bytes() }
     }
 
     /// The state hash after `entry`, if it is among the newest [`HASHES_KEPT`], or a multiple of
     /// [`LANDMARK_EVERY`] among the newest few thousand.
     pub(crate) fn hash_at(&self, entry: u64) -> Option<u64> {
-        self.lock().hashes.at(entry)
+        self.lock_to_read().hashes.at(entry)
     }
 }
 
@@ -258,6 +275,19 @@ mod tests {
         assert_eq!(hashes.at(oldest), Some(oldest * 3));
         assert_eq!((hashes.at(oldest + 1), hashes.at(oldest - LANDMARK_EVERY)), (None, None));
         assert_eq!(hashes.landmarks.len(), LANDMARKS_KEPT);
+    }
+
+    #[test]
+    fn readers_share_one_view_until_the_state_changes() {
+        let state = AppliedState::default();
+        let first = state.shared_view();
+        assert_eq!((state.view().applied(), state.last()), (0, None));
+        assert!(Arc::ptr_eq(&first, &state.shared_view()));
+        state.lock().machine.apply(1, &Payload::default());
+        assert_eq!(Arc::strong_count(&first), 1, "the former state is not kept");
+        assert_eq!((first.applied(), state.shared_view().applied()), (0, 1));
+        state.lock().resync(Machine::new());
+        assert_eq!(state.shared_view().applied(), 0);
     }
 
     #[tokio::test]
