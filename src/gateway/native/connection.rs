@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures::future::poll_immediate;
 
 use crate::context::GatewayContext;
 use crate::native::bulk_stream::send_rows;
@@ -21,6 +22,7 @@ use quorate_protocol::server_message::AcknowledgementWriter;
 use quorate_protocol::{ClientMessage, DecodeError, ErrorCode, ServerMessage, kind};
 use quorate_runtime::supervisor::OwnedTask;
 use quorate_runtime::telemetry::metrics;
+use quorate_runtime::woken::WhenWoken;
 use quorate_transport::{CloseCode, Connection, Frame, FrameReceiver, FrameSender, ReceiveError};
 
 /// Bytes that wait on the control stream from which on no more requests are read, nor replies of reads
@@ -67,11 +69,21 @@ pub(crate) fn run(
     };
     async move {
         client.session.begin(&mut client.responses);
-        let mut second_stream = pin!(second_stream(&connection));
+        let second_stream = pin!(second_stream(&connection));
+        let mut second_stream = WhenWoken::new(second_stream);
         let end = loop {
+            inbox.start_requests(&mut client.responses);
             if let Err(end) = client.send_responses(&mut sender) {
                 break end;
             }
+            // The stream usually has room, and then the flush needs no turn of this loop.
+            if sender.queued_bytes() > 0
+                && matches!(poll_immediate(sender.flush()).await, Some(Err(_)))
+            {
+                break End::Lost;
+            }
+            // Frames that have arrived cost none of the task's budget, and a busy session has to yield to others.
+            tokio::task::coop::consume_budget().await;
             let backlog = sender.queued_bytes();
             let held_until = client.session.held_until(client.context.clock.now());
             let has_room = backlog < BACKLOG_BYTES_MAX;
@@ -208,9 +220,6 @@ impl NativeConnection {
                 }
             }
             Response::Read(job) => self.spawn_read(job),
-            Response::Request(job) => {
-                self.context.supervisor.spawn("request", job.run());
-            }
             Response::Events(source) => {
                 let (context, connection) = (Arc::clone(&self.context), self.connection.clone());
                 let run = event_writer::run(context, connection, source, self.session.id());

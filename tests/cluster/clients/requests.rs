@@ -297,6 +297,30 @@ async fn point_12_a_handler_on_one_node_learns_of_topics_that_are_missing_on_ano
     assert_eq!((&*handlers[0].key.path, &*handlers[0].node), ("plant", "n2"));
 }
 
+/// A session sends more requests than it may have unanswered, and their calls and replies fill several batches.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_of_many_concurrent_requests_gets_its_answer() {
+    let cluster = TestCluster::three().await;
+    cluster.settle().await;
+    let gateways = Gateways::open(&cluster);
+    let supervisor = Supervisor::new("handler");
+    let handler = gateways.client(&["n1"]).await;
+    handle(&supervisor, &handler, "echo", "t").await;
+    cluster.settle().await;
+    let others = [gateways.client(&["n1"]).await, gateways.client(&["n2"]).await];
+    // The handler's session also waits for its own answers.
+    for sender in others.iter().chain([&handler]) {
+        let all = (0..200).map(|number| async move {
+            let text = format!("{number} {}", "x".repeat(number % 3 * 6_000));
+            let answer = text_of(sender.request("t", text.as_str()).await);
+            assert!(answer == Ok(format!("echo {text}")), "request {number}: {:?}", answer.err());
+        });
+        soon(futures::future::join_all(all)).await;
+    }
+    handler.close().await;
+    assert!(supervisor.stop(PATIENCE).await.is_empty());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_that_wait_are_bounded() {
     const LARGE: usize = 32 * 1024;

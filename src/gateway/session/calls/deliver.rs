@@ -56,7 +56,7 @@ pub(super) async fn to_handler(
     let mut may_be_behind = asked.kind == HandlerKind::Requests;
     loop {
         let choice = {
-            let view = context.replication.view();
+            let view = context.replication.shared_view();
             if asked.kind == HandlerKind::Requests {
                 let needed = PathPermission::SendToMessageHandler;
                 if let Err(denied) = check_sender(
@@ -163,7 +163,7 @@ pub(super) async fn to_session(
     deadline: Instant,
 ) -> CallOutcome {
     let found = {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let record = view.session(session).filter(|record| record.state() == SessionState::Active);
         record.map(|record| (record.host(), record.epoch()))
     };
@@ -199,7 +199,7 @@ pub(super) async fn to_session(
 /// Completes when a session no longer has the connection of this epoch.
 async fn left(context: &GatewayContext, session: SessionId, epoch: u32) {
     let is_there = || {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let record = view.session(session);
         record.is_some_and(|one| one.epoch() == epoch && one.state() == SessionState::Active)
     };

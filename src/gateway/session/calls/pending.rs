@@ -58,7 +58,9 @@ impl<Q, A> Asked<'_, Q, A> {
 impl<Q, A> Drop for Asked<'_, Q, A> {
     fn drop(&mut self) {
         // One that was answered is no longer there.
-        let _gone = self.pending.remove(&self.mailbox, self.id);
+        if !self.answer.is_terminated() {
+            let _gone = self.pending.remove(&self.mailbox, |pending| pending.id == self.id);
+        }
     }
 }
 
@@ -105,18 +107,16 @@ impl<Q, A> PendingCalls<Q, A> {
 
     /// Passes an answer on; false if nobody waits for it any more.
     pub(crate) fn answer(&self, session: SessionId, name: &str, id: u64, answer: A) -> bool {
-        let mailbox = (session, name.to_owned());
-        let was_taken = self.lock().get(&mailbox).is_some_and(|waiting| {
-            waiting.iter().any(|pending| pending.id == id && pending.question.is_none())
-        });
         // Nobody answers what it has not received.
-        let pending = if was_taken { self.remove(&mailbox, id) } else { None };
+        let is_answered = |pending: &Pending<Q, A>| pending.id == id && pending.question.is_none();
+        let pending = self.remove(&(session, name.to_owned()), is_answered);
         pending.is_some_and(|pending| pending.answer.send(Ok(answer)).is_ok())
     }
 
     /// The client does not receive a question after all, though it was taken for it.
     pub(crate) fn withhold(&self, session: SessionId, name: &str, id: u64) {
-        if let Some(pending) = self.remove(&(session, name.to_owned()), id) {
+        if let Some(pending) = self.remove(&(session, name.to_owned()), |pending| pending.id == id)
+        {
             // Who has asked may have stopped waiting.
             let _ = pending.answer.send(Err(Unanswered { was_taken: false }));
         }
@@ -131,10 +131,14 @@ impl<Q, A> PendingCalls<Q, A> {
         }
     }
 
-    fn remove(&self, mailbox: &Mailbox, id: u64) -> Option<Pending<Q, A>> {
+    fn remove(
+        &self,
+        mailbox: &Mailbox,
+        is_meant: impl Fn(&Pending<Q, A>) -> bool,
+    ) -> Option<Pending<Q, A>> {
         let mut mailboxes = self.lock();
         let waiting = mailboxes.get_mut(mailbox)?;
-        let at = waiting.iter().position(|pending| pending.id == id)?;
+        let at = waiting.iter().position(is_meant)?;
         let pending = waiting.remove(at);
         if waiting.is_empty() {
             mailboxes.remove(mailbox);

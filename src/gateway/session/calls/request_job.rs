@@ -1,21 +1,22 @@
-//! The task that carries one request of a session to another client, and the answer back.
+//! Carries one request of a session to another client, and the answer back.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use bytes::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::requests;
 use crate::context::GatewayContext;
+use crate::session::network_permits::NetworkPermit;
 use crate::session::request::reads::freshness::{Freshness, begin_by};
-use crate::session::request::reads::reply::{
-    HeldPermits, ReadDone, hold_if_large, reply_at, reply_refusing, send_reply,
-};
+use crate::session::request::reads::reply::{hold_if_large, reply_at, reply_refusing};
 use quorate_domain::id::SessionId;
 use quorate_protocol::read::requests::SendRequest;
 use quorate_protocol::read::{Answer, ReadReply};
+use quorate_runtime::telemetry::metrics;
 
-/// A request to another client that is to be sent in a separate task.
+/// A request to another client that the session's inbox is to send.
 #[derive(Debug)]
 pub struct RequestJob {
     pub(crate) context: Arc<GatewayContext>,
@@ -27,31 +28,57 @@ pub struct RequestJob {
     pub(crate) freshness: Freshness,
     /// One of the session's permits for unanswered requests.
     pub(crate) permit: OwnedSemaphorePermit,
-    pub(crate) done: mpsc::Sender<Box<ReadDone>>,
+}
+
+/// The reply to a request, and the permits that it holds until the connection takes it.
+#[derive(Debug)]
+pub struct RequestDone {
+    pub(crate) correlation: u64,
+    pub(crate) reply: ReadReply,
+    _unanswered: OwnedSemaphorePermit,
+    /// The node's permit for a large answer.
+    _large: Option<NetworkPermit>,
+}
+
+impl RequestDone {
+    /// The size of the reply, roughly.
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.reply.answer {
+            Answer::Response(value) => value.bytes.as_ref().map_or(0, Bytes::len),
+            Answer::Refused { text, .. } => text.len(),
+            _ => 0,
+        }
+    }
 }
 
 impl RequestJob {
-    /// Sends the request; the reply comes to the session as an event.
-    pub async fn run(self: Box<Self>) {
-        let mut reply = tokio::select! {
-            reply = self.exchange() => {
-                reply.unwrap_or_else(|refusal| reply_refusing(&self.context, refusal))
-            }
-            // A request is abandoned with its session: its handler would work in vain.
-            () = self.done.closed() => return,
-        };
+    /// Sends the request, and waits for its reply.
+    pub(crate) async fn run(self: Box<Self>) -> RequestDone {
+        let reply = self.exchange().await;
+        let mut reply = reply.unwrap_or_else(|refusal| reply_refusing(&self.context, refusal));
         // A request that was answered must not be sent again, so a refusal names no time for a retry.
-        let node_permit = hold_if_large(&self.context, self.network, &mut reply.answer, None);
-        let permits = HeldPermits::new(Arc::new(self.permit), None, node_permit);
-        send_reply(&self.done, self.correlation, reply, permits);
+        let large = hold_if_large(&self.context, self.network, &mut reply.answer, None);
+        if let Answer::Refused { code, .. } = &reply.answer {
+            metrics::request_refused(*code);
+        }
+        RequestDone {
+            correlation: self.correlation,
+            reply,
+            _unanswered: self.permit,
+            _large: large,
+        }
     }
 
     async fn exchange(&self) -> Result<ReadReply, Answer> {
         let context = &self.context;
         let deadline = context.clock.now() + self.freshness.patience;
+        if !self.freshness.is_reached(context) {
+            // Boxed, so that the future of every other request stays small.
+            Box::pin(begin_by(deadline, self.freshness.view(context))).await?;
+        }
         // The state is released before the wait for the answer: it would keep all that changes meanwhile in memory.
         let entry = {
-            let view = begin_by(deadline, self.freshness.view(context)).await?;
+            let view = context.replication.shared_view();
             requests::check(&context.credentials.rights, &view, self.sender, &self.asked)?;
             view.applied()
         };

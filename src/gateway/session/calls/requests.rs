@@ -28,6 +28,7 @@ use quorate_protocol::read::Answer;
 use quorate_protocol::read::requests::{
     CallAnswer, CallOutcome, Recipients, RecipientsQuery, RequestCall, SendRequest, SessionCall,
 };
+use quorate_protocol::topic::WireValue;
 
 /// Values over this size need a permit of the node for as long as their request takes.
 const SMALL_VALUE_BYTES: usize = 16 * 1024;
@@ -151,7 +152,7 @@ async fn ask_session(
     let needed = PathPermission::SendToSession;
     let code = loop {
         let state = {
-            let view = context.replication.view();
+            let view = context.replication.shared_view();
             check_sender(&context.credentials.rights, &view, sender, needed, &asked.path)
                 .map_err(|it| denied(&it))?;
             view.session(session).map(|found| found.state())
@@ -201,8 +202,9 @@ fn response(answer: CallAnswer) -> Result<Answer, Answer> {
 /// An answer as its sender may receive it: a value that is none of its type is no answer.
 pub(crate) fn checked(answer: CallAnswer) -> CallAnswer {
     let CallAnswer::Value(value) = answer else { return answer };
-    match translate::typed_value(value.clone()) {
-        Ok(_) => CallAnswer::Value(value),
+    let value_type = value.value_type;
+    match translate::typed_value(value) {
+        Ok(typed) => CallAnswer::Value(WireValue { value_type, bytes: typed.bytes }),
         Err(invalid) => {
             CallAnswer::Rejected(format!("the client's answer is not valid: {}", invalid.text))
         }
@@ -247,7 +249,6 @@ mod tests {
     use quorate_domain::command::entry::{Payload, Proposal};
     use quorate_domain::command::{Command, DetachSession, OpenSession};
     use quorate_domain::id::{NodeId, Origin};
-    use quorate_protocol::topic::WireValue;
 
     #[test]
     fn a_filter_selects_a_bounded_number_of_sessions() {

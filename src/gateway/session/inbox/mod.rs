@@ -1,6 +1,7 @@
 //! The node's events for one session, in one place to wait for.
 
 mod node_changes;
+mod requests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,11 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use self::node_changes::{NodeChange, NodeChanges};
+use self::requests::Requests;
 use crate::context::GatewayContext;
 use crate::session::registry::{Ending, Notice, Registration};
 use crate::session::request::reads::ReadDone;
-use crate::session::service::SessionEvent;
+use crate::session::service::{RequestDone, Response, SessionEvent};
 use quorate_domain::id::Lineage;
 use quorate_domain::machine::Answered;
 use quorate_protocol::ErrorCode;
@@ -33,6 +35,7 @@ pub struct Inbox {
     /// From the node's local log.
     local_answers: Option<mpsc::Receiver<Vec<Answered>>>,
     reads: mpsc::Receiver<Box<ReadDone>>,
+    requests: Requests<RequestDone>,
     node: NodeChanges,
     stop: StopSignal,
     heartbeat: Interval,
@@ -55,11 +58,12 @@ impl Inbox {
         Self {
             context: Arc::clone(context),
             called: registration.called(),
+            node: NodeChanges::new(context, lineage, registration.notices()),
             registration,
             answers,
             local_answers,
             reads,
-            node: NodeChanges::new(context, lineage),
+            requests: Requests::new(RequestDone::bytes),
             stop: context.supervisor.stop_signal(),
             heartbeat,
             drains_until: None,
@@ -70,6 +74,17 @@ impl Inbox {
     #[must_use]
     pub fn is_draining(&self) -> bool {
         self.drains_until.is_some()
+    }
+
+    /// Takes the requests to other clients out of a session's responses. They advance while a front waits in
+    /// [`next`](Self::next), and their replies are events.
+    pub fn start_requests(&mut self, responses: &mut Vec<Response>) {
+        let is_request = |response: &mut Response| matches!(response, Response::Request(_));
+        for response in responses.extract_if(.., is_request) {
+            if let Response::Request(job) = response {
+                self.requests.start(Box::pin(job.run()));
+            }
+        }
     }
 
     /// Waits for the next event. `awaits_answers`: as the session says while the inbox
@@ -85,12 +100,9 @@ impl Inbox {
             return SessionEvent::Ended(wrong_state());
         }
         tokio::select! {
-            notice = self.registration.notice() => match notice {
-                Notice::Ended(ending) => SessionEvent::Ended(ending),
-                Notice::RecordChanged => SessionEvent::RecordChanged,
-                Notice::Leave => SessionEvent::NodeChanged,
-            },
             change = self.node.next() => match change {
+                NodeChange::Notice(Notice::Ended(ending)) => SessionEvent::Ended(ending),
+                NodeChange::Notice(Notice::RecordChanged) => SessionEvent::RecordChanged,
                 // What the client was sent may continue events that are lost.
                 NodeChange::LineageOver => SessionEvent::Ended(wrong_state()),
                 NodeChange::Stops => {
@@ -98,7 +110,7 @@ impl Inbox {
                     // The front learns of it before it reads another request.
                     SessionEvent::NodeChanged
                 }
-                NodeChange::State => SessionEvent::NodeChanged,
+                NodeChange::State | NodeChange::Notice(Notice::Leave) => SessionEvent::NodeChanged,
             },
             () = wait_until(self.drains_until), if self.drains_until.is_some() => {
                 SessionEvent::Ended(draining())
@@ -114,6 +126,7 @@ impl Inbox {
             },
             Some(batch) = next_batch(&mut self.local_answers) => SessionEvent::Applied(batch),
             Some(done) = self.reads.recv(), if takes_reads => SessionEvent::ReadDone(done),
+            batch = self.requests.next(takes_reads) => SessionEvent::RequestsDone(batch),
             // A client that is about to go could not answer.
             () = self.called.notified(), if takes_reads && self.drains_until.is_none() => {
                 SessionEvent::Called

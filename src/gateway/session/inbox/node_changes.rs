@@ -1,6 +1,6 @@
-//! The changes of the node that every session waits for.
+//! The changes of the node that every session waits for, and the notices of its registry.
 //!
-//! They are rare, and their watchers are shared by all sessions. So a session stays registered with them between its
+//! They are rare, and most of their watchers are shared by all sessions. So a session stays registered with them between its
 //! turns, and polls them only when one has woken it.
 
 use std::fmt;
@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, SelectAll};
 
 use crate::context::GatewayContext;
+use crate::session::registry::{Notice, Notices};
 use quorate_domain::id::Lineage;
 
 /// One change of the node.
@@ -20,13 +21,15 @@ pub(super) enum NodeChange {
     Stops,
     /// The node's state or its view of the quorum may have changed.
     State,
+    /// The registry has a notice for this session.
+    Notice(Notice),
 }
 
 /// The changes from the session's attachment on.
 pub(super) struct NodeChanges(SelectAll<BoxStream<'static, NodeChange>>);
 
 impl NodeChanges {
-    pub(super) fn new(context: &GatewayContext, lineage: Lineage) -> Self {
+    pub(super) fn new(context: &GatewayContext, lineage: Lineage, notices: Notices) -> Self {
         let replication = context.replication.clone();
         let stop = context.supervisor.stop_signal();
         let watchers = (replication.quorum(), replication.state(), stop, false, replication);
@@ -41,7 +44,11 @@ impl NodeChanges {
             *has_stopped |= change == NodeChange::Stops;
             Some((change, watchers))
         });
-        Self(futures::stream::select_all([changes.boxed()]))
+        let notices = futures::stream::unfold(notices, |mut notices| async move {
+            let notice = notices.next().await;
+            Some((NodeChange::Notice(notice), notices))
+        });
+        Self(futures::stream::select_all([notices.boxed(), changes.boxed()]))
     }
 
     /// Waits for the next change. Cancel-safe.

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use registration::LockNews;
-pub(crate) use registration::{Notice, Registration};
+pub(crate) use registration::{Notice, Notices, Registration};
 
 use crate::delivery::fanout::outbox::Outbox;
 use crate::session::calls::pending::{Asked, PendingCalls};
@@ -204,7 +204,7 @@ impl Registry {
         sessions.insert(session, entry);
         drop(sessions);
         let registry = Arc::clone(self);
-        Some(Registration { registry, session, news, called, record: 0, leaves: false })
+        Some(Registration { registry, session, news, called })
     }
 
     /// The tree in which a session sees topics in this state; none: the topic tree. That of a session which is connected
@@ -256,12 +256,14 @@ impl Registry {
 
     /// The next call that the client of a session has not received yet, and its number.
     pub(crate) fn next_call(&self, session: SessionId) -> Option<(u64, SessionCall)> {
-        let next = self.calls.next(session, CALLS)?;
+        self.calls.next(session, CALLS)
+    }
+
+    /// Reminds the connection of a session of the calls that it has left waiting.
+    pub(crate) fn call_again(&self, session: SessionId) {
         if let Some(entry) = self.lock().get(&session) {
-            // There may be others.
             entry.called.notify_one();
         }
-        Some(next)
     }
 
     /// The client of a session does not receive a call after all.

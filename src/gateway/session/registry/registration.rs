@@ -14,10 +14,16 @@ pub(crate) struct Registration {
     pub(super) session: SessionId,
     pub(super) news: watch::Receiver<News>,
     pub(super) called: Arc<Notify>,
+}
+
+/// The notices for one connection, from its registration on.
+#[derive(Debug)]
+pub(crate) struct Notices {
+    news: watch::Receiver<News>,
     /// As it was when the session's record was read last.
-    pub(super) record: u32,
+    record: u32,
     /// Whether the client was to leave at the last [`Notice::Leave`].
-    pub(super) leaves: bool,
+    leaves: bool,
 }
 
 /// Something that a connection has to deal with.
@@ -51,8 +57,15 @@ impl Registration {
         self.news.borrow().ending
     }
 
+    /// All notices for this connection, including earlier ones.
+    pub(crate) fn notices(&self) -> Notices {
+        Notices { news: self.news.clone(), record: 0, leaves: false }
+    }
+}
+
+impl Notices {
     /// Waits for the next notice. Cancel-safe.
-    pub(crate) async fn notice(&mut self) -> Notice {
+    pub(crate) async fn next(&mut self) -> Notice {
         loop {
             let news @ News { ending, record, .. } = *self.news.borrow_and_update();
             if let Some(ending) = ending {

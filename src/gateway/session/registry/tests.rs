@@ -62,10 +62,10 @@ fn a_script_can_read_the_numbers_of_calls() {
 #[tokio::test]
 async fn a_later_connection_ends_the_earlier_one() {
     let registry = Arc::new(Registry::new(HERE, 2));
-    let mut first = registry.register(SESSION, 1).unwrap();
+    let first = registry.register(SESSION, 1).unwrap();
     assert!(registry.register(SESSION, 1).is_none());
-    let mut second = registry.register(SESSION, 2).unwrap();
-    assert_eq!(first.notice().await, Notice::Ended(Ending::taken_over()));
+    let second = registry.register(SESSION, 2).unwrap();
+    assert_eq!(first.notices().next().await, Notice::Ended(Ending::taken_over()));
     drop(first);
     assert_eq!(registry.len(), 1);
 
@@ -78,7 +78,7 @@ async fn a_later_connection_ends_the_earlier_one() {
     registry.changed(&moved(1), view);
     assert!(second.ended().is_none());
     registry.changed(&moved(3), view);
-    assert_eq!(second.notice().await, Notice::Ended(Ending::taken_over()));
+    assert_eq!(second.notices().next().await, Notice::Ended(Ending::taken_over()));
     drop(second);
     assert_eq!(registry.len(), 0);
 }
@@ -116,33 +116,36 @@ async fn the_end_of_a_session_ends_its_connection() {
 #[tokio::test]
 async fn a_connection_learns_that_the_roles_or_properties_have_changed() {
     let registry = Arc::new(Registry::new(HERE, 1));
-    let mut registration = registry.register(SESSION, 1).unwrap();
+    let registration = registry.register(SESSION, 1).unwrap();
+    let mut notices = registration.notices();
     let mut change = changed(SESSION, 1, SessionChange::Detached);
     let before = Arc::clone(&change.profile);
     change.change = SessionChange::Changed { before };
     registry.changed(&change, || state(&[]));
     Arc::make_mut(&mut change.profile).roles.push("operator".to_owned());
-    let waits = tokio::time::timeout(Duration::ZERO, registration.notice());
+    let waits = tokio::time::timeout(Duration::ZERO, notices.next());
     assert!(waits.await.is_err());
     registry.changed(&change, || state(&[]));
-    assert_eq!(registration.notice().await, Notice::RecordChanged);
+    assert_eq!(notices.next().await, Notice::RecordChanged);
     registry.compare_all(|| state(&[]));
-    assert_eq!(registration.notice().await, Notice::RecordChanged);
+    assert_eq!(notices.next().await, Notice::RecordChanged);
 }
 
 #[tokio::test]
 async fn a_node_is_left_when_its_last_connection_has_ended() {
     let registry = Arc::new(Registry::new(HERE, 2));
-    let mut early = registry.register(SESSION, 1).unwrap();
+    let early = registry.register(SESSION, 1).unwrap();
+    let mut early_notices = early.notices();
     let mut leaving = std::pin::pin!(registry.leave(Duration::ZERO));
     assert!((&mut leaving).now_or_never().is_none());
-    assert_eq!(early.notice().await, Notice::Leave);
-    assert!(early.notice().now_or_never().is_none(), "it is asked once");
+    assert_eq!(early_notices.next().await, Notice::Leave);
+    assert!(early_notices.next().now_or_never().is_none(), "it is asked once");
     // A handshake that was under way: its client is asked with the next step.
-    let mut late = registry.register(SessionId(8), 1).unwrap();
+    let late = registry.register(SessionId(8), 1).unwrap();
+    let mut late_notices = late.notices();
     tokio::select! {
         () = &mut leaving => panic!("two are connected"),
-        notice = late.notice() => assert_eq!(notice, Notice::Leave),
+        notice = late_notices.next() => assert_eq!(notice, Notice::Leave),
     }
     assert!(registry.is_leaving(SessionId(8)));
     drop(early);

@@ -2,14 +2,20 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{RequestJob, Response, Session};
+use crate::session::calls::CALL_BATCH_BYTES_MAX;
 use crate::session::calls::deliver::is_permitted;
 use crate::session::calls::requests;
 use crate::session::request::reads::freshness::Freshness;
-use quorate_protocol::read::requests::{CallAnswer, SendRequest};
+use quorate_protocol::read::requests::{CallAnswer, SendRequest, SessionCall};
+
+/// The size of a call without its texts and its value, roughly.
+const CALL_OVERHEAD_BYTES: usize = 64;
 
 impl Session {
-    /// Has the front start the task for a request to another client.
+    /// Has the front pass a request to another client to the inbox.
     pub(super) fn send_request(
         &self,
         correlation: u64,
@@ -30,23 +36,44 @@ impl Session {
             asked,
             freshness,
             permit,
-            done: self.reads.done.clone(),
         })));
     }
 
-    /// Passes on the next call. It may have waited, and is withheld if a right to it was revoked meanwhile: the sender's
-    /// node decides again.
-    pub(super) fn take_call(&self, out: &mut Vec<Response>) {
-        let Some((call, asked)) = self.context.registry.next_call(self.session) else { return };
-        let view = self.context.replication.view();
-        match is_permitted(&self.context.credentials.rights, &view, self.session, &asked) {
-            true => out.push(Response::Call { call, asked: Box::new(asked) }),
-            false => self.context.registry.withhold(self.session, call),
+    /// Passes on a batch of calls. A call may have waited, and is withheld if a right to it was revoked meanwhile: the
+    /// sender's node decides again.
+    pub(super) fn take_calls(&self, out: &mut Vec<Response>) {
+        let context = &self.context;
+        let mut bytes = 0;
+        while bytes < CALL_BATCH_BYTES_MAX {
+            let Some((call, asked)) = context.registry.next_call(self.session) else { return };
+            bytes += call_bytes(&asked);
+            // The view is taken after the call, so that it is at least as new as the view that chose this session.
+            let view = context.replication.shared_view();
+            match is_permitted(&context.credentials.rights, &view, self.session, &asked) {
+                true => out.push(Response::Call { call, asked: Box::new(asked) }),
+                false => context.registry.withhold(self.session, call),
+            }
         }
+        context.registry.call_again(self.session);
     }
 
-    /// Passes the client's answer to the task that waits for it.
+    /// Passes the client's answer to the request that waits for it.
     pub(super) fn take_call_answer(&self, call: u64, answer: CallAnswer) {
         self.context.registry.answered(self.session, call, requests::checked(answer));
     }
+}
+
+/// The size of a call, roughly.
+fn call_bytes(call: &SessionCall) -> usize {
+    let (content, properties) = match call {
+        SessionCall::Request(request) => {
+            let value = request.value.bytes.as_ref().map_or(0, Bytes::len);
+            (request.path.len() + value, &request.properties)
+        }
+        SessionCall::MissingTopics(missing) => {
+            (missing.selector.len() + missing.prefix.len(), &missing.properties)
+        }
+    };
+    let properties: usize = properties.iter().map(|(key, value)| key.len() + value.len()).sum();
+    CALL_OVERHEAD_BYTES + content + properties
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::session::calls::request_job::RequestDone;
 use crate::session::registry::Ending;
 use crate::session::request::reads::ReadDone;
 use quorate_domain::command::Command;
@@ -36,9 +37,11 @@ pub enum SessionEvent {
     Goodbye,
     /// Commands of the session have been applied.
     Applied(Vec<Answered>),
-    /// A read, or a request to another client, has been answered.
+    /// A read has been answered.
     ReadDone(Box<ReadDone>),
-    /// The client may have a call to answer.
+    /// Requests to other clients have been answered.
+    RequestsDone(Vec<RequestDone>),
+    /// The client may have calls to answer.
     Called,
     /// The client has answered a call.
     CallAnswered { call: u64, answer: CallAnswer },

@@ -20,7 +20,7 @@ pub use self::event::{RequestedCommand, SessionEvent};
 pub(crate) use self::publish_rate::PublishRates;
 pub use self::response::Response;
 pub(super) use self::subscriptions::Events;
-pub use crate::session::calls::request_job::RequestJob;
+pub use crate::session::calls::request_job::{RequestDone, RequestJob};
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -179,8 +179,15 @@ impl Session {
                     self.take_answer(answered, out)?;
                 }
             }
-            SessionEvent::ReadDone(done) => self.take_read_reply(*done, now, out),
-            SessionEvent::Called => self.take_call(out),
+            SessionEvent::ReadDone(done) => {
+                self.take_read_reply(done.correlation, done.reply, now, out);
+            }
+            SessionEvent::RequestsDone(batch) => {
+                for done in batch {
+                    self.take_read_reply(done.correlation, done.reply, now, out);
+                }
+            }
+            SessionEvent::Called => self.take_calls(out),
             SessionEvent::CallAnswered { call, answer } => self.take_call_answer(call, answer),
             SessionEvent::NodeChanged => self.node_changed(out),
             SessionEvent::RecordChanged => {
@@ -203,7 +210,7 @@ impl Session {
     /// Others may wait for its client: it answers requests, or gets a lock next.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
-        self.context.replication.view().sessions().is_awaited(self.session)
+        self.context.replication.shared_view().sessions().is_awaited(self.session)
     }
 
     /// Between two heartbeats.

@@ -99,13 +99,14 @@ impl Session {
         out.push(Response::ReadReply { correlation, reply: Box::new(reply) });
     }
 
+    /// Passes on the reply to a read or to a request to another client.
     pub(super) fn take_read_reply(
         &mut self,
-        done: ReadDone,
+        correlation: u64,
+        reply: ReadReply,
         now: Instant,
         out: &mut Vec<Response>,
     ) {
-        let ReadDone { correlation, reply, .. } = done;
         if let ReadAnswer::Refused { code, .. } = &reply.answer
             && !ErrorCode::from(*code).is_transient()
             && !ErrorCode::from(*code).is_of_request()

@@ -57,7 +57,7 @@ pub enum Response {
     Call { call: u64, asked: Box<SessionCall> },
     /// Answer a read in a separate task.
     Read(Box<ReadJob>),
-    /// Send a request to another client, in a separate task.
+    /// Send a request to another client, with [`Inbox::start_requests`](crate::session::inbox::Inbox::start_requests).
     Request(Box<RequestJob>),
     /// Begin to send the events of one log, in a separate task; comes once for each.
     Events(Box<EventSource>),

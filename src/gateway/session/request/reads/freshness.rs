@@ -36,6 +36,14 @@ impl Freshness {
         }
     }
 
+    /// Whether the state is new enough already, so that [`view`](Self::view) would neither wait nor refuse.
+    pub(crate) fn is_reached(self, context: &GatewayContext) -> bool {
+        let replication = &context.replication;
+        self.level != Level::Linearizable
+            && replication.is_quorate()
+            && replication.journal().applied_now() >= self.entry
+    }
+
     /// Waits until the state is new enough, and returns it.
     ///
     /// # Errors
@@ -43,8 +51,7 @@ impl Freshness {
     pub(crate) async fn view(self, context: &GatewayContext) -> Result<Machine, Answer> {
         let Self { level, entry, patience } = self;
         let replication = &context.replication;
-        let quorate = replication.quorum().borrow().is_quorate();
-        if !quorate && level != Level::Stale {
+        if !replication.is_quorate() && level != Level::Stale {
             let text = "the node does not see a quorum; it answers only stale reads";
             return Err(refused(ErrorCode::Inquorate, text, Some(refusal::SUSPENDED_RETRY_MS)));
         }

@@ -1,4 +1,4 @@
-//! The reply to a read or to a request to another client, and its way back to the session.
+//! The reply to a read or to a request to another client, and the way of a read's reply back to the session.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) struct HeldPermits {
 }
 
 impl HeldPermits {
-    /// `unanswered` counts the session's reads or requests, and `fetch` its large results.
+    /// `unanswered` counts the session's reads, and `fetch` its large results.
     pub(crate) fn new(
         unanswered: Arc<OwnedSemaphorePermit>,
         fetch: Option<OwnedSemaphorePermit>,
@@ -60,7 +60,7 @@ pub(crate) fn send_reply(
 
 /// The reply with an answer from the state whose newest entry is `entry`.
 pub(crate) fn reply_at(context: &GatewayContext, entry: u64, answer: Answer) -> ReadReply {
-    let stale = !context.replication.quorum().borrow().is_quorate();
+    let stale = !context.replication.is_quorate();
     ReadReply { index: Index::new(entry, u16::MAX), age_ms: context.uptime.age_ms(), stale, answer }
 }
 
