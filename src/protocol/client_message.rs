@@ -73,12 +73,12 @@ impl ClientMessage {
                     body.put_slice(command);
                 });
             }
-            Self::Read { correlation, read } => put_frame(buffer, kind::READ, |body| {
-                body.put_u64_le(*correlation);
-                if let Ok(read) = read {
-                    cbor::put(body, read);
-                }
-            }),
+            Self::Read { correlation, read: Ok(read) } => {
+                Self::put_read(buffer, *correlation, read)
+            }
+            Self::Read { correlation, read: Err(_) } => {
+                put_frame(buffer, kind::READ, |body| body.put_u64_le(*correlation));
+            }
             Self::AckedBelow { below } => {
                 put_frame(buffer, kind::ACKED_BELOW, |body| body.put_u64_le(*below));
             }
@@ -98,6 +98,14 @@ impl ClientMessage {
         put_frame(buffer, kind::COMMAND, |body| {
             body.put_u64_le(request);
             cbor::put(body, command);
+        });
+    }
+
+    /// Appends the frame of a read that the caller keeps.
+    pub fn put_read(buffer: &mut BytesMut, correlation: u64, read: &Read) {
+        put_frame(buffer, kind::READ, |body| {
+            body.put_u64_le(correlation);
+            cbor::put(body, read);
         });
     }
 

@@ -7,7 +7,8 @@
 //! | delivery | events, bulk streams, room in local streams | local streams, callers of fetches |
 //! | hedge | a silent or suspended node | the driver, with another connection |
 //!
-//! They are one task: when one part ends, all do, and the driver decides what follows.
+//! They are one task: when one part ends, all do, and the driver decides what follows. Each part is polled only after
+//! its own wake-up.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,10 +27,12 @@ use crate::completion::Completions;
 use crate::connection::state::ConnectionState;
 use crate::error::SessionEnded;
 use crate::outbox::Outbox;
+use crate::outbox::pacing::{Alarm, Batching};
 use crate::shared::Shared;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::conversation::Conversation;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage};
+use quorate_runtime::woken::WhenWoken;
 use quorate_transport::{CloseCode, Closed, Connection, Frame, FrameReceiver, FrameSender};
 
 /// Time limit of a goodbye; then the connection is closed.
@@ -64,29 +67,51 @@ pub(crate) async fn run(shared: &Arc<Shared>, dialer: &Dialer, link: Link) -> En
         dead: patience.dead,
         quiet_answer: QUIET_ANSWER + Duration::from_millis(welcome.session.0 % 256),
     };
-    let reader = Reader { shared, last_seen: &last_seen, failover: &failover, node: &welcome.node };
+    let batching = Batching::default();
+    let reader = Reader {
+        shared,
+        last_seen: &last_seen,
+        batching: &batching,
+        failover: &failover,
+        node: &welcome.node,
+    };
     let mut stop = shared.stop.subscribe();
     let mut moving = pin!(hedge(shared, dialer, failover_reason, &address).fuse());
-    let end = tokio::select! {
-        end = reader.run(&mut receiver, &mut conversation) => end,
-        end = write(shared, &connection, &last_seen, thresholds, &failover, &mut sender) => end,
-        end = async {
+    let end = {
+        let reading = pin!(reader.run(&mut receiver, &mut conversation));
+        let writing = pin!(write(
+            shared,
+            &connection,
+            &last_seen,
+            &batching,
+            thresholds,
+            &failover,
+            &mut sender
+        ));
+        let delivering = pin!(async {
             let end = deliver(shared, &last_seen, &connection).await;
             if matches!(end, End::Lost) {
                 // A node that ends a session closes its event stream first, and then sends the reason.
                 tokio::time::sleep(LAST_MESSAGE_PATIENCE).await;
             }
             end
-        } => end,
-        end = &mut moving => end,
-        _ = connection.closed() => End::Lost,
-        () = async {
+        });
+        let closing = pin!(connection.closed());
+        let stopping = pin!(async {
             // The sender lives in `shared`.
             let _ = stop.wait_for(|stop| *stop).await;
             shared.outbox().close();
             shared.to_send.notify_one();
             tokio::time::sleep(GOODBYE_PATIENCE).await;
-        } => End::Over(SessionEnded::Closed),
+        });
+        tokio::select! {
+            end = WhenWoken::new(reading) => end,
+            end = WhenWoken::new(writing) => end,
+            end = WhenWoken::new(delivering) => end,
+            end = WhenWoken::new(moving.as_mut()) => end,
+            _ = WhenWoken::new(closing) => End::Lost,
+            () = WhenWoken::new(stopping) => End::Over(SessionEnded::Closed),
+        }
     };
     // A quarantined node may have sent wrong data: the next one sends everything anew. The node's last
     // message says so too, but it may not have been read.
@@ -112,6 +137,7 @@ pub(crate) async fn run(shared: &Arc<Shared>, dialer: &Dialer, link: Link) -> En
 struct Reader<'a> {
     shared: &'a Shared,
     last_seen: &'a LastSeen,
+    batching: &'a Batching,
     failover: &'a watch::Sender<FailoverReason>,
     node: &'a str,
 }
@@ -146,7 +172,7 @@ impl Reader<'_> {
         completions: &mut Completions,
     ) -> (u32, Option<End>) {
         let mut outbox = self.shared.outbox();
-        let mut places = 0;
+        let (mut places, mut frames) = (0, 0);
         let mut next = Some(frame);
         while let Some(frame) = next {
             if conversation.node_sends(frame.kind).is_err() {
@@ -160,11 +186,14 @@ impl Reader<'_> {
                 Ok(given_back) => places += given_back,
                 Err(end) => return (places, Some(end)),
             }
+            frames += 1;
             next = match receiver.buffered() {
                 Ok(next) => next,
                 Err(_) => return (places, Some(End::Lost)),
             };
         }
+        // One frame acknowledges any number of commands.
+        self.batching.arrived(places.max(frames));
         (places, None)
     }
 
@@ -256,6 +285,7 @@ async fn write(
     shared: &Shared,
     connection: &Connection,
     last_seen: &LastSeen,
+    batching: &Batching,
     thresholds: Thresholds,
     failover: &watch::Sender<FailoverReason>,
     sender: &mut FrameSender,
@@ -265,6 +295,7 @@ async fn write(
     let quiet_answer = thresholds.quiet_answer.max(unanswered);
     let thresholds = Thresholds { unanswered, quiet_answer, ..thresholds };
     let mut watcher = FailureDetector::new(thresholds);
+    let mut alarm = Alarm::default();
     loop {
         shared.is_delivering().await;
         clean_up(shared);
@@ -302,19 +333,13 @@ async fn write(
             Verdict::Dead => return End::Lost,
             Verdict::Well | Verdict::Suspect => {}
         }
-        let wake = next.into_iter().chain(paused).min();
+        if let Some(wake) = next.into_iter().chain(paused).min() {
+            alarm.ring_by(wake);
+        }
         tokio::select! {
-            () = shared.to_send.notified() => {
-                // Lets tasks that are about to queue requests add them to the batch.
-                tokio::task::yield_now().await;
-            }
+            () = shared.to_send.notified() => batching.gather().await,
             () = last_seen.shortened() => {}
-            () = async {
-                match wake {
-                    Some(wake) => tokio::time::sleep_until(wake).await,
-                    None => std::future::pending().await,
-                }
-            } => {}
+            () = alarm.rung() => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 //! that the connection sends. Sent frames are kept, in whole batches, until they are answered, so that
 //! they can be sent again under the same numbers over the next connection.
 
+pub(super) mod pacing;
 mod reads;
 mod resend;
 mod selects;

@@ -52,8 +52,7 @@ impl Outbox {
         self.refuse_if_over()?;
         let correlation = self.reads.next;
         self.reads.next += 1;
-        let message = ClientMessage::Read { correlation, read: Ok(read.clone()) };
-        message.put(&mut self.reads.fresh);
+        ClientMessage::put_read(&mut self.reads.fresh, correlation, &read);
         let open =
             OpenRead { read, waiter, reply: None, rows: Vec::new(), rows_end: None, sent_at: now };
         self.reads.open.insert(correlation, open);

@@ -25,9 +25,7 @@ impl Outbox {
             open.rows.clear();
             open.rows_end = None;
             open.sent_at = now;
-            let message =
-                ClientMessage::Read { correlation: *correlation, read: Ok(open.read.clone()) };
-            message.put(&mut self.reads.fresh);
+            ClientMessage::put_read(&mut self.reads.fresh, *correlation, &open.read);
         }
         self.selects.reconnected(last_request, initial_owed);
     }

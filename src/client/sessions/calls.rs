@@ -15,9 +15,9 @@ const WAITING_MAX: usize = 256;
 /// The key of a receiver: its purpose (`None` for requests addressed to this session) and its path.
 pub(super) type Place = (Option<HandlerPurpose>, String);
 
-/// The receivers of calls, by place.
+/// The receivers of calls, by purpose and path. A purpose without receivers has no entry.
 #[derive(Debug, Default)]
-pub(crate) struct CallReceivers(BTreeMap<Place, CallReceiver>);
+pub(crate) struct CallReceivers(BTreeMap<Option<HandlerPurpose>, BTreeMap<String, CallReceiver>>);
 
 #[derive(Debug)]
 struct CallReceiver {
@@ -30,14 +30,14 @@ impl CallReceivers {
     /// Adds a receiver; `None` if the place has one already.
     pub(super) fn add(
         &mut self,
-        place: Place,
+        (purpose, path): Place,
         value_type: Option<TopicType>,
     ) -> Option<mpsc::Receiver<(u64, SessionCall)>> {
-        if self.0.contains_key(&place) {
+        if self.at(purpose, &path).is_some() {
             return None;
         }
         let (calls, receiver) = mpsc::channel(WAITING_MAX);
-        self.0.insert(place, CallReceiver { value_type, calls });
+        self.0.entry(purpose).or_default().insert(path, CallReceiver { value_type, calls });
         Some(receiver)
     }
 
@@ -47,8 +47,12 @@ impl CallReceivers {
     }
 
     /// Removes a receiver.
-    pub(super) fn remove(&mut self, place: &Place) {
-        self.0.remove(place);
+    pub(super) fn remove(&mut self, (purpose, path): &Place) {
+        let Some(receivers) = self.0.get_mut(purpose) else { return };
+        receivers.remove(path);
+        if receivers.is_empty() {
+            self.0.remove(purpose);
+        }
     }
 
     /// The session is over: every receiver learns of it.
@@ -74,8 +78,8 @@ impl CallReceivers {
                 (receiver, None)
             }
             SessionCall::MissingTopics(missing) => {
-                let place = (Some(HandlerPurpose::MissingTopics), missing.handler.clone());
-                let Some(receiver) = self.0.get(&place) else { return Some(CallAnswer::NoStream) };
+                let receiver = self.at(Some(HandlerPurpose::MissingTopics), &missing.handler);
+                let Some(receiver) = receiver else { return Some(CallAnswer::NoStream) };
                 (receiver, Some(CallAnswer::Received))
             }
         };
@@ -89,12 +93,16 @@ impl CallReceivers {
 
     fn of_request(&self, request: &RequestCall) -> Option<&CallReceiver> {
         if let Some(handler) = &request.handler {
-            return self.0.get(&(Some(HandlerPurpose::Requests), handler.clone()));
+            return self.at(Some(HandlerPurpose::Requests), handler);
         }
         let path = &request.path;
         let above = path.rmatch_indices('/').map(|(at, _)| at);
         let mut ends = std::iter::once(path.len()).chain(above);
-        ends.find_map(|end| self.0.get(&(None, path.get(..end)?.to_owned())))
+        ends.find_map(|end| self.at(None, path.get(..end)?))
+    }
+
+    fn at(&self, purpose: Option<HandlerPurpose>, path: &str) -> Option<&CallReceiver> {
+        self.0.get(&purpose)?.get(path)
     }
 }
 
@@ -142,6 +150,11 @@ mod tests {
         assert_eq!(receivers.take(6, request("b", None, TopicType::String)), none);
         receivers.remove(&handler);
         assert_eq!(receivers.take(7, request("a", Some("a"), TopicType::String)), none);
+        for path in ["a", "a/b"] {
+            assert!(!receivers.is_empty());
+            receivers.remove(&place(None, path));
+        }
+        assert!(receivers.is_empty());
     }
 
     #[test]

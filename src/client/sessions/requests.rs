@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use tokio::time::Instant;
 
 use crate::error::RequestError;
 use crate::outbox::read_refusal;
@@ -19,6 +18,7 @@ use quorate_model::topic::specification::TopicType;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::requests::{RecipientsQuery, SendRequest};
 use quorate_protocol::read::{Answer, Query, Read};
+use quorate_protocol::topic::WireValue;
 use quorate_runtime::clock::milliseconds;
 
 /// The default time limit of a request.
@@ -161,23 +161,11 @@ impl Client {
         let found = self.ask(Query::Recipients(query), Level::Local, pick).await?;
         let (selected, client) = (found.sessions.len(), self.clone());
         let answers = futures::stream::iter(found.sessions).map(move |session| {
-            let (client, path) = (client.clone(), path.clone());
-            let request = SendRequest {
-                path: path.to_string(),
-                value: value.clone(),
-                session: Some(session),
-                spread: false,
-            };
-            async move {
-                let deadline = client.deadline(options);
-                (session, client.send_until(path, request, options, deadline).await)
-            }
+            let (client, path, value) = (client.clone(), path.clone(), value.clone());
+            let options = RequestOptions { spread: false, ..options };
+            async move { (session, client.exchange(path, Some(session), value, options).await) }
         });
         Ok(Responses { selected, answers: answers.buffer_unordered(SENT_TOGETHER).boxed() })
-    }
-
-    fn deadline(&self, options: RequestOptions) -> Instant {
-        self.shared().clock.now() + options.timeout.unwrap_or(TIMEOUT)
     }
 
     async fn send_request(
@@ -188,19 +176,18 @@ impl Client {
         options: RequestOptions,
     ) -> Result<Response, RequestError> {
         self.admit_value(&value)?;
-        let (value, spread) = (value.to_wire(), options.spread);
-        let request = SendRequest { path: path.to_string(), value, session, spread };
-        self.send_until(path, request, options, self.deadline(options)).await
+        self.exchange(path, session, value.to_wire(), options).await
     }
 
     /// Sends a request, and repeats it only if a node reports that no handler has received it.
-    async fn send_until(
+    async fn exchange(
         &self,
         path: TopicPath,
-        request: SendRequest,
+        session: Option<SessionId>,
+        value: WireValue,
         options: RequestOptions,
-        deadline: Instant,
     ) -> Result<Response, RequestError> {
+        let deadline = self.shared().clock.now() + options.timeout.unwrap_or(TIMEOUT);
         // The node's last transient refusal, which proves that no handler has received the request.
         let mut refused = None;
         let sending = async {
@@ -215,7 +202,12 @@ impl Client {
                     level: Level::Local,
                     at_least: Some(self.seen()),
                     deadline_ms: u32::try_from(milliseconds(for_node)).ok(),
-                    query: Query::Request(request.clone()),
+                    query: Query::Request(SendRequest {
+                        path: path.as_str().to_owned(),
+                        value: value.clone(),
+                        session,
+                        spread: options.spread,
+                    }),
                 };
                 let reply = self.read_in_place(read).await?;
                 drop(place);
