@@ -20,3 +20,4 @@ pub mod resolver;
 pub mod simulated_host;
 pub mod supervisor;
 pub mod telemetry;
+pub mod woken;

@@ -103,6 +103,7 @@ pub(super) fn run(
         let mut pings = tokio::time::interval(PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {
+            inbox.start_requests(&mut client.responses);
             if let Err(end) = client.send_answers() {
                 break end;
             }
@@ -238,9 +239,6 @@ impl SocketConnection {
             }
             Response::Read(job) => {
                 self.context.supervisor.spawn("read", job.answer_in_reply());
-            }
-            Response::Request(job) => {
-                self.context.supervisor.spawn("request", job.run());
             }
             Response::Events(source) => {
                 let (sender, pieces) = mpsc::channel(1);
