@@ -18,9 +18,9 @@ use quorate_model::node::name::NodeName;
 /// The oldest and the newest supported version of the peer protocol. Two nodes use the newest that both support.
 ///
 /// The oldest is that of the first release, and stays: otherwise a cluster could not be upgraded node by node. Version 4
-/// adds commit notices. What a later version adds is sent only to peers that support it, see
+/// adds commit notices, and version 5 call links. What a later version adds is sent only to peers that support it, see
 /// [`Hello::common_version`].
-pub const PEER_VERSIONS: (u16, u16) = (3, 4);
+pub const PEER_VERSIONS: (u16, u16) = (3, 5);
 /// The first byte of the stream that carries hellos.
 pub const CONTROL_LANE: u8 = 0;
 /// The kind of a hello's frame on the control lane.

@@ -11,10 +11,13 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::call_links::{CallLinks, IDLE_TIME, Reply};
 use super::lanes::{Lane, Lanes};
 use super::peers::{PeerFault, Peers};
 use crate::peer::IncomingStream;
 use quorate_domain::id::NodeId;
+use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::telemetry::metrics;
 
 /// What a call is about; the numbers are on the wire and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +68,22 @@ impl CallPurpose {
 
 type Handler = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
+/// The handlers by the number of their purpose; clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Handlers(Arc<RwLock<BTreeMap<u8, Handler>>>);
+
+impl Handlers {
+    /// Passes a request to the handler of its purpose, if there is one.
+    pub(super) fn start(&self, mut request: Bytes) -> Option<BoxFuture<'static, Option<Bytes>>> {
+        let purpose = request.try_get_u8().ok()?;
+        let handler = {
+            let handlers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(handlers.get(&purpose)?)
+        };
+        Some(handler(request))
+    }
+}
+
 /// Shares of the places for calls to a member: one client can fill one of them.
 const SHARES: u64 = 4;
 
@@ -72,21 +91,30 @@ const SHARES: u64 = 4;
 #[derive(Clone)]
 pub struct Calls {
     peers: Peers,
-    /// By the number of the purpose.
-    handlers: Arc<RwLock<BTreeMap<u8, Handler>>>,
+    handlers: Handlers,
+    pub(super) links: Arc<CallLinks>,
     places: Arc<RwLock<Places>>,
 }
 
 impl Calls {
     /// Without handlers yet.
     pub(crate) fn new(peers: Peers) -> Self {
-        Self { peers, handlers: Arc::default(), places: Arc::default() }
+        let handlers = Handlers::default();
+        let links = Arc::new(CallLinks::new(peers.clone(), handlers.clone()));
+        Self { peers, handlers, links, places: Arc::default() }
     }
 
-    /// Serves the lane of these calls.
+    /// Serves the lanes of these calls.
     pub(crate) fn register(&self, lanes: &mut Lanes) {
         let calls = self.clone();
         lanes.register(Lane::Call, move |stream| calls.clone().serve(stream));
+        self.links.register(lanes);
+    }
+
+    /// Lets these workers send and serve calls of [`CallPurpose::Call`] on connections that they drive themselves. It has
+    /// no effect on a simulated network.
+    pub fn use_workers(&self, workers: &Supervisor) {
+        self.links.start(workers, IDLE_TIME);
     }
 
     /// Registers the handler of a purpose, in place of an earlier one. It may have no answer.
@@ -98,7 +126,7 @@ impl Calls {
         F: Future<Output = Option<Bytes>> + Send + 'static,
     {
         let handler: Handler = Arc::new(move |question| Box::pin(handler(question)));
-        let mut handlers = self.handlers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut handlers = self.handlers.0.write().unwrap_or_else(PoisonError::into_inner);
         handlers.insert(purpose as u8, handler);
     }
 
@@ -135,22 +163,23 @@ impl Calls {
         let mut request = BytesMut::with_capacity(1 + question.len());
         request.put_u8(purpose as u8);
         request.put_slice(question);
-        self.peers.call(member.0, Lane::Call, request.freeze(), patience).await
+        let mut request = request.freeze();
+        if purpose == CallPurpose::Call {
+            request = match self.links.call(member, request, patience).await {
+                Reply::Answered(answer) => return Ok(answer),
+                Reply::Failed(fault) => return Err(fault),
+                Reply::Unsent(request) => request,
+            };
+            metrics::request_forwarded_on_mesh();
+        }
+        self.peers.call(member.0, Lane::Call, request, patience).await
     }
 
     async fn serve(self, mut stream: IncomingStream) {
-        let Ok(Some(mut request)) = stream.request().await else { return };
-        if request.is_empty() {
-            return;
-        }
-        let purpose = request.get_u8();
-        let handler = {
-            let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-            handlers.get(&purpose).map(Arc::clone)
-        };
-        let Some(handler) = handler else { return };
+        let Ok(Some(request)) = stream.request().await else { return };
+        let Some(handler) = self.handlers.start(request) else { return };
         let answer = tokio::select! {
-            answer = handler(request) => answer,
+            answer = handler => answer,
             // The peer no longer waits.
             _ = stream.sender.acknowledged() => return,
         };

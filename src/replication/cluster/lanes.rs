@@ -32,6 +32,8 @@ pub(crate) enum Lane {
     Call = 8,
     /// Committed entries that a replica requests of its upstream.
     Feed = 9,
+    /// Opens or resumes a call link.
+    CallLink = 10,
 }
 
 impl Lane {
@@ -46,6 +48,7 @@ impl Lane {
             Self::Join,
             Self::Call,
             Self::Feed,
+            Self::CallLink,
         ]
         .into_iter()
         .find(|lane| *lane as u8 == number)
@@ -54,9 +57,13 @@ impl Lane {
     pub(crate) fn priority(self) -> Priority {
         match self {
             Self::Control => Priority::High,
-            Self::Append | Self::Forward | Self::Ask | Self::Join | Self::Call | Self::Feed => {
-                Priority::Normal
-            }
+            Self::Append
+            | Self::Forward
+            | Self::Ask
+            | Self::Join
+            | Self::Call
+            | Self::Feed
+            | Self::CallLink => Priority::Normal,
             Self::Snapshot | Self::Fetch => Priority::Low,
         }
     }

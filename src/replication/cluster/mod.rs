@@ -1,6 +1,7 @@
 //! The members of a cluster: their roster, calls and streams to them by lane, and the handlers of the
 //! streams that they open to this node. It does not know what a lane carries.
 
+mod call_links;
 mod calls;
 mod lanes;
 mod peers;

@@ -3,6 +3,7 @@
 //! A name leads to a connection; whether the node at its end is the expected member (cluster, node
 //! id, directory) is checked here, on every use.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,6 +139,13 @@ impl Peers {
         let (roster, peers) = (self.roster(), self.mesh.peers());
         let info = peers.get(roster.name(node)?)?;
         roster.is_member(&info.hello).then(|| info.hello.clone())
+    }
+
+    /// The number and the remote address of the present connection to a member.
+    pub(crate) fn connection(&self, node: NodeId) -> Option<(u64, SocketAddr)> {
+        let (roster, peers) = (self.roster(), self.mesh.peers());
+        let info = peers.get(roster.name(node)?)?;
+        (info.connected && roster.is_member(&info.hello)).then_some((info.connection, info.remote))
     }
 
     /// The version of the peer protocol that this node uses with a member.

@@ -82,7 +82,7 @@ impl ConsensusLanes {
             }
             Lane::Forward => self.forwarded.serve(stream.peer, stream.receiver).await,
             // Served by `JoinServer`, `Calls` and `FeedServer`.
-            Lane::Join | Lane::Call | Lane::Feed => {}
+            Lane::Join | Lane::Call | Lane::CallLink | Lane::Feed => {}
             Lane::Snapshot => {
                 let IncomingStream { sender, receiver, .. } = stream;
                 let received =

@@ -24,8 +24,8 @@ use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::tls::{Authority, ClientTls, Identity, ServerTls, node_server_name};
 use quorate_transport::{
-    Endpoint, EndpointLimits, FrameReceiver, FrameSender, Priority, ReceiveError, ResetKey,
-    SendError,
+    Endpoint, EndpointLimits, FrameReceiver, FrameSender, LinkPort, Priority, ReceiveError,
+    ResetKey, SendError,
 };
 
 /// Incoming streams of all peers that wait to be received; beyond it the peers wait.
@@ -122,6 +122,7 @@ const MULTICAST_TIME: Duration = Duration::from_secs(4);
 pub struct Mesh {
     shared: Arc<Shared>,
     has_multicast: bool,
+    link_port: Option<LinkPort>,
 }
 
 impl Mesh {
@@ -158,7 +159,8 @@ impl Mesh {
             unauthenticated_per_address_max: UNAUTHENTICATED_PER_ADDRESS_MAX,
             ..EndpointLimits::default()
         };
-        let endpoint = Endpoint::listen(settings.listen, &server_tls, &settings.reset_key, limits)?;
+        let (endpoint, link_port) =
+            Endpoint::listen_with_links(settings.listen, &server_tls, &settings.reset_key, limits)?;
         hello.peer_address =
             settings.advertise.or_else(|| NodeAddress::from_socket(endpoint.local_address()));
         let (incoming, streams) = mpsc::channel(INCOMING_STREAMS_MAX);
@@ -174,7 +176,7 @@ impl Mesh {
             supervisor.spawn("multicast", multicast::run(Arc::clone(&shared), cluster));
         }
         Shared::recall(&shared, settings.known);
-        Ok((Self { shared, has_multicast }, streams))
+        Ok((Self { shared, has_multicast, link_port }, streams))
     }
 
     /// This node's name.
@@ -187,6 +189,16 @@ impl Mesh {
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.shared.endpoint.local_address()
+    }
+
+    /// The peer port for further connections to peers, unless the network cannot have them.
+    pub(crate) fn link_port(&self) -> Option<&LinkPort> {
+        self.link_port.as_ref()
+    }
+
+    /// The TLS settings with which peers are dialled.
+    pub(crate) fn dial_tls(&self) -> &ClientTls {
+        &self.shared.dial_tls
     }
 
     /// The hello that this node sends to its peers.

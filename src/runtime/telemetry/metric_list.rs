@@ -498,6 +498,11 @@ pub const ALL: &[Metric] = &[
         "Attempts to connect to a peer that did not reach it.",
     ),
     counter("quorate_peer_calls_failed_total", &[], "Calls to peers that got no answer."),
+    counter(
+        "quorate_peer_requests_total",
+        &[("path", &["link", "mesh"])],
+        "Requests forwarded to clients of other members, on a connection of the worker (link) or on the slower connection that replication uses (mesh).",
+    ),
 ];
 
 /// Describes every metric for its `# HELP` line, and creates the counters, so that each is on the page

@@ -331,6 +331,16 @@ pub fn peer_call_failed() {
     counter!("quorate_peer_calls_failed_total").increment(1);
 }
 
+/// A request for a client of another member was sent on a call link.
+pub fn request_forwarded_on_link() {
+    counter!("quorate_peer_requests_total", "path" => "link").increment(1);
+}
+
+/// A request for a client of another member was passed to the mesh.
+pub fn request_forwarded_on_mesh() {
+    counter!("quorate_peer_requests_total", "path" => "mesh").increment(1);
+}
+
 /// The quarantined files have this size.
 pub fn quarantine_bytes(bytes: u64) {
     gauge!("quorate_quarantine_bytes").set(bytes as f64);
