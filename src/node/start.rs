@@ -134,6 +134,7 @@ pub(super) async fn build(
         started = Replication::start(of_replication, supervisor, clock) => started?,
         never = publish_waiting(&health, &waiting, clock) => match never {},
     };
+    replication.calls().use_workers(&workers);
     slot.send_replace(Some(replication.clone()));
     let local = open_local_log(&settings, &disks, &replication, &health, supervisor, clock).await?;
     let endpoint_cell = Arc::new(OnceLock::new());

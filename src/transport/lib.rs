@@ -40,7 +40,7 @@ pub use frame_sender::{ABANDONED, FrameSender, Priority, QUEUED_BYTES_MAX};
 #[cfg(feature = "server")]
 pub use listening::{
     Accepting, ClientCertificate, ClientVerifier, ConnectionPermit, Device, DeviceChain,
-    DeviceRefusal, DeviceRules, EndpointLimits, ForwardedHeader, QueuedConnection, ResetKey,
-    TrustedProxies, check_device_authority,
+    DeviceRefusal, DeviceRules, EndpointLimits, ForwardedHeader, LinkDialer, LinkPath, LinkPort,
+    QueuedConnection, ResetKey, TrustedProxies, check_device_authority,
 };
 pub use quic_io::ReceiveFault;

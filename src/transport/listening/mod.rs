@@ -7,6 +7,7 @@
 //! | `connection_limits.rs` | the number of connections |
 //! | `address_limits.rs` | unauthenticated connections and faults of one address |
 //! | `shared_port.rs` | the datagrams that wait to pass from one worker's socket to another |
+//! | `link_port.rs` | the datagrams that wait to pass from a call link's socket to the mesh's socket |
 
 mod address_limits;
 mod client_verifier;
@@ -15,6 +16,7 @@ mod connection_limits;
 mod datagrams;
 mod device_certificate;
 mod initial_packets;
+mod link_port;
 mod packet_queue;
 mod proxies;
 mod server_tls;
@@ -38,6 +40,7 @@ pub(super) use self::connection_limits::ConnectionLimits;
 pub use self::connection_limits::{ConnectionPermit, EndpointLimits, QueuedConnection};
 pub use self::device_certificate::{Device, DeviceChain, DeviceRefusal, check_device_authority};
 use self::initial_packets::InitialPacketLimiter;
+pub use self::link_port::{LinkDialer, LinkPath, LinkPort};
 pub use self::proxies::{ForwardedHeader, TrustedProxies};
 pub use self::server_tls::ServerTls;
 use self::shared_port::SOCKETS_MAX;

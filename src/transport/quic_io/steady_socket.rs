@@ -157,6 +157,8 @@ impl SocketLayer for SteadySocket {
                 *pause = None;
             }
             match self.socket.poll_recv(context, buffers, metas) {
+                // A connected socket reports once that its other end is closed, which is no fault of this socket.
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {}
                 Poll::Ready(Err(error)) if error.kind() != io::ErrorKind::ConnectionReset => {
                     let wait = self.receiving.failed(&error, self.clock.now(), self.role);
                     *pause = Some(Box::pin(tokio::time::sleep(wait)));
