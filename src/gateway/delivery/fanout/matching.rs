@@ -39,9 +39,10 @@ pub struct SubscriberIndex {
     newest: u64,
 }
 
-/// Groups by the literal prefixes of their selectors, for each prefix in rising order.
+/// Groups by the literal prefixes of their selectors, for each prefix in rising order. All groups may share a prefix, so
+/// removing one must not move the others.
 #[derive(Debug, Default)]
-struct ByPrefix(HashMap<Box<str>, Vec<GroupId>>);
+struct ByPrefix(HashMap<Box<str>, BTreeSet<GroupId>>);
 
 /// What is remembered about a topic: 16 bytes, since there may be millions.
 #[derive(Debug, Clone, Copy)]
@@ -152,17 +153,14 @@ impl SubscriberIndex {
 impl ByPrefix {
     fn add(&mut self, group: GroupId, prefixes: BTreeSet<Cow<'_, str>>) {
         for prefix in prefixes {
-            self.0.entry(prefix.into()).or_default().push(group);
+            self.0.entry(prefix.into()).or_default().insert(group);
         }
     }
 
     fn remove(&mut self, group: GroupId, prefixes: BTreeSet<Cow<'_, str>>) {
         for prefix in prefixes {
             if let Some(groups) = self.0.get_mut(&*prefix) {
-                // In rising order, and of a session that changes often there are many.
-                if let Ok(place) = groups.binary_search(&group) {
-                    groups.remove(place);
-                }
+                groups.remove(&group);
                 if groups.is_empty() {
                     self.0.remove(&*prefix);
                 }
@@ -171,7 +169,7 @@ impl ByPrefix {
     }
 
     /// The groups at each prefix of a path.
-    fn at<'a>(&'a self, path: &'a TopicPath) -> impl Iterator<Item = &'a Vec<GroupId>> {
+    fn at<'a>(&'a self, path: &'a TopicPath) -> impl Iterator<Item = &'a BTreeSet<GroupId>> {
         path.prefixes().filter_map(move |prefix| self.0.get(prefix))
     }
 }

@@ -13,7 +13,7 @@ pub mod session_queue;
 pub(crate) mod task;
 mod wanted_items;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::batch::{Base, Batch, BlockItems};
@@ -53,7 +53,8 @@ pub struct Fanout {
     /// Group and place of each member, by its session and the address of its outbox: two connections of one session may
     /// both be members for a moment.
     places: BTreeMap<(SessionId, usize), (GroupId, usize)>,
-    empty_groups: usize,
+    /// The groups without members. A search for them would make closing all sessions take quadratic time.
+    empty_groups: BTreeSet<GroupId>,
     /// Members that take deltas.
     with_deltas: usize,
     /// The newest value of each topic that was fanned out while sessions were subscribed to it: deltas are made
@@ -126,7 +127,7 @@ impl Fanout {
         let group = self.group_of(&order.interest);
         let members = self.groups.entry(group).or_default();
         if members.is_empty() {
-            self.empty_groups = self.empty_groups.saturating_sub(1);
+            self.empty_groups.remove(&group);
         }
         let former = self.places.insert(place_key(outbox), (group, members.len()));
         debug_assert!(former.is_none(), "an outbox joined twice");
@@ -159,8 +160,8 @@ impl Fanout {
             if bytes > EMPTY_GROUP_BYTES_MAX {
                 return self.drop_group(group);
             }
-            self.empty_groups += 1;
-            if self.empty_groups > EMPTY_GROUPS_MAX {
+            self.empty_groups.insert(group);
+            if self.empty_groups.len() > EMPTY_GROUPS_MAX {
                 self.drop_empty_groups();
             }
         }
@@ -324,19 +325,13 @@ impl Fanout {
         let group = self.subscriber_index.add(interest);
         self.by_interest.insert(Arc::clone(interest), group);
         self.groups.insert(group, Vec::new());
-        self.empty_groups += 1;
         group
     }
 
     fn drop_empty_groups(&mut self) {
-        let empty: Vec<GroupId> = self
-            .groups
-            .iter()
-            .filter(|(_, members)| members.is_empty())
-            .map(|(group, _)| *group)
-            .collect();
-        empty.into_iter().for_each(|group| self.drop_group(group));
-        self.empty_groups = 0;
+        for group in std::mem::take(&mut self.empty_groups) {
+            self.drop_group(group);
+        }
     }
 
     fn drop_group(&mut self, group: GroupId) {
@@ -551,6 +546,22 @@ mod tests {
     }
 
     #[test]
+    fn only_groups_without_members_are_dropped_when_many_sessions_leave() {
+        let mut fanout = Fanout::new(0);
+        let interest = |number: usize| {
+            let selectors = [">all".to_owned(), format!(">{number}")].into_iter();
+            Arc::new(Interest::new(selections(selectors), Vec::new()))
+        };
+        let outboxes: Vec<_> = (0..=EMPTY_GROUPS_MAX + 1)
+            .map(|number| joined(&mut fanout, &interest(number)))
+            .collect();
+        fanout.leave(&outboxes[0]);
+        let _returned = joined(&mut fanout, &interest(0));
+        outboxes.iter().for_each(|outbox| fanout.leave(outbox));
+        assert_eq!((fanout.live(), fanout.groups.len(), fanout.empty_groups.len()), (1, 1, 0));
+    }
+
+    #[test]
     fn large_interests_are_dropped_with_their_last_session() {
         let mut fanout = Fanout::new(0);
         for (count, kept) in [(1, 1), (2, 2), (500, 2), (1, 2)] {
@@ -559,7 +570,7 @@ mod tests {
             let outbox = joined(&mut fanout, &Arc::new(interest));
             fanout.leave(&outbox);
             assert_eq!((fanout.groups.len(), fanout.by_interest.len()), (kept, kept), "{count}");
-            assert_eq!(fanout.empty_groups, kept);
+            assert_eq!(fanout.empty_groups.len(), kept);
         }
     }
 }
