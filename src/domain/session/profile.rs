@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::BufMut;
 
 use super::delivery_settings::{CONFLATION, DeliverySettings, EVENTS_PER_SECOND};
-use super::filter::ends_key;
+use super::filter::{PackedProperties, ends_key};
 use super::interests::put_text;
 use crate::hash::digest;
 pub use crate::id::CLIENT_ID;
@@ -72,6 +72,8 @@ pub struct Profile {
     digest: u64,
     /// Estimated memory of all of it, in bytes.
     bytes: usize,
+    /// A copy of the properties for filters, if they are short.
+    packed: Option<PackedProperties>,
 }
 
 /// A change of a session's properties and roles.
@@ -128,8 +130,17 @@ impl Profile {
         reconnect_timeout_ms: u64,
         opened: Index,
     ) -> Self {
-        let (digest, bytes) = (0, 0);
-        Self { principal, roles, properties, reconnect_timeout_ms, opened, digest, bytes }.sealed()
+        let (digest, bytes, packed) = (0, 0, None);
+        Self { principal, roles, properties, reconnect_timeout_ms, opened, digest, bytes, packed }
+            .sealed()
+    }
+
+    /// The value of a property.
+    pub(super) fn property(&self, key: &str) -> Option<&str> {
+        match &self.packed {
+            Some(packed) => packed.get(key),
+            None => self.properties.get(key).map(String::as_str),
+        }
     }
 
     /// The same with the time at which the session was opened.
@@ -244,7 +255,8 @@ impl Profile {
     }
 
     fn sealed(self) -> Self {
-        Self { digest: self.computed_digest(), bytes: self.computed_bytes(), ..self }
+        let packed = PackedProperties::of(&self.properties);
+        Self { digest: self.computed_digest(), bytes: self.computed_bytes(), packed, ..self }
     }
 
     fn computed_bytes(&self) -> usize {
