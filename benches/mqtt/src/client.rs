@@ -63,6 +63,16 @@ impl Client {
         filter: impl Fn(usize) -> String,
         qos: u8,
     ) -> Result<Vec<Self>> {
+        Self::subscribers_as(nodes, count, |number| ("device", vec![filter(number)]), qos).await
+    }
+
+    /// The same with a principal and several filters for each number.
+    pub async fn subscribers_as(
+        nodes: &[SocketAddr],
+        count: usize,
+        subscriber: impl Fn(usize) -> (&'static str, Vec<String>),
+        qos: u8,
+    ) -> Result<Vec<Self>> {
         const AT_ONCE: usize = 32;
         const ATTEMPTS: usize = 5;
         let (mut clients, mut connecting) = (Vec::new(), JoinSet::new());
@@ -70,11 +80,14 @@ impl Client {
             if connecting.len() == AT_ONCE {
                 clients.push(connecting.join_next().await.expect("the set is not empty")??);
             }
-            let (node, filter) = (nodes[number % nodes.len()], filter(number));
-            let connect = Connect::new(format!("subscriber{}", fastrand::u64(..)));
+            let (node, (principal, filters)) = (nodes[number % nodes.len()], subscriber(number));
+            let connect =
+                Connect { principal, ..Connect::new(format!("subscriber{}", fastrand::u64(..))) };
             let attempt = async move || {
                 let mut client = Self::connect(node, number, &connect).await?;
-                client.subscribe(&filter, qos).await?;
+                for filter in &filters {
+                    client.subscribe(filter, qos).await?;
+                }
                 anyhow::Ok(client)
             };
             connecting.spawn_local(async move {

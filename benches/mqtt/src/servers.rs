@@ -47,6 +47,16 @@ pub struct Servers {
 impl Servers {
     /// Nodes with default settings, and the principals `device` and `intruder`.
     pub async fn quorate(setup: &Setup, count: usize) -> Result<Self> {
+        Self::quorate_with(setup, count, "", &[]).await
+    }
+
+    /// The same with these further settings and principals.
+    pub async fn quorate_with(
+        setup: &Setup,
+        count: usize,
+        more_settings: &str,
+        principals: &[&str],
+    ) -> Result<Self> {
         let mut servers = Self::new(&setup.quorate, &["run", "--config"], setup.base_port, count)?;
         servers.write("admin.password", PASSWORD)?;
         servers.execute(&["cert", "ca", "--dir", "."])?;
@@ -60,7 +70,7 @@ impl Servers {
                  peer.listen = '{peers}'\nhttp.listen = '{health}'\nweb.listen = '{web}'\n\
                  mqtt.listen = '{mqtt}'\ncluster.seeds = {seeds}\ncluster.expect = {count}\n\
                  tls.ca = 'ca.pem'\ntls.certificate = 'n{node}.pem'\ntls.key = 'n{node}.key'\n\
-                 security.admin_password_file = 'admin.password'\n"
+                 security.admin_password_file = 'admin.password'\n{more_settings}"
             );
             servers.add(node, &settings)?;
         }
@@ -70,9 +80,9 @@ impl Servers {
             servers.list("", CLIENTS)
         );
         servers.write("client.toml", &profile)?;
-        let rules = ["device", "intruder"]
+        let rules = (["device", "intruder"].iter().chain(principals))
             .map(|name| format!("add principal {name:?} {PASSWORD:?} [\"TOPIC_CONTROL\"]\n"));
-        servers.write("rules.txt", &rules.concat())?;
+        servers.write("rules.txt", &rules.collect::<String>())?;
         servers.execute(&["security", "--profile", "client.toml", "apply", "rules.txt"])?;
         servers.ready("device").await?;
         Ok(servers)

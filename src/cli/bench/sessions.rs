@@ -1,14 +1,18 @@
 //! `quorate bench sessions`: many idle sessions with one subscription each.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
+use rustix::process::{Resource, getrlimit};
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use crate::output;
-use quorate_client::{Client, EventStream, SessionControl, SessionId};
+use quorate_client::{Client, Event, EventStream, SessionControl, SessionId, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
@@ -20,8 +24,19 @@ use super::workload;
 use super::workload::web_client::WebPool;
 use super::{CONNECTING_MAX, pause};
 
-/// How long the sessions idle before memory is read.
-const HOLD: Duration = Duration::from_secs(4);
+/// How long it takes until the node treats all sessions as idle.
+const SETTLING: Duration = Duration::from_secs(15);
+/// How long the idle sessions are measured: a multiple of the intervals of heartbeats and of WebSocket pings.
+const HOLD: Duration = Duration::from_secs(30);
+/// How long one update may take to reach all sessions.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(120);
+const VALUE_BYTES: usize = 100;
+/// Distinguishes the value of that update from the initial one.
+const UPDATE_MARK: u64 = 1;
+/// The heartbeat interval of an active session that has requested none, in seconds.
+const USUAL_HEARTBEAT_S: u64 = 2;
+/// Open files that a process needs beside the sockets of the sessions.
+const SPARE_FILES: u64 = 500;
 /// Connections that a node allows beyond the measured ones; with the default count that is the default limit.
 const SPARE_CONNECTIONS: u32 = 10_000;
 const COLUMNS: &[Column] = &[
@@ -33,20 +48,25 @@ const COLUMNS: &[Column] = &[
     ("filter ms", |row| column::figure(row, "filter_ms", 1)),
     ("all closed s", |row| column::figure(row, "closed_by_filter_s", 2)),
     ("idle CPU, cores", |row| column::figure(row, "idle_cores", 3)),
+    ("update to all ms", |row| column::figure(row, "update_to_all_ms", 1)),
 ];
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "At the end, the benchmark times a session filter over all sessions. It then closes every session that has \
-the property Number, which it sets on the sessions that it opens."
+    after_help = "The benchmark leaves the sessions idle for 45 s. It then times one update that all sessions receive, and a \
+session filter over all sessions. At the end, it closes every session that has the property Number, which it sets on the sessions that it opens."
 )]
 pub(crate) struct Arguments {
     /// The number of sessions. They connect 64 at a time.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,
-    /// The heartbeat interval of a QUIC session in seconds. Heartbeats determine the CPU cost of an idle session.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
+    /// The heartbeat interval of a session in seconds. Heartbeats determine the CPU cost of an idle session. With the
+    /// default, an idle session gets a heartbeat only every 10 s.
+    #[arg(long, value_name = "SECONDS", default_value_t = USUAL_HEARTBEAT_S, value_parser = clap::value_parser!(u64).range(1..=60))]
     heartbeat: u64,
+    /// Keep the default heartbeat interval while the sessions are idle.
+    #[arg(long)]
+    fixed_heartbeat: bool,
     /// The number of sockets that the sessions share, at most one per session.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
@@ -63,6 +83,9 @@ pub(crate) struct Arguments {
 }
 
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    if arguments.web {
+        check_open_files(arguments.count, getrlimit(Resource::Nofile).current)?;
+    }
     let setup =
         arguments.testbed.setup("sessions", COLUMNS, arguments.nodes).or_profile(&arguments.choice);
     setup.with_connections(arguments.count + SPARE_CONNECTIONS).run(async |testbed, report| {
@@ -71,6 +94,46 @@ pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         client.close().await;
         Ok(())
     })
+}
+
+/// Each WebSocket is an open file, in this process and in its node, which inherits the limit.
+fn check_open_files(count: u32, limit: Option<u64>) -> anyhow::Result<()> {
+    let (needed, limit) = (u64::from(count) + SPARE_FILES, limit.unwrap_or(u64::MAX));
+    ensure!(
+        needed <= limit,
+        "{count} WebSocket sessions need {needed} open files, but the limit of open files (RLIMIT_NOFILE) is {limit}; \
+         raise the hard limit (`ulimit -Hn`), or use --count {} or less",
+        limit.saturating_sub(SPARE_FILES)
+    );
+    Ok(())
+}
+
+/// Updates the topic of all sessions, and returns the time until the last session has the value. Each of the
+/// `web_sessions` adds a permit to `reached`.
+async fn update_all(
+    client: &Client,
+    target: &Target,
+    kept: &mut [(Client, EventStream)],
+    reached: &Semaphore,
+    web_sessions: u32,
+) -> anyhow::Result<Duration> {
+    let (clock, mut payload) = (Clock::system(), workload::Payload::new(VALUE_BYTES));
+    let started = clock.now();
+    client.update(target, payload.marked(UPDATE_MARK)).await?.await?;
+    let received = async {
+        for (_, events) in kept.iter_mut() {
+            // A session that has ended is counted as lost.
+            while let Some(event) = events.next().await {
+                if matches!(event, Event::Value { initial: false, .. }) {
+                    break;
+                }
+            }
+        }
+        reached.acquire_many(web_sessions).await.map(drop)
+    };
+    let received = tokio::time::timeout(UPDATE_TIMEOUT, received).await;
+    received.context("the update did not reach all sessions")??;
+    Ok(clock.since(started))
 }
 
 /// The sessions of the pool by a filter, and the time of the fastest of some searches that find none: that of the
@@ -97,12 +160,18 @@ async fn open(
     pool: &ClientPool,
     web: Option<&WebPool>,
     supervisor: &Supervisor,
+    reached: &Arc<Semaphore>,
 ) -> anyhow::Result<Option<(Client, EventStream)>> {
-    let selector = format!(">{}/session/{number}", workload::ROOT);
+    let selector = format!("#>{root}/0////>{root}/session/{number}", root = workload::ROOT);
     if let Some(web) = web {
         let mut session = web.connect(number, &selector).await?;
+        let reached = Arc::clone(reached);
         supervisor.spawn("session", async move {
-            while session.receive(&mut Vec::new()).await.is_ok() {}
+            let mut marks = Vec::new();
+            while session.receive(&mut marks).await.is_ok() {
+                reached.add_permits(usize::from(marks.contains(&UPDATE_MARK)));
+                marks.clear();
+            }
         });
         return Ok(None);
     }
@@ -123,13 +192,14 @@ async fn open_all(
     pool: &ClientPool,
     web: Option<&WebPool>,
     supervisor: &Supervisor,
+    reached: &Arc<Semaphore>,
     progress: &ProgressBar,
 ) -> anyhow::Result<Opened> {
     let clock = Clock::system();
     let mut all = Opened { kept: Vec::with_capacity(count as usize), latencies_us: latencies() };
     let connecting = (0..count).map(|number| async move {
         let began = clock.now();
-        let opened = open(number, pool, web, supervisor).await?;
+        let opened = open(number, pool, web, supervisor, reached).await?;
         anyhow::Ok((opened, clock.since(began)))
     });
     let mut connected = futures::stream::iter(connecting).buffer_unordered(CONNECTING_MAX);
@@ -151,10 +221,15 @@ async fn measure(
     let count = arguments.count;
     let endpoints = arguments.endpoints.min(count);
     let mut config = testbed.configuration()?;
-    config.patience.heartbeat = Duration::from_secs(arguments.heartbeat);
+    let is_fixed = arguments.fixed_heartbeat || arguments.heartbeat != USUAL_HEARTBEAT_S;
+    let heartbeat = Duration::from_secs(if is_fixed { arguments.heartbeat } else { 0 });
+    config.patience.heartbeat = heartbeat;
     let pool = ClientPool::new(config, endpoints)?;
     let web = arguments.web.then(|| WebPool::new(testbed)).transpose()?;
-    let supervisor = Supervisor::new("bench");
+    let web = web.map(|web| web.with_heartbeat(heartbeat));
+    let (supervisor, reached) = (Supervisor::new("bench"), Arc::new(Semaphore::new(0)));
+    let targets = testbed.add_topics(client, 1, VALUE_BYTES).await?;
+    let target = targets.first().context("the topic was not added")?;
     // The first password check at a node is slow by design, and is not measured.
     for node in 0..u32::from(arguments.nodes) {
         pool.connect(node).await?.close().await;
@@ -163,13 +238,19 @@ async fn measure(
     let progress = output::progress(Some(count.into()), "sessions");
     let before = Reading::take(servers.as_ref())?;
     let started = clock.now();
-    let opening = open_all(count, &pool, web.as_ref(), &supervisor, &progress);
-    let Opened { kept, latencies_us } = testbed.run(opening).await?;
+    let opening = open_all(count, &pool, web.as_ref(), &supervisor, &reached, &progress);
+    let Opened { mut kept, latencies_us } = testbed.run(opening).await?;
     let seconds = clock.since(started).as_secs_f64();
     progress.finish_and_clear();
     let connected = Reading::take(servers.as_ref())?;
+    output::note("measuring the idle sessions");
+    testbed.run(pause(SETTLING)).await?;
+    let settled = Reading::take(servers.as_ref())?;
     testbed.run(pause(HOLD)).await?;
     let idled = Reading::take(servers.as_ref())?;
+    let web_sessions = u32::try_from(supervisor.running())?;
+    let updating = update_all(client, target, &mut kept, &reached, web_sessions);
+    let update_time = testbed.run(updating).await?;
     let (found, filter_time) = testbed.run(find(client, &clock)).await?;
     let alive = kept.iter().filter(|(_, events)| events.ended().is_none()).count();
     let lost = count as usize - alive - supervisor.running();
@@ -179,6 +260,7 @@ async fn measure(
     let closing_time = clock.since(closing);
     super::close_all(&clients).await;
     drop(streams);
+    testbed.tidy(client).await?;
 
     let per_session = |bytes: f64| bytes / 1_024.0 / f64::from(count);
     let mut cost = connected.cost_since(&before, count.into());
@@ -191,11 +273,13 @@ async fn measure(
         "filter_ms": filter_time.as_secs_f64() * 1e3,
         "closed_by_filter": closed,
         "closed_by_filter_s": closing_time.as_secs_f64(),
-        "idle_cores": idled.server_cpu_s_since(&connected).map(|s| s / HOLD.as_secs_f64()),
+        "idle_cores": idled.server_cpu_s_since(&settled).map(|s| s / HOLD.as_secs_f64()),
+        "update_to_all_ms": update_time.as_secs_f64() * 1e3,
     });
     let settings = testbed.settings(json!({
         "sessions": count,
         "heartbeat_s": arguments.heartbeat,
+        "fixed_heartbeat": is_fixed,
         "transport": web.as_ref().map_or("QUIC", |_| "WebSocket"),
         "tls": web.is_none(),
         "endpoints": web.is_none().then_some(endpoints),
@@ -209,4 +293,17 @@ async fn measure(
         settings,
         ..Row::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_web_sessions_name_the_limit_of_open_files() {
+        check_open_files(19_500, Some(20_000)).unwrap();
+        check_open_files(100_000, None).unwrap();
+        let error = check_open_files(19_501, Some(20_000)).unwrap_err().to_string();
+        assert!(error.contains("is 20000") && error.contains("--count 19500"), "{error}");
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! It looks for a few fields in the lines of the JSON protocol and reads nothing else.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 
 use crate::bench::testbed::{NUMBER, Testbed};
@@ -19,11 +19,15 @@ use quorate_runtime::clock::Clock;
 
 use super::mark_of;
 
+/// Sessions that connect from one loopback address, which has about 28,000 ports.
+const SESSIONS_PER_SOURCE: u32 = 10_000;
 /// Bytes that are read at once.
 const READ_BYTES: usize = 16 * 1024;
 /// The node is sent the position of the newest event after so many bytes, or so much time.
 const SEEN_BYTES: usize = 256 * 1024;
 const SEEN_INTERVAL: Duration = Duration::from_millis(100);
+/// The feature of a hello that allows fewer heartbeats for an idle session.
+const IDLE_HEARTBEATS: u32 = 64;
 /// Opcodes of frames.
 const TEXT: u8 = 1;
 const PING: u8 = 9;
@@ -37,6 +41,8 @@ const REFUSALS: [&str; 3] = [r#""refused":"#, r#""throttled":"#, r#""close":"#];
 pub(in crate::bench) struct WebPool {
     addresses: Vec<SocketAddr>,
     credentials: Value,
+    /// The heartbeat interval that the sessions request; zero leaves it to the node.
+    beat_ms: u64,
 }
 
 impl WebPool {
@@ -50,7 +56,12 @@ impl WebPool {
             bail!("the profile has no password");
         };
         let credentials = json!({ "password": { "principal": principal, "password": password } });
-        Ok(Self { addresses: testbed.web_addresses(), credentials })
+        Ok(Self { addresses: testbed.web_addresses(), credentials, beat_ms: 0 })
+    }
+
+    /// The same with sessions that request this heartbeat interval.
+    pub(in crate::bench) fn with_heartbeat(self, interval: Duration) -> Self {
+        Self { beat_ms: quorate_runtime::clock::milliseconds(interval), ..self }
     }
 
     /// Opens the session with this number, and selects topics. It ends with its connection.
@@ -69,11 +80,13 @@ impl WebPool {
             "client": "quorate bench",
             "credentials": self.credentials,
             "reconnect_timeout_ms": 0,
+            "beat_ms": self.beat_ms,
+            "features": IDLE_HEARTBEATS,
             "properties": { NUMBER: number.to_string() },
         } });
         let select = json!({ "select": { "selector": selector, "select": true } });
         let open = async {
-            let mut session = WebSession::open(address).await?;
+            let mut session = WebSession::open(address, source_of(number)).await?;
             session.ask(&hello, &[r#"{"welcome":"#]).await?;
             let answers = [r#"{"ok":[1,"#, r#"{"n":1,"#];
             session.ask(&json!({ "n": 1, "command": select }), &answers).await?;
@@ -81,6 +94,11 @@ impl WebPool {
         };
         open.await.with_context(|| format!("session {number} cannot be opened"))
     }
+}
+
+/// The loopback address from which the session with this number connects.
+fn source_of(number: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + number / SESSIONS_PER_SOURCE)
 }
 
 /// One session.
@@ -97,8 +115,12 @@ pub(in crate::bench) struct WebSession {
 }
 
 impl WebSession {
-    async fn open(address: SocketAddr) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
+    async fn open(address: SocketAddr, source: Ipv4Addr) -> anyhow::Result<Self> {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((source, 0).into()).with_context(|| {
+            format!("cannot connect from {source}; add this address to the loopback interface")
+        })?;
+        let stream = socket.connect(address).await?;
         stream.set_nodelay(true)?;
         let request = format!(
             "GET /v1/ws HTTP/1.1\r\nhost: {address}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
@@ -262,6 +284,12 @@ mod tests {
             bytes.extend_from_slice(b"next");
             assert_eq!(frame_in(&bytes), Some((TEXT, &payload[..], &b"next"[..])));
         }
+    }
+
+    #[test]
+    fn many_sessions_connect_from_several_addresses() {
+        let sources = [0, 9_999, 10_000, 99_999].map(|number| source_of(number).octets());
+        assert_eq!(sources, [1, 1, 2, 10].map(|last| [127, 0, 0, last]));
     }
 
     #[test]
