@@ -32,7 +32,7 @@ export interface Options {
   reconnectTimeout?: number;
   /** Milliseconds until `connect` fails. Default: 15,000. */
   connectTimeout?: number;
-  /** Milliseconds between two signs of life of the node. Default: 2,000. */
+  /** Milliseconds between two signs of life of the node. Default: 2,000, and 10,000 while the session is idle. */
   heartbeat?: number;
   /** Used instead of the global class, such as that of the package `ws`. */
   WebSocket?: new (url: string, protocols: string[]) => object;

@@ -51,8 +51,8 @@ pub struct Hello {
     #[n(7)]
     pub from: Option<StartFrom>,
     /// The features that the client supports beyond the first version, as bits: [`HEADERS`],
-    /// [`DELTAS`], [`LOCAL_LOGS`], [`CALLS`] and [`LATER_VALUES`]. One more bit says whether it
-    /// [`CONTINUES`].
+    /// [`DELTAS`], [`LOCAL_LOGS`], [`CALLS`], [`LATER_VALUES`] and [`IDLE_HEARTBEATS`]. One more
+    /// bit says whether it [`CONTINUES`].
     #[n(8)]
     pub features: Option<u32>,
 }
@@ -74,6 +74,9 @@ pub const CONTINUES: u32 = 1 << 4;
 /// sessions and of links, states of views, scopes of locks, purposes of handlers, and subjects of
 /// collectors. Without this bit it receives only the values of the first version.
 pub const LATER_VALUES: u32 = 1 << 5;
+/// The client reads heartbeats that announce a longer interval. The node sends them while the session is idle, unless
+/// the client has requested an interval.
+pub const IDLE_HEARTBEATS: u32 = 1 << 6;
 /// The client reads deltas, and keeps the newest value of every topic.
 pub const DELTAS: u32 = 1 << 1;
 

@@ -70,6 +70,14 @@ pub enum ServerMessage {
         /// The newest index that the node has applied.
         applied: Index,
     },
+    /// `index u64 · next u32`, in a frame of the same kind as a heartbeat: the session is idle. Only clients with the
+    /// feature [`IDLE_HEARTBEATS`](crate::handshake::IDLE_HEARTBEATS) receive it.
+    IdleHeartbeat {
+        /// The newest index that the node has applied.
+        applied: Index,
+        /// The interval in milliseconds that applies until the next heartbeat.
+        next_ms: u32,
+    },
     /// `code u16 · retry u32 · text`: the last frame; the connection ends. The session ends too if
     /// the code is not transient.
     Close {
@@ -360,6 +368,10 @@ impl ServerMessage {
             }
             Self::Resumed => {}
             Self::Heartbeat { applied } => body.put_u64_le(applied.0),
+            Self::IdleHeartbeat { applied, next_ms } => {
+                body.put_u64_le(applied.0);
+                body.put_u32_le(*next_ms);
+            }
             Self::Close { code, retry_ms, text } => {
                 body.put_u16_le(code.number());
                 body.put_u32_le(*retry_ms);
@@ -414,7 +426,13 @@ impl ServerMessage {
                 Self::Suspended { code: reader.u16()?.into(), retry_ms: reader.u32()? }
             }
             kind::RESUMED => Self::Resumed,
-            kind::HEARTBEAT => Self::Heartbeat { applied: Index(reader.u64()?) },
+            kind::HEARTBEAT => {
+                let applied = Index(reader.u64()?);
+                match reader.is_empty() {
+                    true => Self::Heartbeat { applied },
+                    false => Self::IdleHeartbeat { applied, next_ms: reader.u32()? },
+                }
+            }
             kind => return Err(DecodeError::UnknownKind { kind }),
         };
         reader.end()?;
@@ -433,7 +451,7 @@ impl ServerMessage {
             Self::Throttled { .. } => kind::THROTTLED,
             Self::Suspended { .. } => kind::SUSPENDED,
             Self::Resumed => kind::RESUMED,
-            Self::Heartbeat { .. } => kind::HEARTBEAT,
+            Self::Heartbeat { .. } | Self::IdleHeartbeat { .. } => kind::HEARTBEAT,
             Self::Close { .. } => kind::CLOSE,
             Self::Call { .. } => kind::CALL,
         }

@@ -72,6 +72,26 @@ class Faults(FakeCase):
         await asyncio.sleep(0.3)
         self.assertTrue(self.arrivals["n2"].empty())
 
+    async def test_an_idle_session_waits_for_the_announced_heartbeat_but_not_for_an_answer(self) -> None:
+        self.peer.is_silent = True
+        await self.peer.send(beat="1.0", next_ms=600_000)
+        await asyncio.sleep(2.5)
+        self.assertTrue(self.arrivals["n2"].empty())
+        setting = asyncio.create_task(self.client.set("a", 1))
+        self.peer = await self.greet("n2")
+        await self.expect((1, "a"))
+        await self.peer.send(ok=[1, 1, "1.0"])
+        await setting
+
+    async def test_a_chosen_heartbeat_interval_is_requested(self) -> None:
+        with self.assertRaisesRegex(ValueError, "between 0.25 and 60"):
+            await quorate.connect(URLS["n2"], heartbeat=0)
+        connecting = asyncio.ensure_future(self.enterAsyncContext(quorate.connect(URLS["n2"], heartbeat=2)))
+        peer = await self.accept("n2")
+        self.assertEqual((await peer.next())["hello"]["beat_ms"], 2000)
+        await peer.welcome()
+        await connecting
+
     async def test_a_burst_is_sent_in_small_messages(self) -> None:
         setting = asyncio.gather(*(self.client.set(path, "x" * 10_000) for path in "abc"))
         await self.expect((1, "a"), (2, "b"), (3, "c"))

@@ -581,6 +581,22 @@ describe('client', { concurrency: true }, () => {
       assert.deepEqual(taken.map(({ type, value, change }) => value ?? change ?? type), [1, 'renamed', 2]);
     }));
 
+  test('an idle session waits for the announced heartbeat, but not for an answer', async () => {
+    const node = await FakeNode.start();
+    const connecting = connect(node.url);
+    const link = await node.connections.next('a connection');
+    const hello = await link.welcome({ limits: { ...WELCOME.limits, beat_ms: 200 } });
+    assert.deepEqual([hello.features & 64, hello.beat_ms], [64, undefined]);
+    const session = await connecting;
+    link.isSilent = true;
+    link.send({ beat: '1.0', next_ms: 600_000 });
+    await assert.rejects(node.connections.next('no other connection', 2_500));
+    session.add('a').catch(() => {});
+    await node.connections.next('another connection');
+    node.stop();
+    await session.close();
+  });
+
   test('a value that is too long for a node does not end the session', () =>
     withSession(async (session, link) => {
       const refused = { name: 'ValueTooLarge', code: 308 };

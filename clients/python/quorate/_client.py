@@ -15,7 +15,7 @@ from ._protocol.encoding import Json
 from ._protocol.link import url_of
 from ._resources import Opening, Resource
 
-FEATURES = 8 + 32  # Calls, and later values.
+FEATURES = 8 + 32 + 64  # Calls, later values, and idle heartbeats.
 
 
 class Client(Writing, Reading, Requests, Authentication, Sessions, Resource):
@@ -35,10 +35,12 @@ def connect(
     properties: Mapping[str, str] | None = None,
     timeout: float = 15,
     reconnect_timeout: float | None = None,
+    heartbeat: float | None = None,
 ) -> Opening[Client]:
     """Opens a session on one of the nodes. Await it, or use it in `async with`. Times are in seconds.
 
     `tls` is the cluster's `ca.pem`, or a context. If `token` is a function, it is called again before a token expires.
+    `heartbeat` fixes the interval of heartbeats, which is otherwise 2 s, and 10 s while a session is idle.
     """
 
     async def open() -> Client:
@@ -49,6 +51,10 @@ def connect(
             raise ValueError(f"tls is given, but {plain[0]} is not encrypted: begin the address with https://")
         hello: Json = {"version": 1, "client": "python/0.1", "features": FEATURES, "properties": dict(properties or {})}
         hello["reconnect_timeout_ms"] = None if reconnect_timeout is None else round(1000 * reconnect_timeout)
+        if heartbeat is not None:
+            if not 0.25 <= heartbeat <= 60:
+                raise ValueError(f"heartbeat is {heartbeat}, but must be between 0.25 and 60 seconds")
+            hello["beat_ms"] = round(1000 * heartbeat)
         context = tls if tls is None or isinstance(tls, ssl.SSLContext) else ssl.create_default_context(cafile=tls)
         session, login = await open_session(urls, context, hello, Credentials(principal, password, token), timeout)
         return Client(session, login, timeout)

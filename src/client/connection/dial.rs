@@ -12,7 +12,8 @@ use crate::error::{AttemptFailed, ConnectFailed};
 use quorate_model::node::address::WebAddress;
 use quorate_protocol::conversation::Conversation;
 use quorate_protocol::handshake::{
-    CALLS, CONTINUES, DELTAS, HEADERS, Hello, LATER_VALUES, LOCAL_LOGS, Refused, Resume, Welcome,
+    CALLS, CONTINUES, DELTAS, HEADERS, Hello, IDLE_HEARTBEATS, LATER_VALUES, LOCAL_LOGS, Refused,
+    Resume, Welcome,
 };
 use quorate_protocol::read::ReadReply;
 use quorate_protocol::{ClientMessage, ErrorCode, ServerMessage, VERSION};
@@ -312,7 +313,9 @@ fn hello(config: &ClientConfig, resume: Option<Resume>) -> Hello {
         properties: config.properties.clone(),
         beat_ms: u32::try_from(config.patience.heartbeat.as_millis()).unwrap_or(u32::MAX),
         from: config.from,
-        features: Some(HEADERS | LOCAL_LOGS | CALLS | LATER_VALUES | deltas | continues),
+        features: Some(
+            HEADERS | LOCAL_LOGS | CALLS | LATER_VALUES | IDLE_HEARTBEATS | deltas | continues,
+        ),
     }
 }
 

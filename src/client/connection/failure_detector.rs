@@ -5,7 +5,7 @@
 //! the `unanswered` timeout, suspected after all of it, and given up after `dead`. Any frame counts as a
 //! message: a node whose cluster elects a leader answers pings, and clients stay with it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -14,6 +14,9 @@ use tokio::time::Instant;
 /// The node is pinged when a heartbeat is late by a quarter of its interval.
 const HEARTBEAT_SLACK_NUMERATOR: u32 = 5;
 const HEARTBEAT_SLACK_DENOMINATOR: u32 = 4;
+
+/// The heartbeat interval if neither the client nor the node has named one.
+const HEARTBEAT: Duration = Duration::from_secs(2);
 
 /// A node that has sent frames often is pinged after a silence of `QUIET_MIN` or of `QUIET_PAUSES`
 /// usual pauses, whichever is longer.
@@ -40,7 +43,9 @@ pub(crate) struct LastSeen {
     /// The usual pause between frames, in microseconds: the longest recent one. It decays by an eighth
     /// with each frame.
     pause: AtomicU64,
-    /// Notified when that pause has halved.
+    /// The interval that the last heartbeat has announced for an idle session, in milliseconds; otherwise zero.
+    idle_ms: AtomicU32,
+    /// Notified when that pause has halved, or the session is active again.
     shortened: Notify,
 }
 
@@ -48,7 +53,13 @@ impl LastSeen {
     pub(crate) fn new(now: Instant) -> Self {
         // Until frames come often, only heartbeats are expected.
         let pause = AtomicU64::new(u64::from(u32::MAX));
-        Self { base: now, micros: AtomicU64::new(0), pause, shortened: Notify::new() }
+        Self {
+            base: now,
+            micros: AtomicU64::new(0),
+            pause,
+            idle_ms: AtomicU32::new(0),
+            shortened: Notify::new(),
+        }
     }
 
     pub(crate) fn now(&self, now: Instant) {
@@ -56,12 +67,30 @@ impl LastSeen {
         let before = self.micros.fetch_max(micros, Ordering::Relaxed);
         // Two readers may overwrite each other's estimate, which matters little.
         let usual = self.pause.load(Ordering::Relaxed);
-        let pause = (usual - usual / 8).max(micros.saturating_sub(before));
+        let mut latest = micros.saturating_sub(before);
+        if self.idle_interval().is_some() {
+            // An announced pause says nothing about the pauses of an active session.
+            latest = latest.min(HEARTBEAT.as_micros() as u64);
+        }
+        let pause = (usual - usual / 8).max(latest);
         self.pause.store(pause, Ordering::Relaxed);
         let matters = Duration::from_micros(usual) * QUIET_PAUSES > QUIET_MIN;
         if matters && pause.leading_zeros() > usual.leading_zeros() {
             self.shortened.notify_one();
         }
+    }
+
+    /// A heartbeat has arrived. `idle_ms` is the longer interval that it announces, or zero.
+    pub(crate) fn heartbeat(&self, idle_ms: u32) {
+        if self.idle_ms.swap(idle_ms, Ordering::Relaxed) > idle_ms {
+            self.shortened.notify_one();
+        }
+    }
+
+    /// The interval of heartbeats while the node takes the session for idle.
+    pub(crate) fn idle_interval(&self) -> Option<Duration> {
+        let idle_ms = self.idle_ms.load(Ordering::Relaxed);
+        (idle_ms > 0).then(|| Duration::from_millis(idle_ms.into()))
     }
 
     /// Completes when [`quiet`](Self::quiet) has become much shorter: a check that was planned by it comes too late.
@@ -100,11 +129,20 @@ pub(crate) struct FailureDetector {
     pinged: Option<Instant>,
     /// The ping was sent only because the node was unusually quiet.
     is_quiet: bool,
+    idle_interval: Option<Duration>,
 }
 
 impl FailureDetector {
-    pub(crate) fn new(thresholds: Thresholds) -> Self {
-        Self { thresholds, pinged: None, is_quiet: false }
+    pub(crate) fn new(mut thresholds: Thresholds) -> Self {
+        if thresholds.heartbeat.is_zero() {
+            thresholds.heartbeat = HEARTBEAT;
+        }
+        Self { thresholds, pinged: None, is_quiet: false, idle_interval: None }
+    }
+
+    /// Sets the interval that the node has announced for an idle session. It does not apply to answers.
+    pub(crate) fn set_idle_interval(&mut self, interval: Option<Duration>) {
+        self.idle_interval = interval;
     }
 
     /// How long the node may take to answer before it is suspected.
@@ -137,7 +175,10 @@ impl FailureDetector {
             }
             let interval =
                 self.thresholds.heartbeat * HEARTBEAT_SLACK_NUMERATOR / HEARTBEAT_SLACK_DENOMINATOR;
-            let due_after = interval.min(quiet);
+            let due_after = match self.idle_interval {
+                Some(idle) => idle + (interval - self.thresholds.heartbeat),
+                None => interval.min(quiet),
+            };
             if now < last_seen + due_after {
                 return (Verdict::Well, Some(last_seen + due_after));
             }
@@ -213,6 +254,26 @@ mod tests {
         assert_eq!(check(11_500, 9_000, true), (Verdict::Ping, Some(at(11_750))));
         assert_eq!(check(11_750, 9_000, true), (Verdict::Suspect, Some(at(16_500))));
         assert_eq!(check(11_800, 11_790, true), (Verdict::Well, Some(at(14_290))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_session_waits_longer_for_heartbeats_but_not_for_answers() {
+        use futures::FutureExt as _;
+        let start = quorate_runtime::clock::Clock::system().now();
+        let (at, seen) = (|ms| start + MS(ms), LastSeen::new(start));
+        let check = |ms, waiting: Option<u64>| {
+            let mut watcher = watcher();
+            watcher.set_idle_interval(seen.idle_interval());
+            watcher.check(at(ms), start, waiting.map(at), true, MS(9_000))
+        };
+        seen.heartbeat(10_000);
+        assert_eq!(check(9_500, None), (Verdict::Well, Some(at(10_500))));
+        assert_eq!(check(10_500, None), (Verdict::Ping, Some(at(10_750))));
+        assert_eq!(check(5_125, Some(5_000)), (Verdict::Ping, Some(at(5_250))));
+        assert!(seen.shortened().now_or_never().is_none());
+        seen.heartbeat(0);
+        assert!(seen.shortened().now_or_never().is_some());
+        assert_eq!(check(0, None), (Verdict::Well, Some(at(2_500))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! The limits and parts that all connections of this node share.
 
 mod credentials;
+pub(crate) mod heartbeats;
 mod limits;
 mod shutdown;
 mod uptime;

@@ -19,6 +19,11 @@ impl Uptime {
         Self { started: clock.now(), quorum_lost_us: AtomicU64::new(0), clock }
     }
 
+    /// When the gateway began.
+    pub(crate) fn started(&self) -> Instant {
+        self.started
+    }
+
     /// Microseconds since the gateway began, never zero.
     #[must_use]
     pub fn now_us(&self) -> u64 {

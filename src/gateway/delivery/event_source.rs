@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
 
 use crate::context::GatewayContext;
+use crate::context::heartbeats::Heartbeats;
 use crate::delivery::fanout::Joined;
 use crate::delivery::fanout::outbox::Outbox;
 use crate::delivery::fanout::session_queue::{Next, ReadOrder};
@@ -57,8 +58,8 @@ pub struct EventSource {
     write_buffer: WriteBuffer,
     /// The newest position that was sent in a progress item.
     progress: Position,
-    /// Progress is sent at least this often.
-    heartbeat: Duration,
+    /// Progress is sent at least as often as heartbeats.
+    heartbeats: Arc<Heartbeats>,
     has_begun: bool,
     transition: Option<Transition>,
     /// Batches that were handed out last, and when.
@@ -93,7 +94,7 @@ impl EventSource {
         context: &Arc<GatewayContext>,
         subscriber: &Arc<Subscriber>,
         mut cursor: JournalCursor,
-        heartbeat: Duration,
+        heartbeats: &Arc<Heartbeats>,
         encoding: Encoding,
     ) -> Self {
         // Positions in a node's local log say nothing about the time at which the cluster opened the session.
@@ -114,7 +115,7 @@ impl EventSource {
             events_in_turn: 0,
             write_buffer: WriteBuffer::new(encoding),
             progress: Position::START,
-            heartbeat,
+            heartbeats: Arc::clone(heartbeats),
             has_begun: false,
             transition: None,
             written: None,
@@ -153,6 +154,7 @@ impl EventSource {
             // By itself: what a read has put into the buffer is thrown away when the read is overtaken.
             return Delivery::Events(self.write_buffer.take());
         }
+        let mut owes_progress = false;
         loop {
             // For each page: a change of interest can take long, and the rate may be changed meanwhile.
             self.write_buffer.set_events_max(self.outbox.lock().events_per_second());
@@ -168,9 +170,18 @@ impl EventSource {
                         self.observe_delay();
                         batches = Some(blocks);
                     }
+                    Next::Idle if self.write_buffer.is_empty() && owes_progress => {
+                        owes_progress = false;
+                        self.put_progress();
+                    }
+                    Next::Idle if self.write_buffer.is_empty() && self.heartbeats.is_idle() => {
+                        // The session wakes it with each heartbeat, which saves a timer.
+                        self.outbox.woken().await;
+                        owes_progress = true;
+                    }
                     Next::Idle if self.write_buffer.is_empty() => {
                         let woken = self.outbox.woken();
-                        if tokio::time::timeout(self.heartbeat, woken).await.is_err() {
+                        if tokio::time::timeout(self.heartbeats.interval(), woken).await.is_err() {
                             self.put_progress();
                         }
                     }
@@ -195,6 +206,9 @@ impl EventSource {
                 }
                 self.written = batches.map(|batches| (batches, self.context.uptime.now_us()));
                 self.delivered.increment(self.write_buffer.events());
+                if self.write_buffer.events() > 0 {
+                    self.heartbeats.note_activity();
+                }
                 self.pace();
                 return Delivery::Events(self.write_buffer.take());
             }
@@ -350,7 +364,8 @@ impl EventSource {
     /// Waits until the session has queued a change of its interest, or has left the connection.
     async fn await_change(&self) {
         self.context.registry.selected(self.outbox.session());
-        let _looks_again = tokio::time::timeout(self.heartbeat, self.outbox.woken()).await;
+        let _looks_again =
+            tokio::time::timeout(self.heartbeats.interval(), self.outbox.woken()).await;
     }
 
     /// Finds out what the session may receive of these blocks, which begin before it was opened.

@@ -65,6 +65,8 @@ pub(super) fn configuration(
     config.retain_values = false;
     config.progress = true;
     config.continues = true;
+    // An explicit interval also applies to a quiet link, whose copies would otherwise be stale for longer after a failure.
+    config.patience.heartbeat = std::time::Duration::from_secs(2);
     // No value is skipped, and no topic unsubscribed, when the link is slow.
     config.properties.insert(CONFLATION.to_owned(), "off".to_owned());
     if definition.principal.is_empty() {

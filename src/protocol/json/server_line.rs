@@ -65,6 +65,12 @@ struct ReadAnswer<'a> {
 }
 
 #[derive(Serialize)]
+struct IdleBeat {
+    beat: Index,
+    next_ms: u32,
+}
+
+#[derive(Serialize)]
 struct Call<'a> {
     call: u64,
     asked: &'a SessionCall,
@@ -102,6 +108,9 @@ pub fn put_message(buffer: &mut BytesMut, message: &ServerMessage) {
         }
         ServerMessage::Resumed => Named::Resumed(true),
         ServerMessage::Heartbeat { applied } => Named::Beat(*applied),
+        ServerMessage::IdleHeartbeat { applied, next_ms } => {
+            return put_line(buffer, &IdleBeat { beat: *applied, next_ms: *next_ms });
+        }
         ServerMessage::Close { code, retry_ms, text } => {
             let text = code.explained(text);
             Named::Close { code: code.number(), retry_ms: *retry_ms, text }

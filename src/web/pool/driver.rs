@@ -345,6 +345,7 @@ impl Driver {
                 Response::Suspended { .. }
                 | Response::Resumed
                 | Response::Heartbeat { .. }
+                | Response::IdleHeartbeat { .. }
                 | Response::Call { .. }
                 | Response::Request(_)
                 | Response::Events(_) => {}

@@ -8,7 +8,9 @@ use crate::encode::JSON;
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
-use quorate_protocol::handshake::{CALLS, Credentials, HEADERS, Hello, LATER_VALUES};
+use quorate_protocol::handshake::{
+    CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, LATER_VALUES,
+};
 use quorate_protocol::json::{self, ClientLine, HelloLine};
 use quorate_protocol::{ErrorCode, VERSION};
 
@@ -107,6 +109,6 @@ fn hello_of(
     let ticket = ticket.filter(|_| hello.resume.is_none());
     // Lines have headers always, and neither deltas nor events of a second log.
     let asked = hello.features.unwrap_or_default();
-    hello.features = Some((asked & (CALLS | LATER_VALUES)) | HEADERS);
+    hello.features = Some((asked & (CALLS | LATER_VALUES | IDLE_HEARTBEATS)) | HEADERS);
     Ok((hello, ticket))
 }

@@ -1,4 +1,5 @@
-//! How values reach a subscriber: its delivery settings, and deltas.
+//! How values reach a subscriber: its delivery settings, deltas and heartbeats.
 
 mod deltas;
+mod heartbeats;
 mod settings;

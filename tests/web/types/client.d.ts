@@ -173,6 +173,8 @@ declare global {
       throttled?: Throttled;
       suspended?: Refusal;
       resumed?: boolean;
+      beat?: Position;
+      next_ms?: number;
       close?: Refusal;
     }
 

@@ -16,8 +16,8 @@ const TICKET_MS = 5_000;
 /** So many tickets of a callback may be called invalid before that is final. */
 const INVALID_TICKETS_MAX = 3;
 
-/** Features of a hello: the client answers calls, and skips unknown values. */
-const FEATURES = 8 + 32;
+/** Features of a hello: the client answers calls, skips unknown values, and reads idle heartbeats. */
+const FEATURES = 8 + 32 + 64;
 
 export class Channel {
   /** @type {string | undefined} */
@@ -107,6 +107,8 @@ export class Channel {
       this.reads.take(answer);
     } else if (line.call !== undefined) {
       this.handlers.take(/** @type {Wire.Call} */ (line), link);
+    } else if (line.beat) {
+      link.idleMs = line.next_ms;
     } else if (line.throttled) {
       this.commands.throttle(line.throttled);
     } else if (line.suspended) {

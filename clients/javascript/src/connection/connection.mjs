@@ -34,6 +34,8 @@ export class Connection {
   isSuspended = false;
   /** @type {number | undefined} */
   pinged;
+  /** The longer interval that the last heartbeat has announced. @type {number | undefined} */
+  idleMs;
   /** @type {Timer} */
   suspicion;
   /** Those of the welcome; nothing is sent before it. @type {Wire.Limits} */

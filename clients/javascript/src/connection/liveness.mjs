@@ -41,7 +41,8 @@ export class Liveness {
     if (!link) return;
     link.silence += 1;
     if (link.pinged === undefined) {
-      const beat = (1.25 * link.limits.beat_ms) / TICK_MS;
+      const usual = link.limits.beat_ms;
+      const beat = ((link.idleMs ?? usual) + usual / 4) / TICK_MS;
       if (link.silence < (link.isAwaited ? AWAITED_TICKS : beat)) return;
       link.pinged = link.silence;
       link.send('{"r":0,"read":{"level":"stale","query":"ping"}}');

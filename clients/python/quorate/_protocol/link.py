@@ -29,6 +29,7 @@ class Link:
     def __init__(self, socket: ClientConnection) -> None:
         self.received: deque[bytes] = deque()
         self.silence = self.pinged = 0  # Ticks since the last message: now, and at the ping.
+        self.idle_ms = 0  # The longer interval that the last heartbeat has announced.
         self.abort, self._socket = socket.transport.abort, socket
         self._unsent: deque[bytes] = deque()
         self._writer: asyncio.Task[None] | None = None

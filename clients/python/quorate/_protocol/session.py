@@ -188,10 +188,11 @@ class Session:
                 self._reader = self._spawn(self._serve(self.outbox.link))
 
     async def _serve(self, link: Link) -> None:
-        idle = 1.25 * self.search.welcome["limits"]["beat_ms"] / 1000 / TICK_S
+        beat = self.search.welcome["limits"]["beat_ms"] / 1000 / TICK_S
         try:
             while link is self.outbox.link:
                 link.silence += 1
+                late = (link.idle_ms / 1000 / TICK_S or beat) + beat / 4
                 if await link.receive(TICK_S):
                     if link.pinged:
                         self._patience = min(PATIENCE_TICKS_MIN * (link.silence - link.pinged), PATIENCE_TICKS_MAX)
@@ -199,9 +200,9 @@ class Session:
                     self.search.is_needed.clear()
                     while link.received:
                         self._take(link, link.received.popleft())
-                elif link.silence >= idle + 3 * self._patience:
+                elif link.pinged and link.silence >= max(1.25 * beat, link.pinged) + 3 * self._patience:
                     self._lost({"code": 506})
-                elif not link.pinged and link.silence >= (2 if self._reads or self.outbox.unanswered() else idle):
+                elif not link.pinged and link.silence >= (2 if self._reads or self.outbox.unanswered() else late):
                     link.pinged = link.silence
                     link.send(dump({"r": 0, "read": {"level": "stale", "query": "ping"}}))
                 elif 0 < link.pinged <= link.silence - self._patience and not self.search.is_needed.is_set():
@@ -232,6 +233,8 @@ class Session:
                 self._reads[number].set_result(reply)
             case {"call": call, "asked": asked}:
                 dispatch(self.handlers, link, call, asked)
+            case {"beat": _}:
+                link.idle_ms = line.get("next_ms", 0)
             case {"throttled": {"first": first, "retry_ms": wait}}:
                 self.outbox.throttle(first, wait / 1000)
             case {"suspended": {"code": code, "retry_ms": wait}}:

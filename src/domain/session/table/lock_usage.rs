@@ -86,6 +86,13 @@ impl SessionTable {
         self.handlers.of_session(id).next().is_some() || self.locks.of_session(id).any(is_awaited)
     }
 
+    /// Whether others notice when this session's client is disconnected: it has a handler or a will, or holds or waits
+    /// for a lock.
+    #[must_use]
+    pub fn is_depended_on(&self, id: SessionId) -> bool {
+        self.get(id).is_some_and(|it| it.handler_bytes + it.will_bytes + it.lock_bytes > 0)
+    }
+
     /// Adds a lock of a snapshot; false if it cannot be.
     pub(crate) fn restore_lock(&mut self, name: &str, lock: Lock) -> bool {
         for holder in std::iter::once(&lock.holder).chain(lock.waiting.values()) {

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::certificates::ClientCertificate;
+use crate::context::heartbeats::{HeartbeatTimer, Heartbeats};
 use crate::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, READS_MAX};
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::{StartMode, Subscriber};
@@ -38,7 +39,7 @@ use quorate_domain::session::delivery_settings::DeliverySettings;
 use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, granted};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::{
-    CALLS, CONTINUES, Hello, LOCAL_LOGS, Resume, SessionLimits, Verdict, Welcome,
+    CALLS, CONTINUES, Hello, IDLE_HEARTBEATS, LOCAL_LOGS, Resume, SessionLimits, Verdict, Welcome,
 };
 use quorate_runtime::clock::milliseconds;
 
@@ -497,7 +498,7 @@ fn attach(
     }
     registration.set_outbox(events.subscriber.outbox());
     let last_request = record.answered().last();
-    let heartbeat = events.heartbeat;
+    let heartbeat = HeartbeatTimer::new(Arc::clone(&events.heartbeats), context.uptime.started());
     let member = context.replication.member();
     let welcome = Welcome {
         session,
@@ -514,7 +515,7 @@ fn attach(
             value_bytes_max: VALUE_BYTES_MAX as u32,
             payload_bytes_max: front.message_bytes_max as u32,
             reconnect_timeout_ms: record.reconnect_timeout_ms(),
-            beat_ms: u32::try_from(milliseconds(heartbeat)).unwrap_or(u32::MAX),
+            beat_ms: u32::try_from(milliseconds(events.heartbeats.interval())).unwrap_or(u32::MAX),
         },
         verdict,
         local: local.as_ref().map(|local| local.branches.clone()),
@@ -549,10 +550,14 @@ fn events(
         continues: has_feature(hello, CONTINUES),
         have_begun: false,
         selected_by_others: 0,
-        heartbeat: match hello.beat_ms {
-            0 => HEARTBEAT,
-            wanted => Duration::from_millis(wanted.into()).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX),
-        },
+        heartbeats: Arc::new(match hello.beat_ms {
+            0 => Heartbeats::new(HEARTBEAT, has_feature(hello, IDLE_HEARTBEATS)),
+            wanted => {
+                let wanted = Duration::from_millis(wanted.into());
+                Heartbeats::new(wanted.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX), false)
+            }
+        }),
+        is_announced_idle: false,
         encoding,
     }
 }

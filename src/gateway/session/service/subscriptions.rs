@@ -1,9 +1,9 @@
 //! The subscriptions of a session: each log has a stream of events, which begins with the first selection.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{Response, Session};
+use crate::context::heartbeats::Heartbeats;
 use crate::delivery::event_source::EventSource;
 use crate::delivery::item::Encoding;
 use crate::delivery::journal_cursor::JournalCursor;
@@ -22,7 +22,9 @@ pub(in crate::session) struct Events {
     pub(in crate::session) have_begun: bool,
     /// Changes that others have made to its selections and that it follows.
     pub(in crate::session) selected_by_others: u32,
-    pub(in crate::session) heartbeat: Duration,
+    pub(in crate::session) heartbeats: Arc<Heartbeats>,
+    /// The last heartbeat has announced a longer interval.
+    pub(in crate::session) is_announced_idle: bool,
     pub(in crate::session) encoding: Encoding,
 }
 
@@ -67,17 +69,17 @@ impl Session {
     }
 
     pub(super) fn start_events(&mut self, cursor: JournalCursor, out: &mut Vec<Response>) {
-        let Events { subscriber, heartbeat, encoding, .. } = &self.events;
-        let source = EventSource::new(&self.context, subscriber, cursor, *heartbeat, *encoding);
+        let Events { subscriber, heartbeats, encoding, .. } = &self.events;
+        let source = EventSource::new(&self.context, subscriber, cursor, heartbeats, *encoding);
         self.events.have_begun = true;
         out.push(Response::Events(Box::new(source)));
     }
 
     pub(super) fn start_local_events(&mut self, cursor: JournalCursor, out: &mut Vec<Response>) {
         let Some(local) = &mut self.local else { return };
-        let Events { heartbeat, encoding, .. } = &self.events;
+        let Events { heartbeats, encoding, .. } = &self.events;
         let source =
-            EventSource::new(&self.context, &local.subscriber, cursor, *heartbeat, *encoding);
+            EventSource::new(&self.context, &local.subscriber, cursor, heartbeats, *encoding);
         local.events_have_begun = true;
         out.push(Response::Events(Box::new(source)));
     }

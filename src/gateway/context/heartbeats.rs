@@ -1,0 +1,181 @@
+//! When a session gets its heartbeats: at its usual interval while it is active, and less often while it is idle.
+//!
+//! The node decides alone, and each heartbeat tells the client when the next one is due. The session, its timer and its
+//! event sources share one [`Heartbeats`].
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::task::AtomicWaker;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+/// Between two heartbeats to an idle session. A NAT may forget a UDP flow after 30 s, and a QUIC client sends a
+/// keep-alive packet after 20 s without any other.
+const IDLE_HEARTBEAT: Duration = Duration::from_secs(10);
+/// Heartbeats in a row without activity that make a session idle.
+const QUIET_BEATS: u8 = 6;
+/// Heartbeats of idle sessions are sent at multiples of this time, so that a thread wakes once for many of them.
+const GRID_US: u64 = 100_000;
+/// The shortest reconnect timeout that leaves an idle client enough time to notice a dead node and to find another one.
+const RECONNECT_TIMEOUT_MIN_MS: u64 = 30_000;
+
+/// Whether a session with this reconnect timeout survives the later failover of an idle client. One without a timeout
+/// ends with its node in any case.
+pub(crate) fn survives_idle_failover(reconnect_timeout_ms: u64) -> bool {
+    reconnect_timeout_ms == 0 || reconnect_timeout_ms >= RECONNECT_TIMEOUT_MIN_MS
+}
+
+/// The heartbeat schedule of one connection.
+#[derive(Debug)]
+pub(crate) struct Heartbeats {
+    interval: Duration,
+    may_idle: bool,
+    /// Heartbeats since the last activity, up to [`QUIET_BEATS`].
+    quiet_beats: AtomicU8,
+    /// The session was idle and is active: its client has to learn of that at once.
+    has_woken: AtomicBool,
+    timer: AtomicWaker,
+}
+
+impl Heartbeats {
+    /// `may_idle`: the client understands longer intervals, and has not chosen one itself.
+    pub(crate) fn new(interval: Duration, may_idle: bool) -> Self {
+        Self {
+            interval,
+            may_idle,
+            quiet_beats: AtomicU8::new(0),
+            has_woken: AtomicBool::new(false),
+            timer: AtomicWaker::new(),
+        }
+    }
+
+    /// The interval of an active session.
+    pub(crate) fn interval(&self) -> Duration {
+        self.interval
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.quiet_beats.load(Ordering::Relaxed) == QUIET_BEATS
+    }
+
+    /// The session has a command, a read, a call or an event.
+    pub(crate) fn note_activity(&self) {
+        if self.quiet_beats.load(Ordering::Relaxed) > 0
+            && self.quiet_beats.swap(0, Ordering::Relaxed) == QUIET_BEATS
+        {
+            self.has_woken.store(true, Ordering::Release);
+            self.timer.wake();
+        }
+    }
+
+    /// Counts a heartbeat. If the session is idle, returns the longest time until the next one.
+    pub(crate) fn count(&self, needs_quick_failover: impl FnOnce() -> bool) -> Option<Duration> {
+        if !self.may_idle || needs_quick_failover() {
+            self.quiet_beats.store(0, Ordering::Relaxed);
+            return None;
+        }
+        let next = |beats: u8| (beats < QUIET_BEATS).then_some(beats + 1);
+        let (Ok(before) | Err(before)) =
+            self.quiet_beats.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        (before + 1 >= QUIET_BEATS).then_some(IDLE_HEARTBEAT)
+    }
+}
+
+/// Says when a heartbeat is due. The first one is due at once.
+#[derive(Debug)]
+pub(crate) struct HeartbeatTimer {
+    heartbeats: Arc<Heartbeats>,
+    ticks: Interval,
+    /// The origin of the grid, which is the same for all sessions of a node.
+    origin: Instant,
+    /// When the last heartbeat was due, until the next one has been planned.
+    ticked: Option<Instant>,
+}
+
+impl HeartbeatTimer {
+    pub(crate) fn new(heartbeats: Arc<Heartbeats>, origin: Instant) -> Self {
+        let mut ticks = tokio::time::interval(heartbeats.interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { heartbeats, ticks, origin, ticked: None }
+    }
+
+    /// Waits until a heartbeat is due. It is to be [counted](Heartbeats::count) before the next call. Cancel-safe.
+    pub(crate) async fn tick(&mut self) {
+        poll_fn(|context| self.poll_tick(context)).await;
+    }
+
+    pub(crate) fn poll_tick(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.heartbeats.may_idle {
+            self.heartbeats.timer.register(context.waker());
+            if self.heartbeats.has_woken.swap(false, Ordering::Acquire) {
+                self.ticked = None;
+                self.ticks.reset();
+                return Poll::Ready(());
+            }
+        }
+        if let Some(ticked) = self.ticked.take()
+            && self.heartbeats.is_idle()
+        {
+            let run_us = ticked.saturating_duration_since(self.origin).as_micros() as u64;
+            self.ticks.reset_at(ticked + IDLE_HEARTBEAT - Duration::from_micros(run_us % GRID_US));
+        }
+        self.ticked = Some(ready!(self.ticks.poll_tick(context)));
+        Poll::Ready(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_runtime::clock::Clock;
+
+    const INTERVAL: Duration = Duration::from_secs(2);
+
+    fn timer(may_idle: bool) -> HeartbeatTimer {
+        HeartbeatTimer::new(Arc::new(Heartbeats::new(INTERVAL, may_idle)), Clock::system().now())
+    }
+
+    /// The times of the next heartbeats in milliseconds, and whether each announces a longer interval.
+    async fn beats(timer: &mut HeartbeatTimer, count: usize, is_needed: bool) -> Vec<(u128, bool)> {
+        let mut beats = Vec::new();
+        for _ in 0..count {
+            timer.tick().await;
+            let is_idle = timer.heartbeats.count(|| is_needed).is_some();
+            beats.push((Clock::system().since(timer.origin).as_millis(), is_idle));
+        }
+        beats
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_session_beats_less_often_until_it_is_active() {
+        let mut timer = timer(true);
+        let first = beats(&mut timer, 7, false).await;
+        assert_eq!(first[4..], [(8_000, false), (10_000, true), (20_000, true)]);
+        assert!(tokio::time::timeout(Duration::from_millis(3_030), timer.tick()).await.is_err());
+        timer.heartbeats.note_activity();
+        let later = beats(&mut timer, 8, false).await;
+        assert_eq!(later[..2], [(23_030, false), (25_030, false)]);
+        assert_eq!(later[5..], [(33_030, true), (43_000, true), (53_000, true)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn other_sessions_keep_their_interval() {
+        let steady: Vec<_> = (0..20).map(|beat| (2_000 * beat, false)).collect();
+        assert_eq!(beats(&mut timer(false), 20, false).await, steady);
+        assert_eq!(beats(&mut timer(true), 20, true).await, steady);
+        let (mut active, mut seen) = (timer(true), Vec::new());
+        for _ in 0..4 {
+            seen.extend(beats(&mut active, 5, false).await);
+            active.heartbeats.note_activity();
+        }
+        assert_eq!(seen, steady);
+    }
+
+    #[test]
+    fn a_short_reconnect_timeout_needs_a_quick_failover() {
+        assert_eq!([0, 1, 29_999, 30_000].map(survives_idle_failover), [true, false, false, true]);
+    }
+}
