@@ -91,7 +91,9 @@ pub struct Patience {
     /// How long the node may be silent while a request is unanswered, before the client tries another node in parallel.
     /// The default is 250 ms, and the client always waits for at least four round trips.
     pub unanswered: Duration,
-    /// The heartbeat interval that the client requests from its node while it has subscriptions. The default is 2 s.
+    /// The heartbeat interval that the client requests from its node while it has subscriptions. The default is zero,
+    /// which leaves the choice to the node: 2 s, and 10 s while the session is idle. Any other value also applies to an
+    /// idle session.
     pub heartbeat: Duration,
     /// How long the node may be silent while a message is due, before the client closes the connection even if no other
     /// node is reachable. The default is 5 s.
@@ -113,7 +115,7 @@ impl Default for Patience {
             outage: Duration::ZERO,
             request: Duration::from_secs(10),
             unanswered: Duration::from_millis(250),
-            heartbeat: Duration::from_secs(2),
+            heartbeat: Duration::ZERO,
             dead: Duration::from_secs(5),
             attempt: Duration::from_secs(3),
             silence: Duration::from_secs(60),

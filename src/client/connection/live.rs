@@ -235,7 +235,8 @@ impl Reader<'_> {
                 outbox.resumed();
                 self.shared.to_send.notify_one();
             }
-            ServerMessage::Heartbeat { .. } => {}
+            ServerMessage::Heartbeat { .. } => self.last_seen.heartbeat(0),
+            ServerMessage::IdleHeartbeat { next_ms, .. } => self.last_seen.heartbeat(next_ms),
             ServerMessage::Call { call, asked } => {
                 let answer = self.shared.receivers().take(call, asked);
                 if let Some(answer) = answer {
@@ -313,6 +314,7 @@ async fn write(
             let outbox = shared.outbox();
             (outbox.waiting_since(), outbox.paused_until())
         };
+        watcher.set_idle_interval(last_seen.idle_interval());
         let (verdict, next) =
             watcher.check(now, last_seen.last(), waiting_since, listening, last_seen.quiet());
         let silent = verdict == Verdict::Suspect;

@@ -33,6 +33,9 @@ pub fn message_of(response: Response) -> Option<ServerMessage> {
         Response::Suspended { code, retry_ms } => ServerMessage::Suspended { code, retry_ms },
         Response::Resumed => ServerMessage::Resumed,
         Response::Heartbeat { applied } => ServerMessage::Heartbeat { applied },
+        Response::IdleHeartbeat { applied, next_ms } => {
+            ServerMessage::IdleHeartbeat { applied, next_ms }
+        }
         Response::Acknowledged { .. }
         | Response::Read(_)
         | Response::Request(_)

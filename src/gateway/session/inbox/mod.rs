@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tokio::time::Instant;
 
 use self::node_changes::{NodeChange, NodeChanges};
 use self::requests::Requests;
 use crate::context::GatewayContext;
+use crate::context::heartbeats::HeartbeatTimer;
 use crate::session::registry::{Ending, Notice, Registration};
 use crate::session::request::reads::ReadDone;
 use crate::session::service::{RequestDone, Response, SessionEvent};
@@ -38,7 +39,7 @@ pub struct Inbox {
     requests: Requests<RequestDone>,
     node: NodeChanges,
     stop: StopSignal,
-    heartbeat: Interval,
+    heartbeat: HeartbeatTimer,
     /// Set when the node stops.
     drains_until: Option<Instant>,
 }
@@ -51,10 +52,8 @@ impl Inbox {
         answers: mpsc::Receiver<Vec<Answered>>,
         local_answers: Option<mpsc::Receiver<Vec<Answered>>>,
         reads: mpsc::Receiver<Box<ReadDone>>,
-        heartbeat: Duration,
+        heartbeat: HeartbeatTimer,
     ) -> Self {
-        let mut heartbeat = tokio::time::interval(heartbeat);
-        heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             context: Arc::clone(context),
             called: registration.called(),
@@ -131,7 +130,7 @@ impl Inbox {
             () = self.called.notified(), if takes_reads && self.drains_until.is_none() => {
                 SessionEvent::Called
             }
-            _ = self.heartbeat.tick() => SessionEvent::Heartbeat,
+            () = self.heartbeat.tick() => SessionEvent::Heartbeat,
         }
     }
 }

@@ -9,6 +9,7 @@ mod calls;
 mod commands;
 mod end;
 mod event;
+mod heartbeat;
 mod permission;
 mod publish_rate;
 mod reads;
@@ -158,6 +159,7 @@ impl Session {
         now: Instant,
         out: &mut Vec<Response>,
     ) -> Result<(), End> {
+        self.note_activity(&event);
         match event {
             SessionEvent::Request { request, command } => {
                 return self.take_request(request, command, now, out);
@@ -195,13 +197,7 @@ impl Session {
                 self.submit(out);
                 self.read_record(out);
             }
-            SessionEvent::Heartbeat => {
-                // That a client on which others wait receives it shows that it is there.
-                if self.events.have_begun || self.is_awaited() {
-                    let entry = self.context.replication.journal().applied_now();
-                    out.push(Response::Heartbeat { applied: Index::new(entry, u16::MAX) });
-                }
-            }
+            SessionEvent::Heartbeat => self.beat(out),
             SessionEvent::Ended(ending) => return Err(End::Ended(ending)),
         }
         Ok(())
@@ -213,10 +209,10 @@ impl Session {
         self.context.replication.shared_view().sessions().is_awaited(self.session)
     }
 
-    /// Between two heartbeats.
+    /// Between two heartbeats of an active session.
     #[must_use]
     pub fn heartbeat(&self) -> Duration {
-        self.events.heartbeat
+        self.events.heartbeats.interval()
     }
 
     /// When requests may be read again, for a session that sent too many invalid or expensive ones, or whose

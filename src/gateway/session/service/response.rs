@@ -53,6 +53,8 @@ pub enum Response {
         /// That index.
         applied: Index,
     },
+    /// Send a sign of life to an idle session, with the longest time until the next one.
+    IdleHeartbeat { applied: Index, next_ms: u32 },
     /// Have the client answer something.
     Call { call: u64, asked: Box<SessionCall> },
     /// Answer a read in a separate task.
