@@ -125,7 +125,7 @@ impl LocalLog {
         let mut log_state = AppliedLog {
             state: AppliedState::default(),
             journal: Journal::new(0, retention.journal_bytes),
-            pending: Pending::new(random()?, settings.permits),
+            pending: Pending::for_local_log(random()?, settings.permits),
             catalogue: Arc::clone(&catalogue),
             log: log.clone(),
             owner,
@@ -363,6 +363,7 @@ impl LocalLog {
         let view = self.view();
         let last = view.session(session).map_or(0, |known| known.answered().last());
         let (proposer, answers) = self.log_state.pending.attach(session, EPOCH, UNCHECKED);
+        proposer.set_principal(principal);
         (proposer, answers, last)
     }
 

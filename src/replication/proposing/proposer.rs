@@ -1,18 +1,20 @@
 //! Moves commands into the log.
 //!
-//! One task per node. While this node leads, it puts all waiting commands, its own and those
-//! forwarded by other nodes, into one entry at a time, with a few entries in flight and no
-//! lingering: what arrives meanwhile forms the next entry. While another node leads, it forwards in
-//! order on one lane. When the leader changes or the lane breaks, everything unanswered is sent
+//! One task per node. While this node leads, it puts the waiting commands, its own and those
+//! forwarded by other nodes, into one entry at a time, as far as the [`Window`] has room and without
+//! lingering: what arrives meanwhile forms the next entry. While another node leads, it forwards on
+//! one lane. Principals take turns in both cases.
+//!
+//! When the leader changes or the lane breaks, everything unanswered is sent
 //! again, in order per session; [`Pending`] keeps that harmless.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::OneshotResponder;
@@ -24,22 +26,23 @@ use crate::cluster::{Lane, Peers};
 use crate::consensus::raft_types::Commands;
 use crate::consensus::state_store::Raft;
 use crate::log_state::Journal;
-use crate::log_state::pending::{Pending, take_proposals};
+use crate::log_state::pending::Pending;
 use crate::log_state::state::AppliedState;
 use crate::peer::{FrameReceiver, FrameSender};
+use crate::proposing::fair_queue::{Amount, Batch, Principal};
+use crate::proposing::forwarded_queue::ForwardedQueue;
 use crate::proposing::log_time::LogTime;
+use crate::proposing::window::Window;
 use crate::status::Quorum;
 use quorate_domain::command::entry::{ORIGIN_BYTES, Payload, PayloadError, Proposal};
 use quorate_domain::command::entry::{put_proposal, take_proposal};
-use quorate_domain::id::NodeId;
+use quorate_domain::id::{NodeId, SessionId};
 use quorate_domain::limits::{ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX};
 use quorate_domain::node::name::NodeName;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::StopSignal;
 use quorate_runtime::telemetry::{event, metrics};
 
-/// Entries that a leader has proposed and not yet applied.
-const ENTRIES_IN_FLIGHT: usize = 3;
 /// Bytes of forwarded commands that a leader holds before it stops reading from the lanes.
 const FORWARDED_BYTES: usize = 16 * 1024 * 1024;
 /// Commands in one forward frame.
@@ -192,33 +195,39 @@ impl Proposer {
         self.forwarded.begin(term);
         let mut quorum = self.quorum.subscribe();
         let mut in_flight = FuturesUnordered::new();
-        let mut batch = Vec::new();
+        let mut window = Window::new(self.clock.now());
+        let mut batch = Batch::default();
         let mut own_first = true;
         loop {
-            while in_flight.len() < ENTRIES_IN_FLIGHT && quorum.borrow().is_quorate() {
+            let mut room = false;
+            while quorum.borrow().is_quorate() {
+                let now = self.clock.now();
+                let Some(bytes) = window.room(now) else { break };
                 own_first = !own_first;
-                self.gather(&mut batch, own_first);
-                if batch.is_empty() {
+                self.gather(&mut batch, bytes, own_first);
+                if batch.proposals.is_empty() {
+                    room = true;
                     break;
                 }
+                let flight = window.proposed(&batch, now);
                 let Some(log_time_ms) = self.log_time.now_ms() else { return };
                 let wall_time_ms = self.clock.wall_ms();
-                let payload = Payload { log_time_ms, wall_time_ms, proposals: batch };
+                let payload = Payload { log_time_ms, wall_time_ms, proposals: batch.proposals };
                 let bytes = payload.encode();
-                batch = payload.proposals;
+                batch.proposals = payload.proposals;
                 batch.clear();
                 let (responder, answer) = OneshotResponder::new_pair();
                 let write = self.raft.write(Commands(bytes)).responder(responder);
                 if write.with_leader(CommittedLeaderId { term }).await.is_err() {
                     return;
                 }
-                in_flight.push(answer);
+                in_flight.push(answer.map(move |applied| (flight, applied)));
             }
-            let room = in_flight.len() < ENTRIES_IN_FLIGHT;
             tokio::select! {
-                Some(applied) = in_flight.next() => {
+                Some((flight, applied)) = in_flight.next() => {
                     // Refused or lost: the hosting nodes send its commands again.
                     let Ok(Ok(_)) = applied else { return };
+                    window.applied(&flight, self.clock.now());
                 }
                 () = self.pending.queued(), if room => {}
                 () = self.forwarded.queued(), if room => {}
@@ -231,24 +240,27 @@ impl Proposer {
         }
     }
 
-    /// Collects the commands of one entry.
-    fn gather(&self, batch: &mut Vec<Proposal>, own_first: bool) {
-        let own = |batch: &mut Vec<Proposal>, bytes| {
-            self.pending.take(bytes, ENTRY_COMMANDS_MAX, batch);
-        };
-        let others = |batch: &mut Vec<Proposal>, bytes| {
-            self.forwarded.take(bytes, ENTRY_COMMANDS_MAX, batch);
-        };
+    /// Collects the commands of one entry of about this size.
+    fn gather(&self, batch: &mut Batch, bytes: usize, own_first: bool) {
+        let whole = Amount { commands: ENTRY_COMMANDS_MAX, bytes };
+        let half = Amount { bytes: bytes / 2, ..whole };
+        let principal_of = |session| self.principal_of(session);
         // Each source is guaranteed half of an entry, and gets the rest if the other leaves it.
         if own_first {
-            own(batch, ENTRY_BYTES_SOFT / 2);
-            others(batch, ENTRY_BYTES_SOFT);
-            own(batch, ENTRY_BYTES_SOFT);
+            self.pending.take(half, batch);
+            self.forwarded.take(whole, batch, principal_of);
+            self.pending.take(whole, batch);
         } else {
-            others(batch, ENTRY_BYTES_SOFT / 2);
-            own(batch, ENTRY_BYTES_SOFT);
-            others(batch, ENTRY_BYTES_SOFT);
+            self.forwarded.take(half, batch, principal_of);
+            self.pending.take(whole, batch);
+            self.forwarded.take(whole, batch, principal_of);
         }
+    }
+
+    /// A session that this node does not know counts as anonymous.
+    fn principal_of(&self, session: SessionId) -> Principal {
+        let state = self.applied.lock();
+        state.machine.session(session).map(|known| known.principal().into()).unwrap_or_default()
     }
 
     /// Forwards to the leader until its lane breaks.
@@ -259,12 +271,14 @@ impl Proposer {
         if sender.queue(FRAME_TERM, &term.to_le_bytes()).is_err() {
             return;
         }
-        let mut batch = Vec::new();
+        let limit = Amount { commands: FORWARD_COMMANDS_MAX, bytes: ENTRY_BYTES_SOFT };
+        let mut batch = Batch::default();
         loop {
             if sender.queued_bytes() < ENTRY_BYTES_SOFT {
                 batch.clear();
-                self.pending.take(ENTRY_BYTES_SOFT, FORWARD_COMMANDS_MAX, &mut batch);
-                if !batch.is_empty() && queue_commands(&mut sender, &batch).is_err() {
+                self.pending.take_to_forward(limit, &mut batch);
+                let commands = &batch.proposals;
+                if !commands.is_empty() && queue_commands(&mut sender, commands).is_err() {
                     return;
                 }
             }
@@ -337,8 +351,7 @@ struct Accepted {
 
 #[derive(Debug, Default)]
 struct Queue {
-    proposals: VecDeque<Proposal>,
-    bytes: usize,
+    proposals: ForwardedQueue,
     accepted: Accepted,
     /// The number of each node's newest lane. What an older one still holds would come after later commands.
     lanes: BTreeMap<NodeName, u64>,
@@ -422,8 +435,7 @@ impl Forwarded {
                 if queue.accepted != source.begun || !is_newest {
                     return false;
                 }
-                if queue.bytes < FORWARDED_BYTES {
-                    queue.bytes += proposals.iter().map(size).sum::<usize>();
+                if queue.proposals.bytes() < FORWARDED_BYTES {
                     queue.proposals.extend(proposals);
                     break;
                 }
@@ -434,14 +446,16 @@ impl Forwarded {
         true
     }
 
-    fn take(&self, bytes_soft: usize, count_max: usize, into: &mut Vec<Proposal>) {
-        let before = into.len();
+    fn take(
+        &self,
+        limit: Amount,
+        batch: &mut Batch,
+        principal_of: impl Fn(SessionId) -> Principal,
+    ) {
         let mut queue = self.lock();
-        take_proposals(&mut queue.proposals, bytes_soft, count_max, into);
-        let taken: usize = into.iter().skip(before).map(size).sum();
-        let was_full = queue.bytes >= FORWARDED_BYTES;
-        queue.bytes = queue.bytes.saturating_sub(taken);
-        let has_room = queue.bytes < FORWARDED_BYTES;
+        let was_full = queue.proposals.bytes() >= FORWARDED_BYTES;
+        queue.proposals.take(limit, batch, principal_of);
+        let has_room = queue.proposals.bytes() < FORWARDED_BYTES;
         drop(queue);
         if was_full && has_room {
             self.room.notify_waiters();
@@ -470,10 +484,6 @@ impl Forwarded {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().expect("no code that can panic runs under the queue's lock")
     }
-}
-
-fn size(proposal: &Proposal) -> usize {
-    ORIGIN_BYTES + proposal.command.len()
 }
 
 #[cfg(test)]

@@ -66,7 +66,8 @@ impl Witness {
         let durable = running.replication.log().durable().unwrap_or(0);
         self.committed.insert(node, consensus_status.applied.min(durable));
         let state = running.replication.view();
-        let bound = quorate::replica::PERMITS as u64;
+        // With the reserve for light principals.
+        let bound = quorate::replica::PERMITS as u64 * 17 / 16;
         let unanswered = consensus_status.unanswered as u64;
         recorder.write(|history| {
             let (entry, hash) = (state.applied(), state.hash());

@@ -1,10 +1,14 @@
 //! Whether the node accepts commands, and how many can be unanswered.
 
-use super::{Pending, RETRY_MS, Table};
+use super::{Pending, RETRY_MS, Usage};
 use crate::log_state::error::Refusal;
+use crate::proposing::fair_queue::Amount;
 
 /// Bytes of unanswered commands on a node.
 const PERMIT_BYTES: usize = 64 * 1024 * 1024;
+/// The reserve is this fraction of the node's limits, on top of them. A principal may use it only while it has less than
+/// the same fraction of the reserve unanswered, so heavy principals cannot take the room of light ones.
+const RESERVE_DIVISOR: usize = 16;
 
 /// Whether new commands are accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,26 +44,34 @@ impl Pending {
             table.queue.clear();
             table.cluster.clear();
             table.sessions.clear();
-            table.unanswered = 0;
-            table.unanswered_bytes = 0;
+            table.usage = Usage::default();
         }
     }
 }
 
-impl Table {
-    pub(super) fn admit(&self, permits_max: usize, bytes: usize) -> Result<(), Refusal> {
-        match self.admission_state {
-            AdmissionState::Stopped | AdmissionState::Closing => Err(Refusal::Stopped),
-            AdmissionState::Quarantined => Err(Refusal::Quarantined),
-            AdmissionState::Inquorate => Err(Refusal::Inquorate),
-            AdmissionState::DiskFull => Err(Refusal::DiskFull),
-            AdmissionState::Open
-                if self.unanswered >= permits_max
-                    || self.unanswered_bytes + bytes > PERMIT_BYTES =>
-            {
+impl AdmissionState {
+    /// Whether a command of this size is accepted while `total` is unanswered.
+    pub(super) fn admit(self, total: Amount, limit: Amount, bytes: usize) -> Result<(), Refusal> {
+        match self {
+            Self::Stopped | Self::Closing => Err(Refusal::Stopped),
+            Self::Quarantined => Err(Refusal::Quarantined),
+            Self::Inquorate => Err(Refusal::Inquorate),
+            Self::DiskFull => Err(Refusal::DiskFull),
+            Self::Open if total.commands >= limit.commands || total.bytes + bytes > limit.bytes => {
                 Err(Refusal::Overloaded { retry_ms: RETRY_MS })
             }
-            AdmissionState::Open => Ok(()),
+            Self::Open => Ok(()),
         }
+    }
+}
+
+/// What may be unanswered on the node when a principal that has `own` unanswered submits a command.
+pub(super) fn limit_for(own: Amount, permits_max: usize) -> Amount {
+    let (commands, bytes) = (permits_max / RESERVE_DIVISOR, PERMIT_BYTES / RESERVE_DIVISOR);
+    match own.commands < commands.div_ceil(RESERVE_DIVISOR) && own.bytes < bytes / RESERVE_DIVISOR {
+        true => {
+            Amount { commands: permits_max.saturating_add(commands), bytes: PERMIT_BYTES + bytes }
+        }
+        false => Amount { commands: permits_max, bytes: PERMIT_BYTES },
     }
 }

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use super::{Pending, Submitted, Table};
+use super::{Pending, Table};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Answered;
 use quorate_domain::outcome::{Outcome, Rejection};
@@ -32,7 +32,7 @@ impl Pending {
             }
         }
         table.deliver(run);
-        let woken = table.queue.len() > before;
+        let woken = std::mem::take(&mut table.awaits_answer) || table.queue.len() > before;
         drop(table);
         self.metrics.answered(&tally, Clock::system().now());
         if woken {
@@ -46,7 +46,7 @@ impl Table {
     /// sent; returns when the command was submitted.
     fn settle(&mut self, answered: &Answered) -> Option<Instant> {
         let origin = &answered.origin;
-        let Self { sessions, queue, .. } = self;
+        let Self { sessions, queue, usage, .. } = self;
         let slot = sessions.get_mut(&origin.session)?;
         if origin.epoch != slot.epoch {
             return None;
@@ -68,13 +68,13 @@ impl Table {
                 Some(last) if origin.request == last => slot.stale_up_to = None,
                 _ => {
                     slot.stale_up_to = slot.unanswered.back().map(|last| last.origin.request);
-                    queue.extend(slot.unanswered.iter().map(Submitted::proposal));
+                    slot.requeue(queue);
                 }
             }
             return None;
         }
         let done = slot.unanswered.remove(place)?;
-        self.release(1, done.bytes());
+        usage.release(Some(&slot.principal), 1, done.bytes());
         Some(done.at)
     }
 

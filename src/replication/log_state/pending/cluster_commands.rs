@@ -4,16 +4,18 @@
 //! the route to the log breaks after one was sent, a *marker* is sent first: a command without effect. Once this node
 //! has applied the marker, it has applied and answered every earlier copy that the log has. The rest is sent again.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::admission::limit_for;
 use super::{Pending, Table};
 use crate::log_state::error::Refusal;
+use crate::proposing::fair_queue::{Amount, FairQueue};
 use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
 use quorate_domain::command::{Command, ExpireSessions};
-use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::id::Origin;
 use quorate_domain::machine::Answered;
 
 /// What a command depends on.
@@ -66,18 +68,19 @@ impl ClusterCommands {
         correlation
     }
 
-    fn queue_all(&self, queue: &mut VecDeque<Proposal>) {
-        let all = self.waiting.iter();
-        queue.extend(all.map(|(correlation, waiting)| proposal(*correlation, &waiting.command)));
+    fn queue_all(&self, queue: &mut FairQueue) {
+        for (correlation, waiting) in &self.waiting {
+            queue.push_for_cluster(proposal(*correlation, &waiting.command));
+        }
     }
 
     /// The commands that have left the queue since they were submitted.
-    fn sent(&mut self, queue: &VecDeque<Proposal>) -> BTreeSet<u64> {
+    fn sent(&mut self, queue: &FairQueue) -> BTreeSet<u64> {
         if let Some(marker) = self.marker.take() {
             return marker.sent;
         }
         let mut sent: BTreeSet<u64> = self.waiting.keys().copied().collect();
-        for queued in queue.iter().filter(|queued| queued.origin.session == SessionId::CLUSTER) {
+        for queued in queue.of_cluster() {
             sent.remove(&queued.origin.request);
         }
         sent
@@ -93,17 +96,19 @@ impl Pending {
     ) -> Result<(u64, oneshot::Receiver<Answered>), Refusal> {
         let (answer, receiver) = oneshot::channel();
         let mut table = self.lock();
-        match table.admit(self.permits_max, command.len()) {
+        // They share the reserve like the commands of one principal.
+        let own = Amount { commands: table.cluster.waiting.len(), bytes: 0 };
+        let limit = limit_for(own, self.permits_max);
+        match table.admission_state.admit(table.usage.total, limit, command.len()) {
             Err(Refusal::Quarantined)
                 if basis == Basis::Nothing
-                    && table.unanswered.max(table.queue.len()) < self.permits_max => {}
+                    && table.usage.total.commands.max(table.queue.len()) < self.permits_max => {}
             admitted => admitted?,
         }
         let correlation = table.cluster.draw_correlation();
-        table.unanswered += 1;
-        table.unanswered_bytes += ORIGIN_BYTES + command.len();
+        table.usage.add(None, ORIGIN_BYTES + command.len());
         if table.cluster.marker.is_none() {
-            table.queue.push_back(proposal(correlation, &command));
+            table.queue.push_for_cluster(proposal(correlation, &command));
         }
         table.cluster.waiting.insert(correlation, Waiting { command, basis, answer });
         drop(table);
@@ -141,7 +146,7 @@ impl Table {
 
     fn remove_waiting(&mut self, correlation: u64) -> Option<oneshot::Sender<Answered>> {
         let Waiting { command, answer, .. } = self.cluster.waiting.remove(&correlation)?;
-        self.release(1, ORIGIN_BYTES + command.len());
+        self.usage.release(None, 1, ORIGIN_BYTES + command.len());
         Some(answer)
     }
 
@@ -166,7 +171,7 @@ impl Table {
         let correlation = self.cluster.draw_correlation();
         // Every version can read it.
         let nothing = Command::ExpireSessions(ExpireSessions { sessions: Vec::new() });
-        self.queue.push_back(proposal(correlation, &nothing.encode()));
+        self.queue.push_for_cluster(proposal(correlation, &nothing.encode()));
         self.cluster.marker = Some(Marker { correlation, sent });
     }
 }

@@ -1,5 +1,5 @@
 //! Unanswered commands of this node: every command that was submitted here and is not answered yet,
-//! in order per session, and the queue of those to be proposed or forwarded next.
+//! in order per session, and the queue of those to be proposed or forwarded next, in which principals take turns.
 //!
 //! Answers come from the local apply. When the leader changes or the lane to it breaks, everything
 //! unanswered is queued again ([`Pending::requeue_all`]): request numbers make the machine apply
@@ -12,6 +12,7 @@ mod cluster_commands;
 mod session_proposer;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub(crate) use self::admission::AdmissionState;
 pub(crate) use self::cluster_commands::Basis;
@@ -26,14 +27,19 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use self::cluster_commands::ClusterCommands;
+use self::usage::Usage;
+use crate::proposing::fair_queue::{Amount, Batch, ClusterOrder, FairQueue, Principal};
 use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
 use quorate_domain::id::{Origin, SessionId};
 use quorate_domain::machine::Answered;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::telemetry::metrics::AppliedMetrics;
 
-/// Unanswered commands on a node.
+/// Unanswered commands on a node, without the reserve for light principals.
 pub const PERMITS: usize = 16_384;
+/// A principal's commands wait here once this much of them, in number and in size, is forwarded and unanswered. That keeps
+/// the leader's window full, and leaves room for other principals in the lane and at the leader.
+const FORWARDED_PER_PRINCIPAL: Amount = Amount { commands: 6, bytes: 2 * 1024 * 1024 };
 /// The hint in [`Refusal::Overloaded`](crate::log_state::Refusal).
 const RETRY_MS: u32 = 20;
 
@@ -52,16 +58,21 @@ pub(crate) struct Pending {
 struct Table {
     sessions: HashMap<SessionId, Slot>,
     cluster: ClusterCommands,
-    /// To be proposed or forwarded, in order.
-    queue: VecDeque<Proposal>,
-    unanswered: usize,
-    unanswered_bytes: usize,
+    /// To be proposed or forwarded.
+    queue: FairQueue,
+    /// The queue has commands that may be forwarded only after an answer.
+    awaits_answer: bool,
+    usage: Usage,
     admission_state: AdmissionState,
 }
 
 #[derive(Debug)]
 struct Slot {
     attachment: u64,
+    /// Whose turns the session's commands use.
+    principal: Principal,
+    /// Replaces it once no command is unanswered, so that none is overtaken.
+    next_principal: Option<Principal>,
     epoch: u32,
     role_version: u32,
     /// Sorted by request number.
@@ -81,6 +92,15 @@ struct Submitted {
     at: Instant,
 }
 
+impl Slot {
+    /// Queues all unanswered commands again.
+    fn requeue(&self, queue: &mut FairQueue) {
+        for submitted in &self.unanswered {
+            queue.push(&self.principal, submitted.proposal());
+        }
+    }
+}
+
 impl Submitted {
     fn bytes(&self) -> usize {
         ORIGIN_BYTES + self.command.len()
@@ -95,12 +115,21 @@ impl Pending {
     /// An empty table. `first_correlation` must be drawn at random: it keeps this node's cluster
     /// commands apart from those of others and of its earlier runs.
     pub(crate) fn new(first_correlation: u64, permits_max: usize) -> Arc<Self> {
+        Self::with_order(first_correlation, permits_max, ClusterOrder::AfterEarlier)
+    }
+
+    /// As [`Self::new`], for a local log, whose sessions submit commands without waiting until they are opened there.
+    pub(crate) fn for_local_log(first_correlation: u64, permits_max: usize) -> Arc<Self> {
+        Self::with_order(first_correlation, permits_max, ClusterOrder::First)
+    }
+
+    fn with_order(first_correlation: u64, permits_max: usize, order: ClusterOrder) -> Arc<Self> {
         let table = Table {
             sessions: HashMap::default(),
             cluster: ClusterCommands::new(first_correlation),
-            queue: VecDeque::new(),
-            unanswered: 0,
-            unanswered_bytes: 0,
+            queue: FairQueue::new(order),
+            awaits_answer: false,
+            usage: Usage::default(),
             admission_state: AdmissionState::Open,
         };
         Arc::new(Self {
@@ -112,11 +141,22 @@ impl Pending {
         })
     }
 
-    /// Takes proposals off the queue until one exceeds `bytes_soft` or there are `count_max`; a
-    /// larger one is taken alone.
-    pub(crate) fn take(&self, bytes_soft: usize, count_max: usize, into: &mut Vec<Proposal>) {
+    /// Moves commands to `batch` until the next one would take it over `limit`; a larger one is taken alone.
+    pub(crate) fn take(&self, limit: Amount, batch: &mut Batch) {
+        self.lock().queue.take(limit, batch);
+    }
+
+    /// As [`Self::take`], up to [`FORWARDED_PER_PRINCIPAL`] and one batch.
+    pub(crate) fn take_to_forward(&self, limit: Amount, batch: &mut Batch) {
         let mut table = self.lock();
-        take_proposals(&mut table.queue, bytes_soft, count_max, into);
+        let Table { queue, usage, awaits_answer, .. } = &mut *table;
+        queue.take_unless(limit, batch, |principal, waiting| {
+            // Copies in the queue only make this smaller, so a principal that is held has answers to come.
+            let sent = usage.of(principal).without(waiting);
+            sent.commands >= FORWARDED_PER_PRINCIPAL.commands
+                && sent.bytes >= FORWARDED_PER_PRINCIPAL.bytes
+        });
+        *awaits_answer = !queue.is_empty();
     }
 
     /// Returns when there may be something to take.
@@ -140,7 +180,7 @@ impl Pending {
         let Table { sessions, queue, .. } = &mut *table;
         for slot in sessions.values_mut() {
             slot.stale_up_to = None;
-            queue.extend(slot.unanswered.iter().map(Submitted::proposal));
+            slot.requeue(queue);
         }
         let woken = !queue.is_empty();
         drop(table);
@@ -171,13 +211,13 @@ impl Pending {
 
     /// Unanswered commands on this node.
     pub(crate) fn unanswered(&self) -> usize {
-        self.lock().unanswered
+        self.lock().usage.total.commands
     }
 
     /// Commands that hold a permit, and their bytes.
     pub(crate) fn in_flight(&self) -> (usize, usize) {
-        let table = self.lock();
-        (table.unanswered, table.unanswered_bytes)
+        let total = self.lock().usage.total;
+        (total.commands, total.bytes)
     }
 
     /// Limit of unanswered commands.
@@ -198,32 +238,7 @@ impl Table {
     fn forget(&mut self, session: SessionId) {
         if let Some(slot) = self.sessions.remove(&session) {
             let bytes = slot.unanswered.iter().map(Submitted::bytes).sum();
-            self.release(slot.unanswered.len(), bytes);
+            self.usage.release(Some(&slot.principal), slot.unanswered.len(), bytes);
         }
-    }
-
-    fn release(&mut self, count: usize, bytes: usize) {
-        self.unanswered = self.unanswered.saturating_sub(count);
-        self.unanswered_bytes = self.unanswered_bytes.saturating_sub(bytes);
-    }
-}
-
-/// Moves proposals from the front of `queue` until one exceeds `bytes_soft` or there are
-/// `count_max`; a larger one is taken alone.
-pub(crate) fn take_proposals(
-    queue: &mut VecDeque<Proposal>,
-    bytes_soft: usize,
-    count_max: usize,
-    into: &mut Vec<Proposal>,
-) {
-    let size = |proposal: &Proposal| ORIGIN_BYTES + proposal.command.len();
-    let mut bytes: usize = into.iter().map(size).sum();
-    while let Some(next) = queue.front() {
-        let full = into.len() >= count_max || bytes + size(next) > bytes_soft;
-        if full && !into.is_empty() {
-            break;
-        }
-        bytes += size(next);
-        into.extend(queue.pop_front());
     }
 }

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{Pending, RETRY_MS, Slot, Submitted, Table};
+use super::admission::limit_for;
+use super::{AdmissionState, Pending, RETRY_MS, Slot, Submitted, Table};
 use crate::log_state::error::Refusal;
+use crate::proposing::fair_queue::Principal;
 use quorate_domain::id::{Origin, SessionId};
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::machine::Answered;
@@ -89,6 +91,15 @@ impl SessionProposer {
         }
     }
 
+    /// The session's commands use the turns and the room of this principal, from the next moment at which none is
+    /// unanswered. Without this call they count as anonymous.
+    pub fn set_principal(&self, principal: &str) {
+        let mut table = self.pending.lock();
+        if let Some(slot) = table.slot(self.session, self.attachment) {
+            slot.next_principal = (*slot.principal != *principal).then(|| principal.into());
+        }
+    }
+
     /// Whether commands are unanswered.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
@@ -127,6 +138,8 @@ impl Pending {
         let attachment = self.attachments.fetch_add(1, Ordering::Relaxed);
         let slot = Slot {
             attachment,
+            principal: Principal::default(),
+            next_principal: None,
             epoch,
             role_version,
             unanswered: VecDeque::new(),
@@ -157,11 +170,19 @@ impl Table {
         now: Instant,
     ) -> Result<(), Refusal> {
         let NumberedCommand { request, bytes: command, is_decided } = command;
-        let admitted = self.admit(permits_max, command.len());
-        if admitted == Err(Refusal::Quarantined) {
-            return admitted;
+        if self.admission_state == AdmissionState::Quarantined {
+            return Err(Refusal::Quarantined);
         }
-        let slot = self.slot(proposer.session, proposer.attachment).ok_or(Refusal::Stopped)?;
+        let slot = self.sessions.get_mut(&proposer.session);
+        let slot = slot.filter(|slot| slot.attachment == proposer.attachment);
+        let slot = slot.ok_or(Refusal::Stopped)?;
+        if slot.unanswered.is_empty()
+            && let Some(next) = slot.next_principal.take()
+        {
+            slot.principal = next;
+        }
+        let limit = limit_for(self.usage.of(&slot.principal), permits_max);
+        let admitted = self.admission_state.admit(self.usage.total, limit, command.len());
         let batches = slot.answers.max_capacity() - slot.answers.capacity();
         let refusal = match admitted {
             Err(refusal) => Some(refusal),
@@ -199,9 +220,8 @@ impl Table {
         let submitted = Submitted { origin, command, at: now };
         let (bytes, proposal) = (submitted.bytes(), submitted.proposal());
         slot.unanswered.insert(place, submitted);
-        self.unanswered += 1;
-        self.unanswered_bytes += bytes;
-        self.queue.push_back(proposal);
+        self.usage.add(Some(&slot.principal), bytes);
+        self.queue.push(&slot.principal, proposal);
         Ok(())
     }
 }

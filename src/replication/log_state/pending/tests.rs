@@ -1,5 +1,6 @@
 //! Submission, answers, gaps and refusals, without a log.
 
+use futures::FutureExt as _;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::*;
@@ -10,6 +11,7 @@ use quorate_domain::outcome::{Outcome, Rejection};
 
 const SESSION: SessionId = SessionId(7);
 const EPOCH: u32 = 1;
+const ALL: Amount = Amount { commands: usize::MAX, bytes: usize::MAX };
 
 fn table() -> (Arc<Pending>, SessionProposer, mpsc::Receiver<Vec<Answered>>) {
     let pending = Pending::new(1_000, 8);
@@ -23,9 +25,9 @@ fn submit(proposer: &SessionProposer, request: u64) -> Result<(), Refusal> {
 
 /// Takes everything that is queued: the request numbers, in order.
 fn taken(pending: &Pending) -> Vec<u64> {
-    let mut batch = Vec::new();
-    pending.take(usize::MAX, usize::MAX, &mut batch);
-    batch.iter().map(|proposal| proposal.origin.request).collect()
+    let mut batch = Batch::default();
+    pending.take(ALL, &mut batch);
+    batch.proposals.iter().map(|proposal| proposal.origin.request).collect()
 }
 
 fn answered(session: SessionId, epoch: u32, request: u64, outcome: Outcome) -> Answered {
@@ -77,9 +79,9 @@ fn a_command_that_its_host_could_not_decide_has_a_former_version_of_the_roles() 
     let command =
         |request, is_decided| NumberedCommand { request, bytes: Bytes::new(), is_decided };
     proposer.submit_all(1, [command(1, true), command(2, false), command(3, true)]).unwrap();
-    let mut batch = Vec::new();
-    pending.take(usize::MAX, usize::MAX, &mut batch);
-    let versions: Vec<u32> = batch.iter().map(|one| one.origin.role_version).collect();
+    let mut batch = Batch::default();
+    pending.take(ALL, &mut batch);
+    let versions: Vec<u32> = batch.proposals.iter().map(|one| one.origin.role_version).collect();
     assert_eq!(versions, [7, 6, 7]);
 }
 
@@ -272,16 +274,81 @@ fn a_quarantine_ends_every_wait_and_can_end() {
     assert!(pending.submit_for_cluster(Bytes::from_static(b"own"), Basis::State).is_ok());
 }
 
+fn session_of(
+    pending: &Arc<Pending>,
+    session: u64,
+    principal: &str,
+) -> (SessionProposer, mpsc::Receiver<Vec<Answered>>) {
+    let attached = pending.attach(SessionId(session), EPOCH, 0);
+    attached.0.set_principal(principal);
+    attached
+}
+
+/// Submits commands of this size until one is refused, and returns how many were accepted.
+fn fill(proposer: &SessionProposer, bytes: usize) -> usize {
+    let command = Bytes::from(vec![0; bytes]);
+    (1..2_000).take_while(|request| proposer.submit(*request, 1, command.clone()).is_ok()).count()
+}
+
 #[test]
-fn batches_close_at_their_soft_bound_and_a_large_command_is_sent_alone() {
-    let proposal =
-        |bytes: usize| Proposal { origin: Origin::default(), command: Bytes::from(vec![0; bytes]) };
-    let mut queue: VecDeque<Proposal> = [10, 10, 5_000, 10, 10].map(proposal).into();
-    let mut sizes = Vec::new();
-    while !queue.is_empty() {
-        let mut batch = Vec::new();
-        take_proposals(&mut queue, 200, 100, &mut batch);
-        sizes.push(batch.iter().map(|one| one.command.len()).collect::<Vec<_>>());
-    }
-    assert_eq!(sizes, [vec![10, 10], vec![5_000], vec![10, 10]]);
+fn a_heavy_principal_leaves_a_reserve_for_others_and_for_the_node() {
+    let pending = Pending::new(0, 512);
+    let (heavy, _answers) = session_of(&pending, 1, "heavy");
+    assert_eq!(fill(&heavy, 10), 512);
+    assert_eq!(fill(&session_of(&pending, 2, "heavy").0, 10), 0);
+    let _own = own(&pending, Basis::State);
+    let light: Vec<_> = (10..30).map(|id| session_of(&pending, id, &id.to_string())).collect();
+    let accepted: Vec<usize> = light.iter().map(|(proposer, _)| fill(proposer, 10)).collect();
+    assert_eq!((accepted[0], accepted[19], pending.unanswered()), (2, 0, 512 + 32));
+    drop((heavy, light));
+    assert_eq!(pending.unanswered(), 1);
+    assert_eq!(pending.lock().usage.of(&"heavy".into()), Amount::default());
+}
+
+#[test]
+fn large_commands_leave_a_reserve_of_bytes() {
+    let pending = Pending::new(0, PERMITS);
+    let (heavy, _answers) = session_of(&pending, 1, "heavy");
+    assert_eq!(fill(&heavy, 1024 * 1024 - ORIGIN_BYTES), 64);
+    assert_eq!(fill(&session_of(&pending, 2, "light").0, 1024 * 1024), 1);
+}
+
+#[test]
+fn a_heavy_principal_is_forwarded_as_it_is_answered_and_a_light_one_at_once() {
+    let pending = Pending::new(0, PERMITS);
+    let (heavy, _answers) = session_of(&pending, SESSION.0, "heavy");
+    fill(&heavy, 1024 * 1024);
+    let forwarded = || {
+        let next = || {
+            let mut batch = Batch::default();
+            pending.take_to_forward(Amount { commands: 1, ..ALL }, &mut batch);
+            batch.proposals.pop().map(|one| one.origin.request)
+        };
+        std::iter::from_fn(next).collect::<Vec<_>>()
+    };
+    assert_eq!(forwarded(), [1, 2, 3, 4, 5, 6]);
+    let (light, _its_answers) = session_of(&pending, 2, "light");
+    submit(&light, 100).unwrap();
+    assert_eq!(forwarded(), [100]);
+    assert!(pending.queued().now_or_never().is_some() && pending.queued().now_or_never().is_none());
+    pending.answer(vec![done(1)]);
+    assert!(pending.queued().now_or_never().is_some());
+    assert_eq!(forwarded(), [7]);
+    pending.requeue_all();
+    assert_eq!(forwarded().len(), 7, "what was sent on a broken lane does not count");
+}
+
+#[test]
+fn a_session_changes_its_principal_when_nothing_is_unanswered() {
+    let pending = Pending::new(0, PERMITS);
+    let (proposer, _answers) = session_of(&pending, SESSION.0, "former");
+    let unanswered =
+        || ["former", "later"].map(|name| pending.lock().usage.of(&name.into()).commands);
+    submit(&proposer, 1).unwrap();
+    proposer.set_principal("later");
+    submit(&proposer, 2).unwrap();
+    assert_eq!(unanswered(), [2, 0]);
+    pending.answer(vec![done(1), done(2)]);
+    submit(&proposer, 3).unwrap();
+    assert_eq!(unanswered(), [0, 1]);
 }
