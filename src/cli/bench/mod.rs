@@ -7,7 +7,7 @@
 mod catch_up;
 mod failover;
 mod fanout;
-mod guesses;
+mod interference;
 mod measure;
 mod moves;
 mod publish;
@@ -27,6 +27,7 @@ use clap::Subcommand;
 use futures::StreamExt as _;
 use serde_json::{Map, Value};
 
+use self::interference::{fairness, guesses};
 use quorate_client::Client;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -73,6 +74,8 @@ enum Scenario {
     CatchUp(catch_up::Arguments),
     /// Measure the pause in writes when the leader is repeatedly killed or stopped under load.
     Failover(failover::Arguments),
+    /// Measure the latency of a lone writer while another principal publishes at full speed.
+    Fairness(fairness::Arguments),
     /// Measure logins and updates while other clients guess passwords.
     Guesses(guesses::Arguments),
     /// The process that guesses passwords for `guesses`.
@@ -91,6 +94,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Scenario::Restart(arguments) => restart::run(arguments),
         Scenario::CatchUp(arguments) => catch_up::run(arguments),
         Scenario::Failover(arguments) => failover::run(arguments),
+        Scenario::Fairness(arguments) => fairness::run(arguments),
         Scenario::Guesses(arguments) => guesses::run(arguments),
         Scenario::Guesser(arguments) => workload::guesser::run(arguments),
     }

@@ -11,12 +11,12 @@ use quorate_client::{Client, ClientConfig, Target};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::WARM_UP;
-use super::report::{Column, Row, column, latencies, microseconds, per_second};
-use super::testbed::Testbed;
-use super::testbed::setup::TestbedArguments;
-use super::workload::closed_loop::ClosedLoop;
-use super::workload::guesser::{self, Guesser};
+use crate::bench::WARM_UP;
+use crate::bench::report::{Column, Row, column, latencies, microseconds, per_second};
+use crate::bench::testbed::Testbed;
+use crate::bench::testbed::setup::TestbedArguments;
+use crate::bench::workload::closed_loop::ClosedLoop;
+use crate::bench::workload::guesser::{self, Guesser};
 
 /// The updates in flight: few, so that their latency is the server's and not that of a queue.
 const WINDOW: u32 = 4;
@@ -52,7 +52,7 @@ pub(crate) struct Arguments {
     testbed: TestbedArguments,
 }
 
-pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+pub(in crate::bench) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     arguments.testbed.setup("guesses", COLUMNS, arguments.nodes).run(async |testbed, report| {
         let client = testbed.connect_to_leader().await?;
         let targets = testbed.add_topics(&client, TOPICS, VALUE_BYTES).await?;
@@ -114,7 +114,7 @@ async fn measure(
         window: Some(WINDOW),
         rate_per_s: Some(per_second(measured.acknowledged, measured.seconds)),
         latency: measured.latency,
-        figures: super::fields(figures),
+        figures: crate::bench::fields(figures),
         settings,
         ..Row::default()
     })
