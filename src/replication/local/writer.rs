@@ -16,6 +16,7 @@ use super::quotas;
 use crate::log_state::state::{EntryId, Turn};
 use crate::log_state::storage::durably;
 use crate::log_state::{AppliedLog, Content, Ordered};
+use crate::proposing::fair_queue::{Amount, Batch};
 use quorate_domain::command::entry::{Payload, Proposal};
 use quorate_domain::command::{Command, Refused};
 use quorate_domain::id::{Origin, SessionId};
@@ -60,20 +61,20 @@ impl Writer {
 
     async fn write(&self) -> io::Result<()> {
         let (started, base_ms) = (self.clock.now(), self.log_state.state.view().log_time_ms());
-        let mut batch = Vec::new();
         // The result of the previous trial with quotas.
         let mut tried: Option<Box<Machine>> = None;
         loop {
-            self.log_state.pending.take(ENTRY_BYTES_SOFT, ENTRY_COMMANDS_MAX, &mut batch);
-            if batch.is_empty() {
+            let limit = Amount { commands: ENTRY_COMMANDS_MAX, bytes: ENTRY_BYTES_SOFT };
+            let mut batch = Batch::default();
+            self.log_state.pending.take(limit, &mut batch);
+            if batch.proposals.is_empty() {
                 self.log_state.pending.queued().await;
                 continue;
             }
             let log_time_ms = base_ms + milliseconds(self.clock.since(started));
             let wall_time_ms = self.clock.wall_ms();
             let index = self.log_state.log.next_index();
-            let mut payload =
-                Payload { log_time_ms, wall_time_ms, proposals: std::mem::take(&mut batch) };
+            let mut payload = Payload { log_time_ms, wall_time_ms, proposals: batch.proposals };
             let trial = self.check(index, &mut payload, tried.take().as_deref());
             if let Some(trial) = trial {
                 tried = Some(Box::pin(quotas::enforce(trial, index, &mut payload)).await);

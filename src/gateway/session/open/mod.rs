@@ -491,6 +491,7 @@ fn attach(
         return Err(OpenRefused::new(ErrorCode::NotReady, text));
     }
     let (proposer, answers) = context.replication.attach(session, epoch, view.authority(record));
+    proposer.set_principal(record.principal());
     let events =
         Events { selected_by_others, ..events(context, session, start, hello, front.encoding) };
     if let Verdict::Reset { position, .. } = &mut verdict {

@@ -246,9 +246,11 @@ impl Session {
         if *self.principal != *record.principal() {
             self.principal = record.principal().into();
         }
+        self.commands.proposer.set_principal(record.principal());
         self.commands.proposer.set_role_version(view.authority(record));
         self.events.subscriber.set_delivery(record.profile().delivery());
         if let Some(local) = &self.local {
+            local.commands.proposer.set_principal(record.principal());
             local.commands.proposer.set_role_version(view.authority(record));
             local.subscriber.set_delivery(record.profile().delivery());
         }
