@@ -93,7 +93,7 @@ impl Eq for ByPath {}
 pub(crate) struct RestoredTopic {
     pub(crate) id: TopicId,
     pub(crate) path: TopicPath,
-    pub(crate) specification: Specification,
+    pub(crate) specification: Arc<Specification>,
     pub(crate) added: Index,
     pub(crate) version: Index,
     pub(crate) value: Option<Bytes>,

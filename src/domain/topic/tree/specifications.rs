@@ -1,5 +1,6 @@
 //! Specifications, each shared by all topics that have it.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use bytes::BufMut;
@@ -24,13 +25,16 @@ struct Shared {
 
 impl Specifications {
     /// The specification for one more topic.
-    pub(super) fn share(&mut self, specification: Specification) -> Arc<Specification> {
-        let key = canonical(&specification);
+    pub(super) fn share<S>(&mut self, specification: S) -> Arc<Specification>
+    where
+        S: Borrow<Specification> + Into<Arc<Specification>>,
+    {
+        let key = canonical(specification.borrow());
         if let Some(shared) = self.shared.get_mut(key.as_slice()) {
             shared.topics += 1;
             return Arc::clone(&shared.specification);
         }
-        let specification = Arc::new(specification);
+        let specification: Arc<Specification> = specification.into();
         let shared = Shared { specification: Arc::clone(&specification), topics: 1 };
         self.bytes += bytes_of(&key);
         self.shared.insert(key.into_boxed_slice(), shared);

@@ -73,19 +73,20 @@ impl Body {
     }
 
     pub(super) fn text(&mut self) -> Result<String, RestoreError> {
+        self.with_text(str::to_owned)
+    }
+
+    /// Lends the next text to `read`, without a copy.
+    fn with_text<T>(&mut self, read: impl FnOnce(&str) -> T) -> Result<T, RestoreError> {
         let length = self.u32()? as usize;
-        if length > self.bytes.len() {
-            return Err(self.short());
-        }
-        let text = self.bytes.split_to(length);
-        match std::str::from_utf8(&text) {
-            Ok(text) => Ok(text.to_owned()),
-            Err(_) => Err(self.illegal("text")),
-        }
+        let text = self.bytes.get(..length).ok_or_else(|| self.short())?;
+        let result = read(std::str::from_utf8(text).map_err(|_| self.illegal("text"))?);
+        self.bytes.advance(length);
+        Ok(result)
     }
 
     pub(super) fn path(&mut self) -> Result<TopicPath, RestoreError> {
-        TopicPath::parse(&self.text()?).map_err(|_| self.illegal("path"))
+        self.with_text(TopicPath::parse)?.map_err(|_| self.illegal("path"))
     }
 
     /// An empty text is none.

@@ -5,6 +5,7 @@ mod configuration;
 mod error;
 mod security;
 mod sessions;
+mod specifications;
 mod topics;
 mod views;
 
@@ -15,6 +16,7 @@ use bytes::{Buf, Bytes};
 use self::body::Body;
 use self::security::UnfinishedSecurity;
 use self::sessions::Unfinished;
+use self::specifications::RecentSpecifications;
 use super::{VERSION, VERSION_OLDEST, kind};
 use crate::id::TopicId;
 use crate::machine::Machine;
@@ -45,6 +47,7 @@ pub(super) struct Reader {
     after: u8,
     /// The topic before.
     topic: TopicId,
+    specifications: RecentSpecifications,
     /// The session whose items are being read.
     session: Option<Unfinished>,
     security: UnfinishedSecurity,

@@ -15,10 +15,8 @@ use crate::machine::snapshot::WITH_AUTHOR;
 use crate::node::address::NodeAddress;
 use crate::removal::RemovalPolicy;
 use crate::topic::headers::Headers;
-use crate::topic::path::TopicPath;
 use crate::topic::record::{DigestedValue, StreamHold};
 use crate::topic::series::events::NewEvent;
-use crate::topic::specification::{Specification, TopicType};
 use crate::topic::tree::RestoredTopic;
 use crate::topic::tree::remotes::{Remote, RemoteDefinition, SourcePosition};
 use crate::topic::tree::removals::{PolicyAuthor, RemovalRecord};
@@ -38,11 +36,8 @@ impl Reader {
         if flags & 8 != 0 && derivation == 0 {
             return Err(body.illegal("derivation"));
         }
-        let topic_type = TopicType::from_code(body.u8()?).ok_or_else(|| body.illegal("type"))?;
-        let pairs = body.pairs()?;
-        let specification =
-            Specification::new(topic_type, pairs).map_err(|_| body.illegal("specification"))?;
-        let path = TopicPath::parse(&body.text()?).map_err(|_| body.illegal("path"))?;
+        let specification = self.specifications.read(body)?;
+        let path = body.path()?;
         let stream = match flags & 2 {
             0 => None,
             _ => Some(StreamHold {
