@@ -12,7 +12,7 @@ use quorate_storage::{Log, LogState};
 use crate::log_state::AppliedLog;
 use crate::log_state::replay::replayer::restore;
 use crate::log_state::state::EntryId;
-use crate::log_state::storage::continue_from;
+use crate::log_state::storage::{Preloaded, continue_from};
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::{event, metrics};
@@ -46,6 +46,17 @@ impl AppliedLog {
         let Some(reader) = reader else { return Ok(None) };
         self.load(&reader)?;
         Ok(Some(reader.head().clone()))
+    }
+
+    /// As [`load_newest`](Self::load_newest), but reads nothing if `preloaded` is that snapshot.
+    pub(crate) fn load_newest_with(
+        &self,
+        preloaded: Option<Preloaded>,
+    ) -> io::Result<Option<SnapshotHead>> {
+        match preloaded.and_then(|preloaded| preloaded.if_newest_in(&self.catalogue)) {
+            Some((head, machine)) => self.replace_state(&head, machine).map(|()| Some(head)),
+            None => self.load_newest(),
+        }
     }
 
     /// Replaces the state by a snapshot of the catalogue, and lets the log continue from it.
@@ -239,8 +250,11 @@ impl AppliedLog {
     }
 
     fn load(&self, reader: &SnapshotReader) -> io::Result<()> {
-        let SnapshotHead { index, term, ref meta, .. } = *reader.head();
-        let machine = restore(reader)?;
+        self.replace_state(reader.head(), restore(reader)?)
+    }
+
+    fn replace_state(&self, head: &SnapshotHead, machine: Machine) -> io::Result<()> {
+        let SnapshotHead { index, term, ref meta, .. } = *head;
         self.check_level(&machine).map_err(io::Error::other)?;
         self.state.lock().replace(machine, EntryId { term, index }, meta.clone());
         self.journal.reset(index);

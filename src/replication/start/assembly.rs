@@ -37,7 +37,7 @@ use crate::log_state::replay::damage_reports::{self, DamageReports};
 use crate::log_state::replay::indexing::{self, IndexSources};
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::state::AppliedState;
-use crate::log_state::storage::{ReplicaStorage, continue_from};
+use crate::log_state::storage::{Preloaded, ReplicaStorage, continue_from};
 use crate::log_state::{AppliedLog, Journal, LogHealth, Retention};
 use crate::members::committed::{CommittedFile, Rejoining};
 use crate::members::directory_check::{judge_peers, publish_log_end};
@@ -106,10 +106,11 @@ impl Assembly {
     pub(super) async fn run(
         self,
         bootstrap: BootstrapSettings,
+        preloaded: Option<Preloaded>,
         mut streams: mpsc::Receiver<IncomingStream>,
     ) -> Result<Replication, StartError> {
         self.state.send_replace(NodeState::Replaying);
-        let restored = self.restored(&mut streams).await?;
+        let restored = self.restored(preloaded, &mut streams).await?;
         let quarantine = self.marker(QUARANTINED);
         let is_diverged = self.is_quarantined(&quarantine).await?;
         self.state.send_replace(match is_diverged {
@@ -152,6 +153,7 @@ impl Assembly {
     /// the index.
     async fn restored(
         &self,
+        preloaded: Option<Preloaded>,
         streams: &mut mpsc::Receiver<IncomingStream>,
     ) -> Result<Restored, StartError> {
         let group = &self.groups.consensus;
@@ -183,7 +185,7 @@ impl Assembly {
                 mesh.change_hello(|hello| publish_log_end(hello, &self.store.log));
             }
         }
-        self.restore(&log_state, streams).await?;
+        self.restore(&log_state, preloaded, streams).await?;
         let accept = || switches::accept(&self.directory, &self.switches, &log_state.state.view());
         write_or_wait(accept).await?;
         let (disk, dir) = (&self.directory.disk, &self.directory.dir);
@@ -337,16 +339,17 @@ impl Assembly {
     async fn restore(
         &self,
         log_state: &AppliedLog,
+        mut preloaded: Option<Preloaded>,
         streams: &mut mpsc::Receiver<IncomingStream>,
     ) -> Result<(), StartError> {
         let dir = self.directory.dir.clone();
         let state_fault = |source| StartError::State { dir: dir.clone(), source };
         loop {
-            let loading = log_state.clone();
+            let (loading, preloaded) = (log_state.clone(), preloaded.take());
             let loaded = self
                 .groups
                 .consensus
-                .blocking("snapshot load", move || loading.load_newest())
+                .blocking("snapshot load", move || loading.load_newest_with(preloaded))
                 .await
                 .map_err(|_| StartError::Stopped)?
                 .map_err(state_fault)?;

@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use quorate_storage::Disk;
 use quorate_storage::identity::IdentityFile;
 use quorate_storage::snapshot::Owner;
@@ -49,7 +49,7 @@ use crate::directory::{set_aside, switches};
 use crate::error::StartError;
 use crate::handle::{Member, Replication};
 use crate::log_state::Retention;
-use crate::log_state::storage::{ReplicaStorage, StorageOptions, when_there_is_space};
+use crate::log_state::storage::{Preloaded, ReplicaStorage, StorageOptions, when_there_is_space};
 use crate::members::directory_check::{await_admission, newer_roster, publish_log_end};
 use crate::members::known::KnownPeers;
 use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
@@ -166,7 +166,10 @@ impl Replication {
         let formation = Formation { expect: formation.expect.filter(|_| may_found), ..formation };
         // A member opens its log before it sends a hello: the hello says whether the log's end is
         // intact.
-        let (mut store, damage) = open_as_member(&directory, &name, &retention, &groups).await?;
+        let opening = open_as_member(&directory, &name, &retention, &groups);
+        let loading = Preloaded::load(&disk, &directory.dir, &groups.storage);
+        let (opened, preloaded) = Box::pin(join(opening, loading)).await;
+        let (mut store, damage) = opened?;
         let mut hello = first_hello(&name, &directory, store.as_ref(), formation, &switches);
         (hello.version_min, hello.version_max) = peer.versions;
         hello.upstream.clone_from(&peer.upstream);
@@ -210,7 +213,7 @@ impl Replication {
                 state,
                 clock,
             };
-            Box::pin(assembly.run(bootstrap, streams)).await
+            Box::pin(assembly.run(bootstrap, preloaded, streams)).await
         };
         let started = started.await;
         if started.is_err() {
