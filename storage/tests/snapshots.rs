@@ -190,6 +190,22 @@ fn a_snapshot_of_another_lineage_is_quarantined() {
 }
 
 #[test]
+fn thinning_keeps_the_newest_intact_ones_and_those_of_transfers() {
+    let disk = SimulatedDisk::new();
+    let catalogue = open(&disk);
+    let ids: Vec<SnapshotId> =
+        (1..=6).map(|n| catalogue.write(head(n * 10), records(4, 4)).unwrap().id).collect();
+    let path = dir().join(ids[5].file_name());
+    let mut bytes = disk.bytes(&path).unwrap();
+    bytes[100] ^= 1;
+    disk.put(&path, bytes);
+    catalogue.read_range(ids[1], 0, 10).unwrap();
+    assert_eq!(catalogue.thin(&ids[1..], 2).unwrap().len(), 1);
+    let left: Vec<SnapshotId> = open(&disk).list().iter().map(|kept| kept.id).collect();
+    assert_eq!(left, [ids[4], ids[3], ids[1], ids[0]]);
+}
+
+#[test]
 fn pruning_keeps_the_newest_intact_ones() {
     let disk = SimulatedDisk::new();
     let catalogue = open(&disk);

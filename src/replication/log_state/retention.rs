@@ -16,6 +16,11 @@ const SNAPSHOT_EVERY_BYTES_MIN: u64 = 128 << 20;
 /// and the same in segments, since growth is measured in whole ones.
 const SNAPSHOT_EVERY_SEGMENTS_MIN: u64 = 2;
 
+/// Snapshots that stay as long as the log after them are this part of `retain_bytes` apart, or less.
+const LASTING_PER_RETENTION: u64 = 4;
+/// A snapshot below this length is not worth removing early.
+const INTERIM_BYTES_MIN: u64 = 1 << 20;
+
 /// What is kept on disk and in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
@@ -122,6 +127,52 @@ pub(crate) fn log_bytes_after(segments: &[SegmentSummary], snapshot: Option<u64>
         snapshot.is_none_or(|index| segment.next_index > index.saturating_add(1))
     };
     segments.iter().filter(behind).map(|segment| segment.bytes).sum()
+}
+
+/// Which snapshots stay as long as the log after them.
+///
+/// Past events can be read only from the oldest snapshot on, so *lasting* snapshots have to be spread over the log, at the
+/// distance of [`snapshot_every`]. The *interim* snapshots between them serve only the next start, and would fill the disk.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Spacing {
+    /// Entries of the interim snapshots, oldest first.
+    pub(crate) interim: Vec<u64>,
+    /// The newest snapshot is an interim one, and the next lasting one is due.
+    pub(crate) is_lasting_due: bool,
+}
+
+impl Spacing {
+    /// `snapshots` are the entries and lengths of those that the log continues from, oldest first.
+    pub(crate) fn of(
+        snapshots: impl IntoIterator<Item = (u64, u64)>,
+        segments: &[SegmentSummary],
+        applied: Option<u64>,
+        retention: &Retention,
+    ) -> Self {
+        // In whole segments, so a snapshot that `is_lasting_due` causes is always far enough from the one before.
+        let distance = |from: u64, to: u64| -> u64 {
+            let is_between = |segment: &&SegmentSummary| {
+                segment.next_index > from.saturating_add(1) && segment.first_index <= to
+            };
+            segments.iter().filter(is_between).map(|segment| segment.bytes).sum()
+        };
+        let gap_max = retention.retain_bytes / LASTING_PER_RETENTION;
+        let mut spacing = Self::default();
+        // Its entry, and the length of log after which the next one is due.
+        let mut lasting: Option<(u64, u64)> = None;
+        for (entry, bytes) in snapshots {
+            let near = lasting.filter(|(from, every)| {
+                bytes >= INTERIM_BYTES_MIN && distance(*from, entry) < gap_max.min(*every)
+            });
+            spacing.is_lasting_due =
+                near.zip(applied).is_some_and(|((from, every), to)| distance(from, to) >= every);
+            match near {
+                Some(_) => spacing.interim.push(entry),
+                None => lasting = Some((entry, snapshot_every(retention, Some(bytes)))),
+            }
+        }
+        spacing
+    }
 }
 
 /// What is kept of the log that a snapshot covers.
@@ -253,6 +304,41 @@ mod tests {
         }
         assert_eq!(snapshot_every(&retention(200 * MIB, 512 * MIB), None), 400 * MIB);
         assert_eq!(snapshot_every(&retention(MIB, MIB), None), MIB);
+    }
+
+    #[test]
+    fn interim_snapshots_neither_pile_up_nor_delay_the_lasting_ones() {
+        const MIB: u64 = 1 << 20;
+        // Each segment has one entry, and a snapshot of 200 MiB is taken after every third.
+        let segment = |id| SegmentSummary {
+            id,
+            path: format!("{id}").into(),
+            first_index: id,
+            next_index: id + 1,
+            bytes: 64 * MIB,
+            sealed: true,
+        };
+        let left = |retain_bytes, bytes| {
+            let retention = Retention { retain_bytes, ..Retention::default() };
+            let mut kept: Vec<u64> = Vec::new();
+            for applied in 0..=26 {
+                let segments: Vec<_> = (0..=applied).map(segment).collect();
+                let spacing = |kept: &[u64]| {
+                    let snapshots = kept.iter().map(|entry| (*entry, bytes));
+                    Spacing::of(snapshots, &segments, Some(applied), &retention)
+                };
+                if applied % 3 == 0 || spacing(&kept).is_lasting_due {
+                    kept.push(applied);
+                }
+                let Spacing { interim, is_lasting_due } = spacing(&kept);
+                assert!(!is_lasting_due, "{kept:?}");
+                kept.retain(|entry| !interim.contains(entry) || *entry + 3 > applied);
+            }
+            kept
+        };
+        assert_eq!(left(2_048 * MIB, 200 * MIB), [0, 8, 16, 24]);
+        assert_eq!(left(1_024 * MIB, 200 * MIB), [0, 6, 12, 18, 24], "a short log has them closer");
+        assert_eq!(left(2_048 * MIB, MIB - 1).len(), 9, "small ones all stay");
     }
 
     #[test]

@@ -11,13 +11,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_storage::snapshot::{Catalogue, CatalogueError};
+use quorate_storage::snapshot::{Catalogue, CatalogueError, Kept};
 use quorate_storage::{Log, RecordKind, SegmentSummary, SnapshotRoom};
 
 use crate::log_state::log_health::SpaceCheck;
 use crate::log_state::replay::outline::{OutlineRoom, files_bytes_max};
 use crate::log_state::retention::{
-    Keep, SnapshotInputs, ended_at, log_bytes_after, purge_upto, snapshot_every,
+    Keep, SnapshotInputs, Spacing, ended_at, log_bytes_after, purge_upto, snapshot_every,
 };
 use crate::log_state::shrinkage::Shrinkage;
 use crate::log_state::snapshots::{log_quarantined, waits_for_space};
@@ -191,7 +191,9 @@ impl Upkeep {
         let has_shrunk = inputs.is_started()
             && shrinkage.is_due(log_state.state.size(), newest, self.clock.now());
         let is_requested = log_state.state.lock().requested_snapshot > newest;
-        let snapshot_is_due = inputs.is_due(presses || has_shrunk || is_requested);
+        let is_lasting_due = self.spacing(&snapshots, &segments, applied).is_lasting_due;
+        let snapshot_is_due =
+            inputs.is_due(presses || has_shrunk || is_requested || is_lasting_due);
         let is_spare_taken = keeps_one || snapshot_is_due || log_state.is_writing_snapshot();
         let other_files = OTHER_FILES_BYTES.min(self.catalogue.free_min());
         let room = SnapshotRoom {
@@ -224,6 +226,19 @@ impl Upkeep {
         }
     }
 
+    /// Which of `snapshots`, newest first, are interim ones.
+    fn spacing(
+        &self,
+        snapshots: &[Kept],
+        segments: &[SegmentSummary],
+        applied: Option<u64>,
+    ) -> Spacing {
+        let first = self.log.first_index();
+        let snapshots = snapshots.iter().rev().map(|kept| (kept.id.index, kept.file_bytes));
+        let useful = snapshots.filter(|(entry, _)| entry.saturating_add(1) >= first);
+        Spacing::of(useful, segments, applied, &self.retention)
+    }
+
     /// The last entry that the snapshot at `newest` covers and that neither `keep` nor its age retains.
     fn last_to_purge(&self, segments: &[SegmentSummary], newest: u64, keep: Keep) -> Option<u64> {
         let now_ms = self.clock.wall_ms();
@@ -251,8 +266,30 @@ impl Upkeep {
         }
     }
 
-    /// Removes old snapshots. They are kept as long as the log after them, to replay from.
+    /// Removes the interim snapshots that are not among the newest.
+    async fn thin(&self, logged: &mut Repeated) {
+        let list = self.catalogue.list();
+        if list.len() <= SNAPSHOTS_KEPT_MIN {
+            return;
+        }
+        let interim = self.spacing(&list, &self.log.segments(), None).interim;
+        let older = list.iter().skip(SNAPSHOTS_KEPT_MIN).map(|kept| kept.id);
+        let unwanted: Vec<_> = older.filter(|id| interim.contains(&id.index)).collect();
+        if unwanted.is_empty() {
+            return;
+        }
+        let catalogue = Arc::clone(&self.catalogue);
+        let thinning = move || catalogue.thin(&unwanted, SNAPSHOTS_KEPT_MIN);
+        match self.supervisor.blocking("snapshot prune", thinning).await {
+            Ok(Ok(damaged)) => log_quarantined(&damaged),
+            Ok(Err(error)) if logged.is_new(&error) => log_not_pruned(&error),
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+
+    /// Removes old snapshots. The lasting ones are kept as long as the log after them, to replay from.
     pub(crate) async fn prune(&self, snapshots_min: usize, logged: &mut Repeated) {
+        self.thin(logged).await;
         let first = self.log.first_index();
         let list = self.catalogue.list();
         let useful = list.iter().filter(|kept| kept.id.index.saturating_add(1) >= first).count();
@@ -265,7 +302,7 @@ impl Upkeep {
         if let Ok(Err(error)) = pruned.await
             && logged.is_new(&error)
         {
-            tracing::warn!(event = event::SNAPSHOTS_NOT_PRUNED, %error, "old snapshots could not be removed");
+            log_not_pruned(&error);
         }
     }
 
@@ -277,6 +314,10 @@ impl Upkeep {
         let record = records.first().filter(|record| record.kind == RecordKind::Commands)?;
         wall_time_of(&record.payload)
     }
+}
+
+fn log_not_pruned(error: &CatalogueError) {
+    tracing::warn!(event = event::SNAPSHOTS_NOT_PRUNED, %error, "old snapshots could not be removed");
 }
 
 /// Logs each purge once it is done.

@@ -1,6 +1,6 @@
 //! The snapshots in a folder.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,6 +44,8 @@ struct Shared {
     generation: u64,
     /// By receiver.
     sent: BTreeMap<u64, Sent>,
+    /// Listed snapshots that were read for a transfer, which the receiver may resume at any time.
+    transferred: BTreeSet<SnapshotId>,
 }
 
 /// The last snapshot that was sent to a member.
@@ -412,6 +414,34 @@ impl Catalogue {
         Ok((removed, quarantined))
     }
 
+    /// Removes these snapshots, except any that is among the `keep` newest intact ones (at least one), and any that was read
+    /// for a transfer. The newest are verified first, as by [`prune`](Self::prune). Returns those that were found damaged.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] when the disk refuses.
+    pub fn thin(
+        &self,
+        unwanted: &[SnapshotId],
+        keep: usize,
+    ) -> Result<Vec<QuarantinedSnapshot>, CatalogueError> {
+        let (mut whole, mut quarantined) = (0, Vec::new());
+        for kept in self.list() {
+            if whole >= keep.max(1) {
+                let is_transferred = self.lock().transferred.contains(&kept.id);
+                if unwanted.contains(&kept.id) && !is_transferred {
+                    self.remove(kept.id)?;
+                }
+            } else if !kept.verified
+                && let Err(damaged) = self.verify(kept.id)?
+            {
+                quarantined.push(damaged);
+            } else {
+                whole += 1;
+            }
+        }
+        Ok(quarantined)
+    }
+
     /// Reads part of a snapshot's file for a transfer: at most `bytes_max` and [`RANGE_BYTES_MAX`]
     /// bytes from `offset` on; empty at and past the end.
     ///
@@ -424,8 +454,13 @@ impl Catalogue {
         bytes_max: usize,
     ) -> Result<Bytes, CatalogueError> {
         let file_bytes = {
-            let shared = self.lock();
-            shared.kept.get(&id).ok_or(CatalogueError::Unknown { id })?.file_bytes
+            let mut shared = self.lock();
+            let Shared { kept, transferred, .. } = &mut *shared;
+            let file_bytes = kept.get(&id).ok_or(CatalogueError::Unknown { id })?.file_bytes;
+            if transferred.insert(id) {
+                transferred.retain(|other| kept.contains_key(other));
+            }
+            file_bytes
         };
         let rest = usize::try_from(file_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let bytes = rest.min(bytes_max).min(RANGE_BYTES_MAX);

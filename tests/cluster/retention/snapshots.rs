@@ -127,3 +127,27 @@ async fn repeated_requests_share_one_snapshot_until_something_changes() {
     let (shared, local) = take(&client).await;
     assert!(shared.is_new && !local.is_new && shared.entry > first.entry, "{shared:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_large_snapshots_in_quick_succession_the_oldest_and_the_newest_two_stay() {
+    let mut cluster = TestCluster::new(1, &["n1"]);
+    cluster.start_all().await;
+    cluster.settle().await;
+    let gateways = Gateways::open(&cluster);
+    let client = gateways.client(&["n1"]).await;
+    let mut entries = Vec::new();
+    for round in 0..5_u8 {
+        for topic in ["a", "b"] {
+            if round == 0 {
+                soon(client.add_topic(topic, TopicType::Binary)).await.unwrap();
+            }
+            let value = vec![round; VALUE_BYTES];
+            soon(client.set(topic, Value::Binary(&value))).await.unwrap();
+        }
+        let member = soon(client.take_snapshots(None)).await.unwrap().remove(0);
+        entries.push(member.snapshot.unwrap().entry);
+    }
+    let (dir, wanted) = (cluster.dir_of("n1"), [entries[0], entries[3], entries[4]]);
+    let is_thinned = || snapshots(&dir).into_iter().map(|(entry, _)| entry).eq(wanted);
+    until("the snapshots in between are removed", is_thinned).await;
+}
