@@ -1,4 +1,5 @@
-//! When a log needs another snapshot, and what is removed: by its settings, and by the space on its disk.
+//! When a log needs another snapshot, and what is removed: by its settings, by the time that a start would take, and by the
+//! space on its disk.
 //!
 //! The log leaves as much space free as the next snapshot may take, since without one it cannot be
 //! shortened. If there is less, entries that the newest snapshot covers are purged first, whatever the
@@ -192,8 +193,10 @@ impl Upkeep {
             && shrinkage.is_due(log_state.state.size(), newest, self.clock.now());
         let is_requested = log_state.state.lock().requested_snapshot > newest;
         let is_lasting_due = self.spacing(&snapshots, &segments, applied).is_lasting_due;
+        // A quick start is not worth the log that would be purged to make room for its snapshot.
+        let speeds_start = space.missing() == 0 && log_state.start_needs_snapshot(snapshot_bytes);
         let snapshot_is_due =
-            inputs.is_due(presses || has_shrunk || is_requested || is_lasting_due);
+            inputs.is_due(presses || has_shrunk || is_requested || is_lasting_due || speeds_start);
         let is_spare_taken = keeps_one || snapshot_is_due || log_state.is_writing_snapshot();
         let other_files = OTHER_FILES_BYTES.min(self.catalogue.free_min());
         let room = SnapshotRoom {

@@ -11,6 +11,7 @@ use quorate_storage::{Log, LogState};
 
 use crate::log_state::AppliedLog;
 use crate::log_state::replay::replayer::restore;
+use crate::log_state::replay::start_time::{ReplayBacklog, load_time};
 use crate::log_state::state::EntryId;
 use crate::log_state::storage::{Preloaded, continue_from};
 use quorate_domain::machine::Machine;
@@ -84,6 +85,12 @@ impl AppliedLog {
         self.state.snapshot_turn.try_lock().is_err()
     }
 
+    /// Whether a start would take too long without another snapshot. The newest one has this length.
+    pub(super) fn start_needs_snapshot(&self, snapshot_bytes: u64) -> bool {
+        let state = self.state.lock();
+        state.backlog.is_due(load_time(&state.machine), snapshot_bytes, Clock::system().now())
+    }
+
     /// Before a stop: writes a snapshot if the state has shrunk a lot since the newest one, and what is left is small.
     pub(crate) async fn write_snapshot_if_shrunk(&self) {
         let size = self.state.size();
@@ -101,6 +108,7 @@ impl AppliedLog {
             let mut state = self.state.lock();
             let bytes = state.machine.state_bytes();
             state.peak.snapshot_begins(bytes);
+            state.backlog.snapshot_begins();
             self.journal.outline().seal();
             (state.machine.clone(), state.last, state.meta.clone(), state.resyncs)
         };
@@ -199,7 +207,9 @@ impl AppliedLog {
                     pause = (2 * pause).min(FULL_PAUSE_MAX);
                 }
                 Ok(kept) => {
-                    metrics::snapshot_written(kept.file_bytes, Clock::system().since(started));
+                    let (took, now) = (Clock::system().since(started), Clock::system().now());
+                    metrics::snapshot_written(kept.file_bytes, took);
+                    self.state.lock().backlog.snapshot_is_written(took, now);
                     return Ok(kept);
                 }
                 Err(error) => return Err(io::Error::other(error)),
@@ -256,7 +266,11 @@ impl AppliedLog {
     fn replace_state(&self, head: &SnapshotHead, machine: Machine) -> io::Result<()> {
         let SnapshotHead { index, term, ref meta, .. } = *head;
         self.check_level(&machine).map_err(io::Error::other)?;
-        self.state.lock().replace(machine, EntryId { term, index }, meta.clone());
+        {
+            let mut state = self.state.lock();
+            state.replace(machine, EntryId { term, index }, meta.clone());
+            state.backlog = ReplayBacklog::default();
+        }
         self.journal.reset(index);
         Ok(())
     }

@@ -12,4 +12,5 @@ pub(crate) mod outline;
 mod publication;
 pub(crate) mod replayer;
 mod replayer_pool;
+pub(crate) mod start_time;
 pub(crate) mod topic_history;
