@@ -1,9 +1,10 @@
 //! `quorate bench restart`: all nodes killed and started again, until the first acknowledged write
-//! and until everything has been read.
+//! and until everything has been read. With `--kills`, that is repeated at different moments of a continuing load.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -30,12 +31,25 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 const TRY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one try at an address, and at a write, may take.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The load before a kill lasts at least the first time, and less than both together. That spans several snapshots.
+const LOAD_TIME_MIN: Duration = Duration::from_secs(1);
+const LOAD_TIME_SPREAD: Duration = Duration::from_secs(9);
 const COLUMNS: &[Column] = &[
     ("updates", |row| column::setting(row, "updates")),
     ("topics", |row| column::setting(row, "topics")),
     ("fill /s", column::rate),
     ("first acked write, s", |row| column::figure(row, "first_acked_write_s", 2)),
     ("full state read, s", |row| column::figure(row, "full_state_s", 2)),
+    ("RSS MB", column::rss),
+    ("data MB of a node", |row| column::figure(row, "data_mb_per_node", 0)),
+];
+/// The same with `--kills`.
+const KILL_COLUMNS: &[Column] = &[
+    ("topics", |row| column::setting(row, "topics")),
+    ("kills", |row| column::setting(row, "kills")),
+    ("load /s", |row| column::figure(row, "load_per_s", 0)),
+    ("first acked write of each start, s", each_start),
+    ("worst, s", |row| column::figure(row, "first_acked_write_s", 2)),
     ("RSS MB", column::rss),
     ("data MB of a node", |row| column::figure(row, "data_mb_per_node", 0)),
 ];
@@ -51,12 +65,27 @@ pub(crate) struct Arguments {
     /// The number of nodes in the temporary cluster: 1, or 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
+    /// Kill the nodes this many times while updates continue, each time after a different period of 1 to 10 seconds. The
+    /// report has the time of each start, and the worst. By default, the nodes are killed once, when they are idle.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    kills: Option<u32>,
     #[command(flatten)]
     testbed: TestbedArguments,
 }
 
+/// One kill, and the start after it.
+struct Restart {
+    /// Updates that were acknowledged in the load before the kill, and how long that load lasted.
+    updates: u64,
+    load: Duration,
+    data_bytes: Option<u64>,
+    started: Instant,
+    first_write: Duration,
+}
+
 pub(super) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    arguments.testbed.setup("restart", COLUMNS, arguments.nodes).run(async |testbed, report| {
+    let columns = if arguments.kills.is_some() { KILL_COLUMNS } else { COLUMNS };
+    arguments.testbed.setup("restart", columns, arguments.nodes).run(async |testbed, report| {
         report.add(measure(testbed, arguments).await?);
         Ok(())
     })
@@ -78,30 +107,36 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
     let mut cost = Reading::take(servers.as_ref())?.cost_since(&before, arguments.updates);
     progress.finish_and_clear();
     client.close().await;
-    let data_bytes = testbed.data_bytes()?;
 
-    output::note("killing and starting all nodes");
-    testbed.kill_nodes().await?;
-    let started = clock.now();
-    testbed.start_nodes()?;
+    let mut restarts = Vec::new();
+    for kill in 0..arguments.kills.unwrap_or(1) {
+        let load = arguments.kills.map(|_| load_time(kill));
+        restarts.push(Box::pin(restart(testbed, &targets, load)).await?);
+    }
+    let started = restarts.last().context("the nodes are killed at least once")?.started;
     let config = testbed.configuration()?;
-    let target = targets.first().context("there are topics")?;
-    let first_write = testbed.run(first_acknowledged(&config, target, started)).await?;
     testbed.run(read_all(config, topics, None)).await?;
     let full_state = clock.since(started);
     let servers = testbed.servers();
     let after = Reading::take(servers.as_ref())?;
     cost.server_rss_bytes = after.server_rss_bytes();
 
+    let first_writes: Vec<f64> = restarts.iter().map(|one| one.first_write.as_secs_f64()).collect();
+    let data_bytes = restarts.iter().filter_map(|one| one.data_bytes).max();
+    let load_updates = restarts.iter().map(|one| one.updates).sum();
+    let load_s = restarts.iter().map(|one| one.load.as_secs_f64()).sum();
     let figures = json!({
         "fill_s": fill_s,
-        "first_acked_write_s": first_write.as_secs_f64(),
+        "load_per_s": arguments.kills.map(|_| per_second(load_updates, load_s)),
+        "first_acked_write_s": first_writes.iter().copied().reduce(f64::max),
+        "first_acked_writes_s": first_writes,
         "full_state_s": full_state.as_secs_f64(),
         "data_mb_per_node": data_bytes.map(|bytes| bytes as f64 / 1e6 / f64::from(arguments.nodes)),
     });
     let settings = testbed.settings(json!({
         "updates": arguments.updates,
         "topics": topics,
+        "kills": restarts.len(),
         "value_bytes": VALUE_BYTES,
     }));
     Ok(Row {
@@ -112,6 +147,55 @@ async fn measure(testbed: &mut Testbed, arguments: &Arguments) -> anyhow::Result
         settings,
         ..Row::default()
     })
+}
+
+/// How long the load lasts before the kill with this number. Multiples of the golden ratio spread any number of kills
+/// evenly, and do not fall into step with the snapshots.
+fn load_time(kill: u32) -> Duration {
+    const GOLDEN_RATIO: f64 = 1.618_034;
+    LOAD_TIME_MIN + LOAD_TIME_SPREAD.mul_f64((f64::from(kill + 1) * GOLDEN_RATIO).fract())
+}
+
+/// Kills all nodes, with updates in flight if there is a `load`, and starts them again.
+async fn restart(
+    testbed: &mut Testbed,
+    targets: &[Target],
+    load: Option<Duration>,
+) -> anyhow::Result<Restart> {
+    let acknowledged = ProgressBar::hidden();
+    if let Some(load) = load {
+        let client = testbed.connect_to_leader().await?;
+        let mut updates = ClosedLoop::new(&client, targets, WINDOW, VALUE_BYTES);
+        let publishing = testbed.run(updates.publish(u64::MAX, &acknowledged));
+        // Only an error ends the load early.
+        if let Ok(ended) = tokio::time::timeout(load, publishing).await {
+            ended?;
+        }
+        testbed.kill_nodes().await?;
+    } else {
+        output::note("killing and starting all nodes");
+        testbed.kill_nodes().await?;
+    }
+    let data_bytes = testbed.data_bytes()?;
+    let started = Clock::system().now();
+    testbed.start_nodes()?;
+    let config = testbed.configuration()?;
+    let target = targets.first().context("there are topics")?;
+    let first_write = testbed.run(first_acknowledged(&config, target, started)).await?;
+    let updates = acknowledged.position();
+    if let Some(load) = load {
+        output::note(format!(
+            "killed after {updates} updates in {load:.1?}; a write was acknowledged {first_write:.2?} after the start"
+        ));
+    }
+    Ok(Restart { updates, load: load.unwrap_or_default(), data_bytes, started, first_write })
+}
+
+/// The time of each start, in the order of the kills.
+fn each_start(row: &Row) -> String {
+    let times = row.figures.get("first_acked_writes_s").and_then(serde_json::Value::as_array);
+    let times = times.into_iter().flatten().filter_map(serde_json::Value::as_f64);
+    times.map(|seconds| format!("{seconds:.2}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Tries to write until a write is acknowledged; returns the time since `started`.
@@ -151,4 +235,23 @@ async fn try_write(
     // Dropped, not closed: a node that does not answer is not waited for.
     drop(client);
     answer.map(drop).context("the write was not acknowledged")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kills_come_at_moments_that_are_far_apart() {
+        let mut times: Vec<Duration> = (0..6).map(load_time).collect();
+        times.sort_unstable();
+        assert!(times[0] >= LOAD_TIME_MIN && times[5] < LOAD_TIME_MIN + LOAD_TIME_SPREAD);
+        assert!((1..6).all(|at| times[at] - times[at - 1] > LOAD_TIME_SPREAD / 12), "{times:?}");
+    }
+
+    #[test]
+    fn the_table_shows_each_start() {
+        let figures = crate::bench::fields(json!({"first_acked_writes_s": [2.5, 1.0]}));
+        assert_eq!(each_start(&Row { figures, ..Row::default() }), "2.50 1.00");
+    }
 }
