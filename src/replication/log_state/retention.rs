@@ -321,13 +321,13 @@ mod tests {
         let left = |retain_bytes, bytes| {
             let retention = Retention { retain_bytes, ..Retention::default() };
             let mut kept: Vec<u64> = Vec::new();
-            for applied in 0..=26 {
+            for applied in 0..=26_u64 {
                 let segments: Vec<_> = (0..=applied).map(segment).collect();
                 let spacing = |kept: &[u64]| {
                     let snapshots = kept.iter().map(|entry| (*entry, bytes));
                     Spacing::of(snapshots, &segments, Some(applied), &retention)
                 };
-                if applied % 3 == 0 || spacing(&kept).is_lasting_due {
+                if applied.is_multiple_of(3) || spacing(&kept).is_lasting_due {
                     kept.push(applied);
                 }
                 let Spacing { interim, is_lasting_due } = spacing(&kept);

@@ -1,5 +1,6 @@
 //! Events that have left memory: the outline from which they are derived, a machine that applies the
-//! log again, readers of the journal on disk, their budget, and the rows of the index.
+//! log again, readers of the journal on disk, their budget, and the rows of the index. Also the time that the
+//! replay of a start would take.
 
 pub(crate) mod budget;
 pub(crate) mod comparison;
