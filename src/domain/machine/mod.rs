@@ -154,13 +154,8 @@ impl Machine {
     /// them.
     fn look_at_topics_of(&self, proposals: &[Proposal]) {
         let topics = proposals.iter().filter_map(|one| Command::updated_topic(&one.command));
-        // The former value is about to be freed.
-        let read = |topic: &Topic| {
-            let first = topic.value().and_then(|value| value.first());
-            topic.topic_type().code() ^ first.copied().unwrap_or(0)
-        };
-        let topics = topics.filter_map(|id| self.topics.get(id));
-        std::hint::black_box(topics.fold(0, |seen, topic| seen ^ read(topic)));
+        let kinds = topics.filter_map(|id| self.topics.get(id)).map(Topic::topic_type);
+        std::hint::black_box(kinds.fold(0, |seen, kind| seen ^ kind.code()));
     }
 
     /// Advances past an entry without commands: blank or membership.
