@@ -95,7 +95,10 @@ impl AppliedLog {
             let mut state = self.state.lock();
             let applied = match content {
                 Content::Commands(payload) => {
+                    let clock = quorate_runtime::clock::Clock::system();
+                    let (began, bytes) = (clock.now(), payload.len());
                     let applied = apply_commands(&mut state, index, payload, prepared, outline)?;
+                    state.backlog.record(clock.since(began), bytes);
                     self.check_level(&state.machine).map_err(io::Error::other)?;
                     state.removed_unasked.extend(&applied.removed_unasked);
                     applied

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use crate::log_state::replay::start_time::ReplayBacklog;
 use crate::log_state::shrinkage::{Peak, StateSize};
 use quorate_domain::command::entry::Payload;
 use quorate_domain::id::NodeId;
@@ -56,6 +57,8 @@ pub(crate) struct State {
     pub(crate) resyncs: u64,
     /// Members whose removal was applied in this run without an operator's request. The machine does not record who asked.
     pub(crate) removed_unasked: Vec<NodeId>,
+    /// What a start would apply again.
+    pub(super) backlog: ReplayBacklog,
     hashes: Hashes,
     pub(super) peak: Peak,
     /// The entry that an operator wants a snapshot to include.
@@ -164,6 +167,7 @@ impl AppliedState {
             let is_slow = state.machine.may_be_slow(payload);
             is_slow.then(|| ((state.last, state.resyncs), state.machine.clone()))?
         };
+        let began = Clock::system().now();
         let payload = Payload::decode(payload.clone()).ok()?;
         // Boxed, so that the futures of the callers stay small.
         let mut steps = Box::new(machine.steps(index, &payload));
@@ -171,6 +175,7 @@ impl AppliedState {
             turn.yield_if_over().await;
         }
         let (machine, applied) = steps.finish();
+        self.lock().backlog.record(Clock::system().since(began), 0);
         Some(Prepared { basis, machine, applied })
     }
 
