@@ -51,15 +51,15 @@ impl Machine {
         Steps { state_limit: self.configuration.state_limit(), machine: self, payload, applied }
     }
 
-    /// Whether the commands of an encoded payload may together take much longer than one command may.
+    /// Whether the commands of an encoded payload may take much longer than updates of the same length.
     #[must_use]
     pub fn may_be_slow(&self, payload: &[u8]) -> bool {
         let shares = self.sessions.shares();
         let deals_slowly = !shares.is_empty()
             && (!self.configuration.trees().is_empty()
                 || shares.members().nth(FEW_SHARES).is_some());
-        commands_of(payload).nth(1).is_some()
-            && (deals_slowly || !commands_of(payload).all(Command::is_quick))
+        (deals_slowly && commands_of(payload).nth(1).is_some())
+            || !commands_of(payload).all(Command::is_quick)
     }
 }
 
@@ -96,8 +96,11 @@ mod tests {
                     | Command::RecordReceipts(_)
             );
             let proposal = Proposal { origin: Origin::default(), command: command.encode() };
-            let payload = Payload { proposals: vec![proposal; 2], ..Payload::default() };
-            assert_eq!(Machine::new().may_be_slow(&payload.encode()), !is_quick, "{command:?}");
+            for count in [1, 2] {
+                let payload =
+                    Payload { proposals: vec![proposal.clone(); count], ..Payload::default() };
+                assert_eq!(Machine::new().may_be_slow(&payload.encode()), !is_quick, "{command:?}");
+            }
         }
     }
 }

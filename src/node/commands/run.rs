@@ -98,7 +98,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     super::recording::send_traces(&settings)?;
     // Files of the node and its libraries are accessible to its user only.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    let ended = serve_on_two_threads(settings, recorder, arguments.stop_with_stdin);
+    let ended = serve_on_one_thread(settings, recorder, arguments.stop_with_stdin);
     // If the log is not read, waiting for it would only delay the exit.
     let is_read = lines.flush(LOG_PATIENCE);
     match ended {
@@ -113,15 +113,15 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Replication has both threads of this runtime, since clients have the workers. With one, freeing a large state or reading
-/// an old part of the log would delay heartbeats.
-fn serve_on_two_threads(
+/// Replication has this runtime, since clients have the workers. On one thread, its tasks wake each other without a system
+/// call. It is a multi-thread runtime because only that kind can [`offload`](quorate_runtime::supervisor::offload).
+fn serve_on_one_thread(
     settings: NodeSettings,
     recorder: Option<Recorder>,
     stop_with_stdin: bool,
 ) -> anyhow::Result<Exit> {
     let threads = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+        .worker_threads(1)
         .on_thread_park(allocator::release_if_due)
         .enable_all()
         .build()

@@ -28,7 +28,7 @@ use crate::log_state::{AppliedLog, RequestedSnapshot};
 use crate::status::NodeState;
 use quorate_domain::id::{NodeId, Position};
 use quorate_domain::node::feature_level::FeatureLevel;
-use quorate_runtime::supervisor::{StopSignal, Supervisor};
+use quorate_runtime::supervisor::{StopSignal, Supervisor, offload};
 use quorate_runtime::telemetry::repeated::Repeated;
 use quorate_runtime::telemetry::{event, metrics};
 
@@ -129,11 +129,15 @@ impl Snapshotter {
                 () = tokio::time::sleep(pause) => {}
                 () = self.upkeep.health.space_is_wanted() => {}
             }
-            self.history.free_idle();
-            release.poll(&self.log_state, self.upkeep.clock.now());
-            let held = [self.kept_for_members(&mut kept_for), self.kept_for_sessions(&mut queued)];
-            let held = held.into_iter().flatten().min();
-            let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, held);
+            // This frees states, asks the file system for its free space, and reads old entries.
+            let plan = offload(|| {
+                self.history.free_idle();
+                release.poll(&self.log_state, self.upkeep.clock.now());
+                let held =
+                    [self.kept_for_members(&mut kept_for), self.kept_for_sessions(&mut queued)];
+                let held = held.into_iter().flatten().min();
+                self.upkeep.plan(&self.log_state, &mut shrinkage, held)
+            });
             pause = plan.after;
             purged.update(&self.upkeep.log, plan.newest);
             // The resync needs this log, and a wrong state covers nothing.

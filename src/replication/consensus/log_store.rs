@@ -28,7 +28,7 @@ use crate::log_state::storage::{QUEUE_FULL_PAUSE, durably};
 use crate::members::committed;
 use crate::repair::online_repair::LogRepairer;
 use quorate_runtime::clock::Clock;
-use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::supervisor::{Supervisor, offload};
 use quorate_runtime::telemetry::repeated::Repeated;
 use quorate_runtime::telemetry::{event, metrics};
 
@@ -151,7 +151,7 @@ impl LogStore {
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let mut tries = 0;
         loop {
-            match (self.log.read(range.clone(), bytes_max), &self.log_repairer) {
+            match (read_records(&self.log, range.clone(), bytes_max), &self.log_repairer) {
                 (Ok(records), _) => return records.into_iter().map(entry_of).collect(),
                 (Err(ReadError::Disk(fault)), _)
                     if fault.lack().is_some() && tries < LACKING_TRIES_MAX =>
@@ -414,6 +414,18 @@ pub(crate) fn vote_after_lost_terms(log: &Log, own: u64) -> io::Result<Bytes> {
 fn vote_for(own: u64, term: u64) -> Bytes {
     let leader_id = Leader { term, voted_for: own };
     vote_bytes(&Vote { leader_id, committed: false })
+}
+
+/// As [`Log::read`]. Other tasks continue while it waits for the disk.
+pub(crate) fn read_records(
+    log: &Log,
+    range: Range<u64>,
+    bytes_max: usize,
+) -> Result<Vec<Record>, ReadError> {
+    if log.is_in_memory(range.start) {
+        return log.read(range, bytes_max);
+    }
+    offload(|| log.read(range, bytes_max))
 }
 
 fn record_of(entry: Entry) -> Record {

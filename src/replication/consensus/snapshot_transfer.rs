@@ -33,7 +33,7 @@ use crate::consensus::state_store::{Raft, snapshot_of};
 use crate::log_state::AppliedLog;
 use crate::log_state::snapshots::{SnapshotFile, log_quarantined};
 use crate::peer::{FrameReceiver, FrameSender};
-use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::supervisor::{Supervisor, offload};
 
 const FRAME_OFFER: u8 = 1;
 const FRAME_RESUME: u8 = 2;
@@ -150,14 +150,14 @@ async fn receive_file(
         sender.send(FRAME_RESUME, &offset).await.map_err(|_| SnapshotRefused::Broken)?;
         return Ok(Received::Listed(kept));
     }
-    let mut partial = catalogue.receive(file.id, file.file_bytes)?;
+    let mut partial = offload(|| catalogue.receive(file.id, file.file_bytes))?;
     let mut offset = partial.status().received;
     let resume = offset.to_le_bytes();
     sender.send(FRAME_RESUME, &resume).await.map_err(|_| SnapshotRefused::Broken)?;
     while !partial.is_complete() {
         let range = expect_frame(receiver, FRAME_RANGE).await;
         let range = range.ok_or(SnapshotRefused::Broken)?;
-        offset = partial.write(offset, &range)?.received;
+        offset = offload(|| partial.write(offset, &range))?.received;
     }
     Ok(Received::Unlisted(partial))
 }
@@ -169,7 +169,7 @@ async fn send_ranges(
     sender: &mut FrameSender,
 ) -> Result<(), PeerFault> {
     while *offset < file.file_bytes {
-        let range = catalogue.read_range(file.id, *offset, RANGE_BYTES_MAX);
+        let range = offload(|| catalogue.read_range(file.id, *offset, RANGE_BYTES_MAX));
         let range = range.map_err(|_| PeerFault::Closed)?;
         if range.is_empty() {
             return Err(PeerFault::Closed);
@@ -214,7 +214,8 @@ pub(crate) async fn fetch_snapshot(
         return Err(SnapshotRefused::Broken);
     }
     // The partial files of earlier attempts.
-    catalogue.drop_partials_before(file.id.index).map_err(|_| SnapshotRefused::Broken)?;
+    offload(|| catalogue.drop_partials_before(file.id.index))
+        .map_err(|_| SnapshotRefused::Broken)?;
     receive_file(catalogue, &file, &mut sender, &mut receiver).await
 }
 

@@ -11,7 +11,8 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use futures::Stream;
 use openraft::entry::RaftEntry;
@@ -426,4 +427,39 @@ async fn other_tasks_run_between_entries_with_many_events() {
         removal.await.unwrap();
     }
     assert!(state.store.log_state.state.view().topics().is_empty());
+}
+
+/// A waker that blocks its caller until another task has run, and reports whether one did.
+struct Blocker(tokio::sync::mpsc::Sender<bool>);
+
+impl Wake for Blocker {
+    fn wake(self: Arc<Self>) {
+        let (ran, waiting) = std::sync::mpsc::sync_channel(1);
+        Supervisor::new("test").spawn("heartbeat", async move { ran.send(()).unwrap() });
+        self.0.try_send(waiting.recv_timeout(Duration::from_secs(30)).is_ok()).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_single_slow_command_does_not_stop_the_other_tasks_of_the_thread() {
+    let (disk, dir) = (Arc::new(SimulatedDisk::new()), "slow".into());
+    let builder = Builder { disk, dir, made: AtomicU64::new(0), catalogues: Arc::default() };
+    let (_guard, _log, state) = builder.build().await.unwrap();
+    // Applying an entry wakes the readers of the journal, so this reader makes it slow.
+    let (report, mut reports) = tokio::sync::mpsc::channel(1);
+    let waker = Waker::from(Arc::new(Blocker(report)));
+    let mut applied = state.store.log_state.journal.applied();
+    let mut changed = std::pin::pin!(applied.changed());
+    assert!(changed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
+    let open = Command::OpenSession(OpenSession::plain(SessionId(1), NodeId(1), 1));
+    let proposals = vec![Proposal { origin: Origin::default(), command: open.encode() }];
+    let payload = Payload { proposals, ..Payload::default() };
+    let entry = Entry::new_normal(log_id(1, 1), Commands(payload.encode()));
+    let mut store = state.store.clone();
+    let mut applying = Supervisor::new("test").spawn("apply", async move {
+        store.apply(futures::stream::iter([Ok((entry, None))])).await.unwrap();
+    });
+    assert_eq!(reports.recv().await, Some(true));
+    applying.finished().await;
 }

@@ -14,7 +14,7 @@ use crate::log_state::pending::AdmissionState;
 use crate::log_state::replay::journal_reader::History;
 use crate::log_state::shrinkage::{JournalRelease, Shrinkage};
 use crate::log_state::snapshot_and_purge_plan::{PurgeLog, Upkeep};
-use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::supervisor::{StopSignal, offload};
 use quorate_runtime::telemetry::event;
 use quorate_runtime::telemetry::repeated::Repeated;
 
@@ -58,10 +58,13 @@ impl Keeper {
             if !pause.is_zero() {
                 continue;
             }
-            self.history.free_idle();
-            release.poll(&self.log_state, self.upkeep.clock.now());
-            self.reserve.keep();
-            let plan = self.upkeep.plan(&self.log_state, &mut shrinkage, None);
+            // This frees states, asks the file system for its free space, and reads old entries.
+            let plan = offload(|| {
+                self.history.free_idle();
+                release.poll(&self.log_state, self.upkeep.clock.now());
+                self.reserve.keep();
+                self.upkeep.plan(&self.log_state, &mut shrinkage, None)
+            });
             pause = plan.after;
             purged.update(&self.log_state.log, plan.newest);
             if let Some((newest, upto)) = plan.newest.zip(plan.purge_upto)

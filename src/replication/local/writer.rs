@@ -25,7 +25,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::outcome::Rejection;
 use quorate_domain::topic::replicated::ReplicatedTopics;
 use quorate_runtime::clock::{Clock, milliseconds};
-use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal};
+use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, offload, offload_polls};
 
 type PermissionCheck = Box<dyn Fn(SessionId, &Command, &Machine) -> bool + Send + Sync>;
 
@@ -77,7 +77,10 @@ impl Writer {
             let mut payload = Payload { log_time_ms, wall_time_ms, proposals: batch.proposals };
             let trial = self.check(index, &mut payload, tried.take().as_deref());
             if let Some(trial) = trial {
-                tried = Some(Box::pin(quotas::enforce(trial, index, &mut payload)).await);
+                let is_slow = trial.may_be_slow(&payload.encode());
+                let enforcing = Box::pin(quotas::enforce(trial, index, &mut payload));
+                tried =
+                    Some(if is_slow { offload_polls(enforcing).await } else { enforcing.await });
             }
             let payload = payload.encode();
             let record =
@@ -121,7 +124,12 @@ impl Writer {
             let known = cluster.session(session);
             if known.is_none_or(|known| cluster.authority(known) != role_version) {
                 let proposals = before.get(applied..).unwrap_or_default().to_vec();
-                state.apply(index, &Payload { log_time_ms, wall_time_ms, proposals });
+                let earlier = Payload { log_time_ms, wall_time_ms, proposals };
+                if state.may_be_slow(&earlier.encode()) {
+                    offload(|| state.apply(index, &earlier));
+                } else {
+                    state.apply(index, &earlier);
+                }
                 applied = place;
                 let is_permitted = Command::decode(command.clone())
                     .is_ok_and(|command| (self.rights.may_send)(session, &command, &state));

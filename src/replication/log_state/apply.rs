@@ -18,7 +18,7 @@ use quorate_domain::machine::{Answered, Machine};
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::outcome::Outcome;
-use quorate_runtime::supervisor::{Exit, ExitCode};
+use quorate_runtime::supervisor::{Exit, ExitCode, offload_polls};
 
 /// One entry of the log.
 #[derive(Debug)]
@@ -57,17 +57,33 @@ impl AppliedLog {
         self.apply_or_stop(entry, None)
     }
 
-    /// As [`Self::apply`], but other tasks run between the commands of a slow entry, and after it.
+    /// As [`Self::apply`], but other tasks run during a slow entry, and after it.
     pub(crate) async fn apply_in_turns(
         &self,
         entry: Ordered,
         turn: &mut Turn,
     ) -> io::Result<usize> {
-        let prepared = match &entry.content {
-            Content::Commands(payload) => self.state.prepare(entry.id.index, payload, turn).await,
+        let slow = match &entry.content {
+            Content::Commands(payload) => {
+                let state = self.state.lock();
+                let is_slow = state.machine.may_be_slow(payload);
+                is_slow.then(|| (payload.clone(), Box::new(state.machine.clone())))
+            }
             Content::Other { .. } => None,
         };
-        let amount = self.apply_or_stop(entry, prepared)?;
+        let amount = match slow {
+            None => self.apply(entry)?,
+            Some((payload, former)) => {
+                let applying = async {
+                    let prepared = self.state.prepare(entry.id.index, &payload, turn).await;
+                    let amount = self.apply_or_stop(entry, prepared);
+                    // What the entry has removed is freed here, and not under the lock of the state.
+                    drop(former);
+                    amount
+                };
+                offload_polls(Box::pin(applying)).await?
+            }
+        };
         turn.yield_if_over().await;
         Ok(amount)
     }

@@ -15,6 +15,7 @@ use crate::log_state::state::AppliedState;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
+use quorate_runtime::supervisor::offload;
 
 /// Events of blocks that are kept in memory, in bytes.
 pub const RING_BYTES_DEFAULT: usize = 64 * 1024 * 1024;
@@ -24,6 +25,10 @@ const EVENT_BYTES: usize = 128;
 const BLOCK_BYTES: usize = 96;
 /// Bytes that count as written when the whole state is replaced: more than any state has.
 const RESET_BYTES: u64 = 1 << 42;
+/// Every entry whose index is a multiple of this is a [milestone](Journal::milestones).
+pub(crate) const MILESTONE_EVERY: u64 = 64;
+/// Freeing more events than this takes milliseconds.
+const FREED_IN_PLACE_MAX: usize = 16_384;
 
 /// The events of one applied entry. Entries without events have no block.
 #[derive(Debug, PartialEq, Eq)]
@@ -113,6 +118,7 @@ pub enum Read {
 pub struct Journal {
     ring: Arc<Mutex<Ring>>,
     applied: Arc<watch::Sender<u64>>,
+    milestones: Arc<watch::Sender<u64>>,
     bytes_max: usize,
     written: Arc<AtomicU64>,
     outline: Outline,
@@ -138,6 +144,7 @@ impl Journal {
         Self {
             ring: Arc::new(Mutex::new(ring)),
             applied: Arc::new(watch::Sender::new(applied)),
+            milestones: Arc::new(watch::Sender::new(applied)),
             bytes_max,
             written: Arc::default(),
             outline: Outline::default(),
@@ -206,6 +213,13 @@ impl Journal {
         self.applied.subscribe()
     }
 
+    /// As [`applied`](Self::applied), for readers that need not be woken for each update. It changes for an entry with any
+    /// event other than a value, after a reset, at every 64th entry, and for each quarter of the ring that is filled.
+    #[must_use]
+    pub fn milestones(&self) -> watch::Receiver<u64> {
+        self.milestones.subscribe()
+    }
+
     /// The newest entry whose events can be read.
     #[must_use]
     pub fn applied_now(&self) -> u64 {
@@ -214,6 +228,8 @@ impl Journal {
 
     /// Appends the events of an entry and wakes the readers. Entries come in log order.
     pub(crate) fn push(&self, entry: u64, block: Option<Arc<Block>>) {
+        let is_milestone = entry.is_multiple_of(MILESTONE_EVERY)
+            || block.as_ref().is_some_and(|block| self.makes_milestone(block));
         let mut gone = Vec::new();
         {
             let mut ring = self.lock();
@@ -233,10 +249,23 @@ impl Journal {
             }
         }
         self.applied.send_replace(entry);
+        if is_milestone {
+            self.milestones.send_replace(entry);
+        }
+        if gone.iter().map(|block| block.events.len()).sum::<usize>() > FREED_IN_PLACE_MAX {
+            offload(|| gone.clear());
+        }
         // Readers do not wait for this.
         for block in gone {
             block.prefetch();
         }
+    }
+
+    /// Whether the entry of the next block is a milestone because of its events.
+    fn makes_milestone(&self, block: &Block) -> bool {
+        let (written, quarter) = (self.written(), (self.bytes_max as u64 / 4).max(1));
+        written % quarter + block.bytes as u64 >= quarter
+            || block.events.iter().any(|event| !matches!(event.effect, Effect::Value { .. }))
     }
 
     /// Drops the events of `entry` and of all entries below it, as if the ring had no room for them.
@@ -255,12 +284,16 @@ impl Journal {
     /// between what readers have seen and what follows.
     pub(crate) fn reset(&self, entry: u64) {
         self.written.fetch_add(RESET_BYTES, Ordering::Relaxed);
-        {
+        // The blocks are freed without the lock.
+        let _former = {
             let mut ring = self.lock();
             let resets = ring.resets + 1;
-            *ring = Ring { blocks: VecDeque::new(), bytes: 0, gone: entry, applied: entry, resets };
-        }
+            let empty =
+                Ring { blocks: VecDeque::new(), bytes: 0, gone: entry, applied: entry, resets };
+            std::mem::replace(&mut *ring, empty)
+        };
         self.applied.send_replace(entry);
+        self.milestones.send_replace(entry);
     }
 
     /// How often that has happened. The events before may have been those of a wrong state.
@@ -277,10 +310,13 @@ impl Journal {
 mod tests {
     use super::*;
     use quorate_domain::command::entry::{Payload, Proposal};
-    use quorate_domain::command::{Command, OpenSession, Select};
+    use quorate_domain::command::{AddTopic, Command, OpenSession, Select, SetByPath};
     use quorate_domain::effect::Effect;
     use quorate_domain::id::{Index, NodeId, Origin, SessionId};
     use quorate_domain::outcome::Outcome;
+    use quorate_domain::topic::path::TopicPath;
+    use quorate_domain::topic::specification::{Specification, TopicType};
+    use quorate_domain::topic::value::TypedValue;
 
     fn block(entry: u64, offsets: &[u16]) -> Arc<Block> {
         let events = offsets
@@ -333,6 +369,51 @@ mod tests {
         assert_eq!(journal.after(at(9, 0), 10), Read::CaughtUp);
         assert_eq!(*journal.applied().borrow(), 7);
         assert_eq!(block(5, &[0, 1]).after(at(5, 0)).len(), 1);
+    }
+
+    /// The milestones of a ring of this size, when a session opens, adds a topic, and sets it up to entry 130.
+    fn milestones_of_updates(bytes_max: usize) -> Vec<u64> {
+        let (session, mut machine) = (SessionId(1), Machine::new());
+        let (journal, path) = (Journal::new(0, bytes_max), TopicPath::parse("t").unwrap());
+        let mut milestones = journal.milestones();
+        let mut seen = Vec::new();
+        for entry in 1..=130_u64 {
+            let (path, value_type) = (path.clone(), TopicType::String);
+            let value = TypedValue { value_type, bytes: Some(format!("{entry:01000}").into()) };
+            let command = match entry {
+                1 => Command::OpenSession(OpenSession::plain(session, NodeId(1), 1)),
+                2 => Command::AddTopic(AddTopic {
+                    path,
+                    specification: Specification::plain(value_type),
+                }),
+                _ => Command::SetByPath(SetByPath { path, value }),
+            };
+            let origin = match entry - 1 {
+                0 => Origin::default(),
+                request => {
+                    Origin { session, epoch: 1, role_version: 1, request, answered_below: 0 }
+                }
+            };
+            let proposals = vec![Proposal { origin, command: command.encode() }];
+            let applied = machine.apply(entry, &Payload { proposals, ..Payload::default() });
+            assert!(!applied.events.is_empty(), "{applied:?}");
+            journal.push(entry, Block::of(entry, 0, applied.events));
+            if milestones.has_changed().unwrap() {
+                let before = Position::end_of_entry(seen.last().copied().unwrap_or(0));
+                assert!(matches!(journal.after(before, 1), Read::Blocks(_)), "nothing is missed");
+                seen.push(*milestones.borrow_and_update());
+            }
+        }
+        journal.reset(131);
+        assert_eq!(*milestones.borrow(), 131);
+        seen
+    }
+
+    #[test]
+    fn updates_are_rarely_milestones_but_never_leave_the_ring_before_one() {
+        assert_eq!(milestones_of_updates(RING_BYTES_DEFAULT), [1, 2, 64, 128]);
+        let in_small_ring = milestones_of_updates(40_000).len();
+        assert!((10..40).contains(&in_small_ring), "{in_small_ring}");
     }
 
     /// One entry for each command of a session; the bytes counted for their events.

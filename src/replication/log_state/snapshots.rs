@@ -16,6 +16,7 @@ use crate::log_state::state::EntryId;
 use crate::log_state::storage::{Preloaded, continue_from};
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::supervisor::offload;
 use quorate_runtime::telemetry::{event, metrics};
 
 /// Interval at which a snapshot checks whether its last entry has become durable.
@@ -64,10 +65,14 @@ impl AppliedLog {
     pub(crate) async fn install(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         #[cfg(feature = "otlp")]
         let _span = quorate_runtime::telemetry::traces::operation("install snapshot");
-        let reader = self.catalogue.reader(snapshot.id).map_err(io::Error::other)?;
+        let reader = offload(|| self.catalogue.reader(snapshot.id)).map_err(io::Error::other)?;
         continue_from(&self.log, reader.head()).await?;
         let log_state = self.clone();
-        let loaded = self.supervisor.blocking("snapshot install", move || log_state.load(&reader));
+        let loaded = self.supervisor.blocking("snapshot install", move || {
+            // It is freed without the lock, which the replication thread needs.
+            let _former = log_state.state.view();
+            log_state.load(&reader)
+        });
         loaded.await.map_err(io::Error::other)??;
         self.pending.requeue_after_snapshot();
         metrics::snapshot_installed();
@@ -134,7 +139,7 @@ impl AppliedLog {
                 }
             }
         }
-        let chain = match self.log.chain_at(index) {
+        let chain = match offload(|| self.log.chain_at(index)) {
             Ok(chain) => chain,
             Err(error) => {
                 // The log has started over from a newer one meanwhile.
@@ -151,10 +156,12 @@ impl AppliedLog {
             state_hash: machine.hash(),
             meta,
         };
-        let written = self.write(head, machine).await?;
+        let written = self.write(head, machine.clone()).await?;
+        // This clone alone holds what has been replaced or removed meanwhile.
+        offload(|| drop(machine));
         if self.state.lock().resyncs != resyncs {
             // The state that it was made from has been found wrong meanwhile.
-            self.catalogue.discard(written.id).map_err(io::Error::other)?;
+            offload(|| self.catalogue.discard(written.id)).map_err(io::Error::other)?;
             let newest = self.catalogue.newest();
             return newest.ok_or_else(|| io::Error::other("the state was found wrong"));
         }
@@ -218,7 +225,7 @@ impl AppliedLog {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.catalogue.free_bytes().unwrap_or(u64::MAX)
+        offload(|| self.catalogue.free_bytes()).unwrap_or(u64::MAX)
     }
 
     fn newest_bytes(&self) -> u64 {
@@ -231,7 +238,7 @@ impl AppliedLog {
         let clock = Clock::system();
         let began = clock.now();
         let (free, newest) = (self.free_bytes(), self.newest_bytes());
-        let more = free.saturating_add(self.catalogue.free_min());
+        let more = free.saturating_add(offload(|| self.catalogue.free_min()));
         let enough = if free < newest { more.min(newest) } else { more };
         while clock.since(began) < pause
             && self.free_bytes() <= enough

@@ -39,7 +39,7 @@ use crate::peer::IncomingStream;
 use crate::repair::log_repair::{ROUND_PAUSE, Repair, refuse};
 use crate::repair::records::{FetchedEntries, LogBounds, ask_for, fetch_log_bounds};
 use quorate_domain::id::NodeId;
-use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, Supervisor};
+use quorate_runtime::supervisor::{Exit, ExitCode, StopSignal, Supervisor, offload};
 use quorate_runtime::telemetry::{event, metrics};
 
 const NAME: &str = "committed";
@@ -344,7 +344,7 @@ impl Rejoining {
 
     /// Whether a leader has the same entries up to `index`; `None` when that cannot be determined.
     async fn is_shared_by(&self, leader: NodeId, index: u64) -> Result<Option<bool>, PeerFault> {
-        let Ok(own) = self.log.chain_at(index) else { return Ok(None) };
+        let Ok(own) = offload(|| self.log.chain_at(index)) else { return Ok(None) };
         let given = ask_for(&self.repair.peers, leader.0, index..index + 1).await?;
         Ok(match given {
             FetchedEntries::Entries { chain_before, records } => {

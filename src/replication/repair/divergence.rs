@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::cluster::Peers;
 use crate::log_state::Journal;
+use crate::log_state::journal::MILESTONE_EVERY;
 use crate::log_state::state::AppliedState;
 use crate::members::peer_rpc;
 use crate::repair::state_resync::StateResync;
@@ -82,8 +83,11 @@ impl Comparison {
             self.resync(0).await;
         }
         let every = self.every.max(1);
-        let mut applied = self.journal.applied();
-        let mut next = (*applied.borrow() / every + 1) * every;
+        let mut applied = match every.is_multiple_of(MILESTONE_EVERY) {
+            true => self.journal.milestones(),
+            false => self.journal.applied(),
+        };
+        let mut next = (self.journal.applied_now() / every + 1) * every;
         loop {
             let Ok(now) = applied.wait_for(|now| *now >= next).await.map(|now| *now) else {
                 return std::future::pending().await;

@@ -24,7 +24,7 @@ use crate::log_state::replay::journal_reader::History;
 use crate::log_state::replay::replayer::{ReplayError, Replayer};
 use crate::log_state::state::LANDMARK_EVERY;
 use crate::repair::witnesses::{Majority, NoMajority, majority_after};
-use quorate_runtime::supervisor::Supervisor;
+use quorate_runtime::supervisor::{Supervisor, offload};
 use quorate_runtime::telemetry::event;
 
 /// Pause between two attempts. It doubles with each that has fetched a snapshot, up to the maximum.
@@ -181,7 +181,7 @@ impl StateResync {
         }
         rebuilt.received.accept(&self.log_state.catalogue, &self.supervisor).await?;
         let at = self.install(id, rebuilt.replayer).await?;
-        self.history.forget_all();
+        offload(|| self.history.forget_all());
         self.index.invalidate("it has rows of a state that diverged");
         Ok((at, id))
     }
@@ -233,10 +233,13 @@ impl StateResync {
                 let last = state.last.as_ref().map_or(0, |last| last.index);
                 // Nothing was applied since, and earlier events are in the journal.
                 if replayer.next() == last + 1 && journal.applied_now() == last {
+                    // It is freed without the lock, which the replication thread needs.
+                    let wrong = state.machine.clone();
                     state.resync(replayer.into_machine());
                     journal.outline().clear();
                     journal.reset(last);
                     drop(state);
+                    drop(wrong);
                     journal.outline().flush();
                     // A snapshot of the wrong state may have been completed meanwhile.
                     catalogue.keep_only(id)?;

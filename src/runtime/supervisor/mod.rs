@@ -7,6 +7,8 @@
 //!
 //! It knows nothing of what the tasks do. The client library uses it as well.
 
+#[cfg(feature = "server")]
+mod offload;
 mod steps;
 mod task;
 mod thread;
@@ -23,6 +25,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
+#[cfg(feature = "server")]
+pub use self::offload::{offload, offload_polls};
 pub use self::steps::{Next, Waiting};
 pub use self::task::{OwnedTask, Task};
 pub use self::thread::SpawnError;

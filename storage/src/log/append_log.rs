@@ -248,6 +248,12 @@ impl Log {
         Ok((chain, self.read(range, bytes_max)?))
     }
 
+    /// Whether the entries from `index` on can be read without the disk at the moment.
+    #[must_use]
+    pub fn is_in_memory(&self, index: u64) -> bool {
+        index >= self.shared.lock().visible.tail_first()
+    }
+
     /// The term of an entry, or of the last purged one.
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.shared.lock().visible.term_at(index)

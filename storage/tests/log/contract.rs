@@ -488,3 +488,16 @@ fn a_small_entry_beside_a_large_one_keeps_little_memory() {
     let kept = payload.try_into_mut().unwrap().capacity();
     assert!(kept <= 64 << 10, "{kept} bytes are kept");
 }
+
+#[test]
+fn the_log_says_which_entries_are_in_memory() {
+    let disk: Arc<dyn Disk> = Arc::new(SimulatedDisk::new());
+    let options = LogOptions { tail_bytes_max: 1 << 20, ..options() };
+    let Driven { log, mut writer, .. } = Driven::open_with(&disk, Path::new("d"), options).unwrap();
+    log.append(entries(0..3, 1), no_matter()).unwrap();
+    while let Step::Flushed { .. } = writer.step(None) {}
+    assert!(log.is_in_memory(0));
+    log.release_cache();
+    log.append(entries(3..4, 1), no_matter()).unwrap();
+    assert_eq!([0, 2, 3].map(|index| log.is_in_memory(index)), [false, false, true]);
+}

@@ -12,7 +12,7 @@ use super::{Fanout, Joined};
 #[derive(Debug)]
 pub(crate) struct WorkerFanout {
     fanout: Mutex<Fanout>,
-    /// Wakes the task of a fan-out that was paused.
+    /// Wakes the task of a fan-out that had no live session.
     resumed: Notify,
 }
 
@@ -28,18 +28,18 @@ impl WorkerFanout {
         self.fanout.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`Fanout::join`]; wakes the task if the fan-out was paused.
+    /// As [`Fanout::join`]; wakes the task for the first live session.
     pub(crate) fn join(&self, outbox: &Arc<Outbox>, order: &ReadOrder, entry: u64) -> Joined {
         let mut fanout = self.lock();
-        let was_paused = fanout.is_paused;
+        let was_empty = fanout.live() == 0;
         let joined = fanout.join(outbox, order, entry);
-        if was_paused && joined == Joined::Live {
+        if was_empty && joined == Joined::Live {
             self.resumed.notify_one();
         }
         joined
     }
 
-    /// Completes when a session has joined after a pause.
+    /// Completes when a session has joined an empty fan-out.
     pub(super) async fn resumed(&self) {
         self.resumed.notified().await;
     }

@@ -1,7 +1,7 @@
 //! The task per log and worker that reads the journal for the live sessions of that worker.
 //!
 //! The first worker's task also passes the changes of sessions and rights on to the registry, so it reads every block.
-//! The others pause while they have no live session.
+//! While it has no live session, only the milestones of the journal wake it. The others pause while they have none.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) async fn run(
 ) {
     let delivery = context.delivery(log);
     let (fanout, journal) = (delivery.fanout_of(worker), delivery.journal());
-    let mut applied = journal.applied();
+    let (mut applied, mut milestones) = (journal.applied(), journal.milestones());
     let is_first = worker == 0;
     loop {
         if !is_first && fanout.lock().pause_if_empty() {
@@ -33,6 +33,7 @@ pub(crate) async fn run(
                 () = fanout.resumed() => continue,
             }
         }
+        milestones.mark_unchanged();
         let newest = *applied.borrow_and_update();
         let fanned = fanout.lock().fanned();
         match journal.after(Position::end_of_entry(fanned), BLOCKS_PER_TURN) {
@@ -48,10 +49,16 @@ pub(crate) async fn run(
                 tokio::task::yield_now().await;
             }
             Read::CaughtUp => {
-                fanout.lock().pass(newest);
+                let is_empty = {
+                    let mut fanout = fanout.lock();
+                    fanout.pass(newest);
+                    fanout.live() == 0
+                };
+                let news = if is_empty { &mut milestones } else { &mut applied };
                 tokio::select! {
                     () = stop.stopped() => return,
-                    changed = applied.changed() => if changed.is_err() { return },
+                    () = fanout.resumed(), if is_empty => {}
+                    changed = news.changed() => if changed.is_err() { return },
                 }
             }
             Read::Gone { oldest } => {

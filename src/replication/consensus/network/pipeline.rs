@@ -7,7 +7,6 @@ use futures::stream::BoxStream;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
-use super::commit_notice::NoticeSender;
 use super::unanswered::{Form, Unanswered};
 use super::{
     AppendAnswer, FRAME_ACCEPTED, FRAME_NOTICE, PeerClient, RETRY, garbled, queue_append,
@@ -66,7 +65,6 @@ impl PeerClient {
             sender,
             receiver,
             unanswered: Unanswered::new(version, self.reads.clone()),
-            notices: NoticeSender::default(),
             state: PipelineState::Open,
             clock: self.clock,
             agreement: &mut self.agreement,
@@ -89,7 +87,6 @@ struct Pipeline<'s> {
     sender: FrameSender,
     receiver: FrameReceiver,
     unanswered: Unanswered,
-    notices: NoticeSender,
     state: PipelineState,
     clock: Clock,
     agreement: &'s mut LogAgreement,
@@ -178,13 +175,10 @@ impl Pipeline<'_> {
                     None if !self.is_used => return None,
                     None => {
                         self.state = PipelineState::Finishing;
-                        if self.send_waiting().is_err() || self.sender.finish().await.is_err() {
+                        if self.sender.finish().await.is_err() {
                             break unreachable(PeerFault::Closed);
                         }
                     }
-                },
-                () = until(self.notices.due()) => if self.send_waiting().is_err() {
-                    break unreachable(PeerFault::Closed);
                 },
                 () = &mut stalled, if in_flight > 0 => {
                     let deadline = due + transfer_time_max(self.unanswered.bytes());
@@ -257,19 +251,13 @@ impl Pipeline<'_> {
         self.queue(&request).map(|()| None)
     }
 
-    fn send_waiting(&mut self) -> Result<(), crate::peer::SendError> {
-        self.notices.take_waiting().map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head))
-    }
-
     fn queue(
         &mut self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<(), crate::peer::SendError> {
         if self.unanswered.sent(request) == Form::Notice {
-            let now = self.notices.notice(append_head_bytes(request), self.clock.now());
-            return now.map_or(Ok(()), |head| self.sender.queue(FRAME_NOTICE, &head));
+            return self.sender.queue(FRAME_NOTICE, &append_head_bytes(request));
         }
-        self.notices.overtake(self.clock.now());
         self.is_used = true;
         queue_append(&mut self.sender, request)
     }
@@ -286,14 +274,6 @@ fn answer_for_follower(
     run: Option<u64>,
 ) -> Option<LogId> {
     if unanswered.is_read_waiting() { None } else { agreement.answer(request, run) }
-}
-
-/// Waits until `time`; for ever if it is `None`.
-async fn until(time: Option<tokio::time::Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
-    }
 }
 
 #[cfg(test)]

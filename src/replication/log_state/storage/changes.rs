@@ -7,6 +7,8 @@ use quorate_storage::snapshot::SnapshotHead;
 use quorate_storage::{Completion, Log, LogError};
 use tokio::sync::oneshot;
 
+use quorate_runtime::supervisor::offload;
+
 /// Pause before another attempt of an append that found the writer's queue full.
 pub(crate) const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(2);
 
@@ -18,8 +20,8 @@ pub(crate) async fn continue_from(log: &Log, head: &SnapshotHead) -> io::Result<
     if index < log.first_index() {
         return Ok(false);
     }
-    let holds_it =
-        log.term_at(index) == Some(term) && log.chain_at(index).map_err(io::Error::other)? == chain;
+    let holds_it = log.term_at(index) == Some(term)
+        && offload(|| log.chain_at(index)).map_err(io::Error::other)? == chain;
     if !holds_it {
         restart_after(log, head).await?;
     }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::FRAME_FIRST;
 use crate::cluster::{Lane, Lanes};
 use crate::consensus::append_frame::APPEND_ENTRIES_MAX;
-use crate::consensus::log_store::entry_of;
+use crate::consensus::log_store::{entry_of, read_records};
 use crate::consensus::network::queue_append;
 use crate::consensus::raft_types::{Entry, Types, log_id};
 use crate::consensus::state_store::Raft;
@@ -68,7 +68,7 @@ impl FeedServer {
         let (log, previous) = (&self.log_state.log, next.checked_sub(1)?);
         let prev_log_id = Some(log_id(log.term_at(previous)?, previous));
         let end = (last + 1).min(next + APPEND_ENTRIES_MAX as u64);
-        let records = log.read(next..end, REQUEST_BYTES).ok()?;
+        let records = read_records(log, next..end, REQUEST_BYTES).ok()?;
         let entries: Vec<Entry> =
             records.into_iter().map(entry_of).collect::<Result<_, _>>().ok()?;
         let leader_commit = Some(entries.last()?.id());
