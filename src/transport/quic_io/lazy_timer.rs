@@ -40,7 +40,7 @@ impl LazyTimer {
         self.sleep.deadline().into_std()
     }
 
-    fn set(&mut self) {
+    fn arm(&mut self) {
         Sleep::reset(self.sleep.as_mut(), self.due.into());
     }
 }
@@ -54,7 +54,7 @@ impl AsyncTimer for LazyTimer {
         }
         self.due = due;
         if due < self.set_for() || self.advances < BUSY_FROM {
-            self.set();
+            self.arm();
         }
     }
 
@@ -64,7 +64,7 @@ impl AsyncTimer for LazyTimer {
             if self.due <= self.set_for() {
                 return Poll::Ready(());
             }
-            self.set();
+            self.arm();
         }
     }
 }

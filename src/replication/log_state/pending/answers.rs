@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use super::{Pending, Table};
+use super::{Pending, Submitted, Table};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Answered;
 use quorate_domain::outcome::{Outcome, Rejection};
