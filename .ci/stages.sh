@@ -5,7 +5,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Without line tables the build is faster; a panic still names its place.
 export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 # These crates are not members of the workspace.
-export separate_crates="benches/mqtt tests/mqtt/clients/rumqttc"
+export separate_crates="benches/mqtt benches/peers tests/mqtt/clients/rumqttc"
 logs=$(mktemp -d)
 export logs
 declare -A background_groups

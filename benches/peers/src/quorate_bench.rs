@@ -9,31 +9,68 @@ use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use crate::figures::Figures;
-use crate::scenario::{Load, TOPICS};
+use crate::scenario::{Load, REQUEST_BYTES, TOPICS};
 
 /// Characters of a failed run's messages that are shown.
 const MESSAGE_CHARS_MAX: usize = 2_000;
+/// How long nodes and clients poll before they sleep, in the scenario with polling.
+const POLL: &str = "200us";
+/// The most requests in flight that a program without `bench requests --poll` accepts.
+const EARLIER_WINDOW_MAX: u32 = 60;
 
-/// The program under test.
+/// A Quorate program.
 #[derive(Debug)]
 pub(crate) struct Quorate {
-    program: PathBuf,
-    scratch: PathBuf,
+    pub(crate) program: PathBuf,
+    /// Whether `bench requests` has `--poll`, and accepts 64 requests in flight.
+    pub(crate) can_poll: bool,
 }
 
 impl Quorate {
-    /// Measures this program; its clusters are created below `scratch`.
-    pub(crate) fn new(program: &Path, scratch: &Path) -> Self {
-        Self { program: program.to_owned(), scratch: scratch.to_owned() }
+    /// The program at this path.
+    ///
+    /// # Errors
+    /// When it cannot be started, or has no `bench requests`.
+    pub(crate) fn at(program: &Path) -> anyhow::Result<Self> {
+        let path = program.display();
+        let help =
+            std::process::Command::new(program).args(["bench", "requests", "--help"]).output();
+        let help = help.with_context(|| format!("cannot start {path}"))?;
+        ensure!(help.status.success(), "{path} has no subcommand `bench requests`");
+        let can_poll = String::from_utf8_lossy(&help.stdout).contains("--poll");
+        Ok(Self { program: program.to_owned(), can_poll })
     }
 
-    /// Runs one scenario; returns the figures and the settings.
+    /// The nearest load that this program can run.
+    pub(crate) fn equivalent(&self, load: Load) -> Load {
+        match load {
+            Load::Publish { window, value_bytes, .. } => {
+                Load::Publish { window, value_bytes, is_batched: false }
+            }
+            Load::Requests { is_remote, window, .. } if !self.can_poll => Load::Requests {
+                is_remote,
+                window: window.min(EARLIER_WINDOW_MAX),
+                is_polling: false,
+            },
+            Load::Requests { .. } | Load::Fanout { .. } => load,
+        }
+    }
+
+    /// How this program's runs differ from the names of the scenarios.
+    pub(crate) fn limitation(&self) -> Option<String> {
+        (!self.can_poll).then(|| {
+            format!("does not poll, and has at most {EARLIER_WINDOW_MAX} requests in flight")
+        })
+    }
+
+    /// Runs one scenario on a cluster below `scratch`; returns the figures and the settings.
     ///
     /// # Errors
     /// When the program fails or prints no figures.
     pub(crate) async fn run(
         &self,
         load: &Load,
+        scratch: &Path,
         time: Duration,
     ) -> anyhow::Result<(Figures, Map<String, Value>)> {
         // Its nodes end with it: each watches a pipe from it.
@@ -41,7 +78,7 @@ impl Quorate {
             .arg("bench")
             .args(arguments(load))
             .args(["--json", "--seconds", &time.as_secs().to_string(), "--dir"])
-            .arg(&self.scratch)
+            .arg(scratch)
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
@@ -55,12 +92,13 @@ impl Quorate {
     }
 }
 
-fn arguments(load: &Load) -> Vec<String> {
+/// The arguments of `quorate bench` for a load.
+pub(crate) fn arguments(load: &Load) -> Vec<String> {
     let mut arguments = Vec::new();
     let mut set =
         |name: &str, value: u32| arguments.extend([format!("--{name}"), value.to_string()]);
     match *load {
-        Load::Publish { window, value_bytes } => {
+        Load::Publish { window, value_bytes, .. } => {
             set("window", window);
             set("value-bytes", value_bytes);
             set("topics", TOPICS);
@@ -75,12 +113,15 @@ fn arguments(load: &Load) -> Vec<String> {
             }
             arguments.insert(0, "fanout".to_owned());
         }
-        Load::Requests { is_remote, value_bytes } => {
-            set("window", 1);
-            set("value-bytes", value_bytes);
+        Load::Requests { is_remote, window, is_polling } => {
+            set("window", window);
+            set("value-bytes", REQUEST_BYTES);
             set("nodes", 3);
             let handler = if is_remote { "remote" } else { "local" };
             arguments.extend(["--handler", handler].map(str::to_owned));
+            if is_polling {
+                arguments.extend(["--poll", POLL].map(str::to_owned));
+            }
             arguments.insert(0, "requests".to_owned());
         }
     }

@@ -18,7 +18,7 @@ use super::connection::Connection;
 /// How long servers may take to answer.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval for polling something that is awaited.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Bytes of a server's log that are shown when it has ended.
 const LOG_BYTES_MAX: usize = 2_000;
 

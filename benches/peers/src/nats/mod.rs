@@ -1,6 +1,7 @@
 //! NATS: its servers as child processes, the part of its protocol that the scenarios need, and the
 //! loads.
 
+pub(crate) mod batch;
 pub(crate) mod connection;
 mod fanout;
 pub(crate) mod protocol;
@@ -19,6 +20,16 @@ use self::server::Program;
 /// How long a load runs before it is measured.
 const WARM_UP: Duration = Duration::from_secs(1);
 
+/// The load as NATS runs it: its servers have no setting for polling.
+pub(crate) fn equivalent(load: Load) -> Load {
+    match load {
+        Load::Requests { is_remote, window, .. } => {
+            Load::Requests { is_remote, window, is_polling: false }
+        }
+        Load::Publish { .. } | Load::Fanout { .. } => load,
+    }
+}
+
 /// Starts servers in `dir`, measures for `time`, ends them, and removes `dir`.
 ///
 /// # Errors
@@ -30,14 +41,14 @@ pub(crate) async fn run(
     time: Duration,
 ) -> anyhow::Result<Figures> {
     match *load {
-        Load::Publish { window, value_bytes } => {
-            publish::run(program, dir, window, value_bytes as usize, time).await
+        Load::Publish { window, value_bytes, is_batched } => {
+            publish::run(program, dir, window, value_bytes as usize, is_batched, time).await
         }
         Load::Fanout { subscribers, rate } => {
             fanout::run(program, dir, subscribers, rate, time).await
         }
-        Load::Requests { is_remote, value_bytes } => {
-            requests::run(program, dir, is_remote, value_bytes as usize, time).await
+        Load::Requests { is_remote, window, .. } => {
+            requests::run(program, dir, is_remote, window as usize, time).await
         }
     }
 }

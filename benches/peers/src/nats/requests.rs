@@ -1,16 +1,17 @@
-//! Core request and reply over TLS: one client of a cluster's first server sends requests, one at a time, and a client
+//! Core request and reply over TLS: one client of a cluster's first server sends a window of requests, and a client
 //! of the same server or of another one answers.
 
+use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
-use quorate::clock::Clock;
-use quorate::supervisor::Supervisor;
+use tokio::time::Instant;
 
 use crate::figures::{Figures, latencies};
 use crate::meter::Reading;
+use crate::scenario::REQUEST_BYTES;
 
 use super::WARM_UP;
 use super::connection::Connection;
@@ -20,7 +21,7 @@ use super::server::{Program, Servers};
 const SERVERS: usize = 3;
 /// How long the servers of a new cluster may take to connect to each other.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SUBJECT: &str = "bench";
 /// Subject for the answers.
 const INBOX: &str = "_INBOX.bench";
@@ -33,29 +34,29 @@ pub(crate) async fn run(
     program: &Program,
     dir: &Path,
     is_remote: bool,
-    value_bytes: usize,
+    window: usize,
     time: Duration,
 ) -> anyhow::Result<Figures> {
     let (mut servers, tls) = Servers::with_tls(program, dir, SERVERS)?;
     let mut responder = servers.connect(if is_remote { 2 } else { 1 }, Some(&tls)).await?;
     responder.subscribe(SUBJECT).await?;
-    let responding = Supervisor::new("peers").spawn("responder", respond(responder));
-    let responding = responding.abort_on_drop();
+    let responding = tokio::spawn(respond(responder));
     let mut connection = servers.connect(1, Some(&tls)).await?;
     connection.subscribe(INBOX).await?;
-    let (clock, payload) = (Clock::system(), vec![b'v'; value_bytes]);
-    let mut sender = Sender { clock, connection, payload, latencies_us: latencies() };
+    let payload = vec![b'v'; REQUEST_BYTES as usize];
+    let mut sender =
+        Sender { connection, payload, sent: VecDeque::new(), latencies_us: latencies() };
     let found = tokio::time::timeout(CLUSTER_TIMEOUT, sender.find_responder()).await;
     found.context("the servers do not connect to each other")??;
-    sender.send_for(WARM_UP).await?;
+    sender.send_for(WARM_UP, window).await?;
     let pids = servers.pids();
     let before = Reading::take(&pids)?;
     sender.latencies_us.reset();
-    let started = clock.now();
-    sender.send_for(time).await?;
-    let seconds = clock.since(started).as_secs_f64();
+    let started = Instant::now();
+    sender.send_for(time, window).await?;
+    let seconds = started.elapsed().as_secs_f64();
     let after = Reading::take(&pids)?;
-    drop(responding);
+    responding.abort();
     servers.stop().await?;
     let latencies_us = &sender.latencies_us;
     let (server_s, client_s) = (after.servers_s - before.servers_s, after.own_s - before.own_s);
@@ -81,9 +82,10 @@ async fn respond(mut connection: Connection) {
 
 /// The client that sends requests.
 struct Sender {
-    clock: Clock,
     connection: Connection,
     payload: Vec<u8>,
+    /// When the unanswered requests were sent. One responder answers them in order.
+    sent: VecDeque<Instant>,
     latencies_us: Histogram<u64>,
 }
 
@@ -91,40 +93,43 @@ impl Sender {
     /// Sends requests until one is answered: the first server learns of the responder on another one only when both
     /// are connected.
     async fn find_responder(&mut self) -> anyhow::Result<()> {
-        while !self.request().await? {
+        while !self.exchange(1).await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    async fn send_for(&mut self, time: Duration) -> anyhow::Result<()> {
-        let end = self.clock.now() + time;
-        while self.clock.now() < end {
-            let sent = self.clock.now();
-            ensure!(self.request().await?, "the responder has gone");
-            let latency = self.clock.since(sent);
-            self.latencies_us.saturating_record(u64::try_from(latency.as_micros())?.max(1));
+    async fn send_for(&mut self, time: Duration, window: usize) -> anyhow::Result<()> {
+        let end = Instant::now() + time;
+        while Instant::now() < end {
+            ensure!(self.exchange(window).await?, "the responder has gone");
         }
         Ok(())
     }
 
-    /// Sends a request and waits for its answer; false: the server has answered, as there is no responder.
-    async fn request(&mut self) -> anyhow::Result<bool> {
-        put_publish(
-            self.connection.outgoing(),
-            format_args!("{SUBJECT}"),
-            Some(format_args!("{INBOX}")),
-            &self.payload,
-        );
+    /// Fills the window and waits for at least one answer; false: the server has answered, as there is no responder.
+    async fn exchange(&mut self, window: usize) -> anyhow::Result<bool> {
+        while self.sent.len() < window {
+            self.sent.push_back(Instant::now());
+            put_publish(
+                self.connection.outgoing(),
+                format_args!("{SUBJECT}"),
+                Some(format_args!("{INBOX}")),
+                &self.payload,
+            );
+        }
         self.connection.flush().await?;
-        let mut answer_bytes = None;
-        while answer_bytes.is_none() {
+        let mut has_responder = true;
+        while self.sent.len() == window {
             self.connection.fill().await?;
             self.connection.messages(|_, answer, _| {
-                answer_bytes = Some(answer.len());
+                let sent = self.sent.pop_front().context("an answer without a request")?;
+                self.latencies_us
+                    .saturating_record(u64::try_from(sent.elapsed().as_micros())?.max(1));
+                has_responder &= answer.len() == self.payload.len();
                 Ok(())
             })?;
         }
-        Ok(answer_bytes == Some(self.payload.len()))
+        Ok(has_responder)
     }
 }

@@ -4,22 +4,24 @@ use serde_json::{Map, Value, json};
 
 use crate::Arguments;
 use crate::figures::{Figures, Spread};
-use crate::scenario::{Scenario, TOPICS};
+use crate::scenario::TOPICS;
 
-/// One run of each server, one after the other.
+/// One run of each program, one after the other.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Round {
     pub(crate) peer: Figures,
     pub(crate) ours: Figures,
+    pub(crate) baseline: Option<Figures>,
 }
 
-/// One server's run of a round.
-type Whose = fn(&Round) -> &Figures;
+/// One program's run of a round.
+type Whose = fn(&Round) -> Option<&Figures>;
 /// One figure of a run.
 type Pick = fn(&Figures) -> f64;
 
-const PEER: Whose = |round| &round.peer;
-const OURS: Whose = |round| &round.ours;
+pub(crate) const PEER: Whose = |round| Some(&round.peer);
+const OURS: Whose = |round| Some(&round.ours);
+pub(crate) const BASELINE: Whose = |round| round.baseline.as_ref();
 
 const RATE: Pick = |figures| figures.rate_per_s;
 const P50: Pick = |figures| figures.p50_ms;
@@ -34,18 +36,6 @@ const FIGURES: [(&str, Pick); 5] = [
     ("server_cpu_s_per_million", SERVER_CPU),
     ("client_cpu_s_per_million", CLIENT_CPU),
 ];
-const HEADS: [&str; 10] = [
-    "scenario",
-    "NATS /s",
-    "p50 / p99 ms",
-    "CPU s/M",
-    "Quorate /s",
-    "p50 / p99 ms",
-    "CPU s/M",
-    "rate ×",
-    "p50 ×",
-    "CPU ×",
-];
 
 /// Collects the rounds of all scenarios.
 #[derive(Debug)]
@@ -53,9 +43,9 @@ pub(crate) struct Report {
     json: bool,
     peer_version: String,
     seconds: u64,
-    rounds: u32,
     settings: Map<String, Value>,
-    rows: Vec<Vec<String>>,
+    notes: Vec<String>,
+    scenarios: Vec<(&'static str, Vec<Round>)>,
 }
 
 impl Report {
@@ -65,29 +55,50 @@ impl Report {
             json: arguments.json,
             peer_version,
             seconds: arguments.seconds,
-            rounds: arguments.rounds,
             settings: Map::new(),
-            rows: Vec::new(),
+            notes: Vec::new(),
+            scenarios: Vec::new(),
         }
     }
 
-    /// Sets the settings of Quorate's runs.
-    pub(crate) fn made_with(&mut self, settings: Map<String, Value>) {
+    /// Sets the settings that all of Quorate's runs share.
+    pub(crate) fn made_with(&mut self, mut settings: Map<String, Value>) {
+        let shared = ["cores", "processor", "kernel", "file_system", "version", "build"];
+        settings.retain(|name, _| shared.contains(&name.as_str()));
         self.settings = settings;
     }
 
-    /// Adds the rounds of a scenario; JSON is printed at once.
-    pub(crate) fn add(&mut self, scenario: &Scenario, rounds: Vec<Round>) {
-        if self.json {
-            println!("{}", self.line(scenario.name, &rounds));
-        }
-        self.rows.push(row(scenario.name, &rounds));
+    /// Adds something that the reader needs to know about the runs.
+    pub(crate) fn note(&mut self, note: String) {
+        self.notes.push(note);
     }
 
-    /// Prints the table, unless JSON was printed.
+    /// Adds a round of a scenario.
+    pub(crate) fn add(&mut self, scenario: &'static str, round: Round) {
+        match self.scenarios.iter_mut().find(|(name, _)| *name == scenario) {
+            Some((_, rounds)) => rounds.push(round),
+            None => self.scenarios.push((scenario, vec![round])),
+        }
+    }
+
+    /// Prints a line of JSON for each scenario, or a table for each program that Quorate is compared with.
     pub(crate) fn finish(&self) {
-        if !self.json && !self.rows.is_empty() {
-            println!("{}\n{}", self.heading(), table(&self.rows));
+        if self.json {
+            self.scenarios
+                .iter()
+                .for_each(|(name, rounds)| println!("{}", self.line(name, rounds)));
+            return;
+        }
+        let Some(first) = self.scenarios.first().and_then(|(_, rounds)| rounds.first()) else {
+            return;
+        };
+        print!("{}", self.heading());
+        self.notes.iter().for_each(|note| println!("{note}"));
+        for (title, other) in [("NATS", PEER), ("baseline", BASELINE)] {
+            if other(first).is_some() {
+                let rows = self.scenarios.iter().map(|(name, rounds)| row(name, rounds, other));
+                print!("\n{}", table(title, &rows.collect::<Vec<_>>()));
+            }
         }
     }
 
@@ -103,7 +114,7 @@ impl Report {
              always, plain TCP; fan-out: core, TLS, in memory; requests: core, 3 servers, TLS\n\
              Quorate: {} ({} build); durable: flushed on a quorum of 3; fan-out: one durable node; \
              requests: 3 nodes; all QUIC with TLS\n\
-             {} rounds of {} s after 1 s, in turn; {TOPICS} keys; medians; × is Quorate / NATS in \
+             {} rounds of {} s after 1 s, in turn; {TOPICS} keys; medians; × is Quorate / the other in \
              the same round, median (least–greatest)\n",
             setting("cores"),
             setting("processor"),
@@ -112,29 +123,34 @@ impl Report {
             self.peer_version,
             setting("version"),
             setting("build"),
-            self.rounds,
+            self.scenarios.iter().map(|(_, rounds)| rounds.len()).min().unwrap_or(0),
             self.seconds,
         )
     }
 
     fn line(&self, name: &str, rounds: &[Round]) -> Value {
-        let spreads = |of: Whose| -> Map<String, Value> {
-            let spread = |pick: Pick| spread_json(Spread::of(rounds.iter().map(|r| pick(of(r)))));
-            FIGURES.iter().map(|(name, pick)| ((*name).to_owned(), spread(*pick))).collect()
+        let each = |spread: &dyn Fn(Pick) -> Option<Spread>| -> Map<String, Value> {
+            FIGURES
+                .iter()
+                .map(|(name, pick)| ((*name).to_owned(), spread_json(spread(*pick))))
+                .collect()
         };
-        let ratios = FIGURES
-            .iter()
-            .map(|(name, pick)| ((*name).to_owned(), spread_json(ratio(rounds, *pick))));
+        let spreads = |of: Whose| each(&|pick| Spread::of(rounds.iter().filter_map(of).map(pick)));
+        let ratios = |other: Whose| each(&|pick| ratio(rounds, other, pick));
+        let has_baseline = rounds.iter().any(|round| round.baseline.is_some());
         json!({
             "scenario": name,
             "nats": spreads(PEER),
             "quorate": spreads(OURS),
-            "ratio": ratios.collect::<Map<_, _>>(),
+            "baseline": has_baseline.then(|| spreads(BASELINE)),
+            "ratio": ratios(PEER),
+            "ratio_to_baseline": has_baseline.then(|| ratios(BASELINE)),
             "settings": {
-                "rounds": self.rounds,
+                "rounds": rounds.len(),
                 "seconds": self.seconds,
                 "nats_version": self.peer_version,
                 "quorate": self.settings,
+                "notes": self.notes,
             },
         })
     }
@@ -151,20 +167,20 @@ fn spread_json(spread: Option<Spread>) -> Value {
     })
 }
 
-/// Quorate's figure divided by that of NATS, for each round.
-pub(crate) fn ratio(rounds: &[Round], pick: Pick) -> Option<Spread> {
-    Spread::of(rounds.iter().map(|round| pick(&round.ours) / pick(&round.peer)))
+/// Quorate's figure divided by the other program's figure, for each round.
+pub(crate) fn ratio(rounds: &[Round], other: Whose, pick: Pick) -> Option<Spread> {
+    Spread::of(rounds.iter().filter_map(|round| Some(pick(&round.ours) / pick(other(round)?))))
 }
 
 /// The cells of a scenario.
-pub(crate) fn row(name: &str, rounds: &[Round]) -> Vec<String> {
+pub(crate) fn row(name: &str, rounds: &[Round], other: Whose) -> Vec<String> {
     let median = |of: Whose, pick: Pick, digits: usize| {
-        let spread = Spread::of(rounds.iter().map(|round| pick(of(round))));
+        let spread = Spread::of(rounds.iter().filter_map(of).map(pick));
         spread.map_or_else(|| "–".to_owned(), |spread| format!("{:.digits$}", spread.median))
     };
     let latency = |of| format!("{} / {}", median(of, P50, 2), median(of, P99, 2));
     let times = |pick| {
-        let spread = ratio(rounds, pick);
+        let spread = ratio(rounds, other, pick);
         spread.map_or_else(
             || "–".to_owned(),
             |spread| format!("{:.2} ({:.2}–{:.2})", spread.median, spread.min, spread.max),
@@ -172,9 +188,9 @@ pub(crate) fn row(name: &str, rounds: &[Round]) -> Vec<String> {
     };
     vec![
         name.to_owned(),
-        median(PEER, RATE, 0),
-        latency(PEER),
-        median(PEER, SERVER_CPU, 2),
+        median(other, RATE, 0),
+        latency(other),
+        median(other, SERVER_CPU, 2),
         median(OURS, RATE, 0),
         latency(OURS),
         median(OURS, SERVER_CPU, 2),
@@ -184,10 +200,13 @@ pub(crate) fn row(name: &str, rounds: &[Round]) -> Vec<String> {
     ]
 }
 
-/// Formats rows as an aligned Markdown table.
-pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    let heads = HEADS.map(str::to_owned).to_vec();
-    let mut widths = [0; HEADS.len()];
+/// Formats rows as an aligned Markdown table; `other` names the program that Quorate is compared with.
+pub(crate) fn table(other: &str, rows: &[Vec<String>]) -> String {
+    let (rate, latency, cpu) = (format!("{other} /s"), "p50 / p99 ms", "CPU s/M");
+    let heads =
+        ["scenario", &rate, latency, cpu, "Quorate /s", latency, cpu, "rate ×", "p50 ×", "CPU ×"];
+    let mut widths = heads.map(|_| 0);
+    let heads = heads.map(str::to_owned).to_vec();
     for row in rows.iter().chain([&heads]) {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());

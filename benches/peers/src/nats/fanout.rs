@@ -8,9 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
-use quorate::clock::Clock;
-use quorate::supervisor::{OwnedTask, Supervisor};
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::figures::{Figures, latencies};
@@ -52,31 +51,29 @@ pub(crate) async fn run(
     let publisher = servers.connect(1, Some(&tls)).await?;
     let address = servers.address(1)?;
     let deliveries = Arc::new(Deliveries::new(subscribers));
-    let supervisor = Supervisor::new("peers");
-    let (tls, supervisor, counted) = (&tls, &supervisor, &deliveries);
+    let (tls, counted) = (&tls, &deliveries);
     let connecting = (0..subscribers).map(|number| async move {
         let mut connection = Connection::open(address, Some(tls)).await?;
         connection.subscribe(SUBJECT).await?;
         let listening = listen(number as usize, connection, Arc::clone(counted));
-        anyhow::Ok(supervisor.spawn("subscriber", listening).abort_on_drop())
+        anyhow::Ok(tokio::spawn(listening))
     });
-    let audience: Vec<OwnedTask> =
+    let audience: Vec<JoinHandle<()>> =
         futures::stream::iter(connecting).buffer_unordered(CONNECTING_MAX).try_collect().await?;
-    let clock = deliveries.clock;
     let payload = vec![b'v'; VALUE_BYTES];
-    let mut source = Source { clock, publisher, payload, published: 0, deliveries };
+    let mut source = Source { publisher, payload, published: 0, deliveries };
     source.publish_for(WARM_UP, rate).await?;
     let pids = servers.pids();
     let before = Reading::take(&pids)?;
     source.deliveries.is_measuring.store(true, Ordering::Relaxed);
-    let started = clock.now();
+    let started = Instant::now();
     source.publish_for(time, rate).await?;
     source.deliveries.is_measuring.store(false, Ordering::Relaxed);
-    let seconds = clock.since(started).as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let after = Reading::take(&pids)?;
     let lost = source.deliveries.ended.load(Ordering::Relaxed);
     ensure!(lost == 0, "the connections of {lost} subscribers have ended");
-    drop(audience);
+    audience.iter().for_each(JoinHandle::abort);
     servers.stop().await?;
     let latencies_us = source.deliveries.latencies_us();
     let (server_s, client_s) = (after.servers_s - before.servers_s, after.own_s - before.own_s);
@@ -87,7 +84,6 @@ pub(crate) async fn run(
 
 /// What all subscribers have received, counted together.
 struct Deliveries {
-    clock: Clock,
     /// Values carry the nanoseconds from here to the publishing call.
     origin: Instant,
     subscribers: u64,
@@ -102,10 +98,8 @@ struct Deliveries {
 
 impl Deliveries {
     fn new(subscribers: u32) -> Self {
-        let clock = Clock::system();
         Self {
-            clock,
-            origin: clock.now(),
+            origin: Instant::now(),
             subscribers: u64::from(subscribers),
             total: AtomicU64::new(0),
             is_measuring: AtomicBool::new(false),
@@ -117,7 +111,7 @@ impl Deliveries {
     }
 
     fn now(&self) -> u64 {
-        u64::try_from(self.clock.since(self.origin).as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Counts the marks that a subscriber received together.
@@ -175,7 +169,6 @@ async fn listen(number: usize, mut connection: Connection, deliveries: Arc<Deliv
 
 /// The publisher. It reads nothing: the server sends its first ping only after minutes.
 struct Source {
-    clock: Clock,
     publisher: Connection,
     payload: Vec<u8>,
     published: u64,
@@ -184,7 +177,7 @@ struct Source {
 
 impl Source {
     async fn publish_for(&mut self, time: Duration, rate: Option<u32>) -> anyhow::Result<()> {
-        let end = self.clock.now() + time;
+        let end = Instant::now() + time;
         match rate {
             Some(rate) => self.publish_at(rate, end).await,
             None => self.publish_until(end).await,
@@ -194,10 +187,10 @@ impl Source {
     /// Publishes at a fixed rate, whether or not subscribers keep up.
     async fn publish_at(&mut self, rate: u32, end: Instant) -> anyhow::Result<()> {
         let interval = Duration::from_secs_f64(1.0 / f64::from(rate));
-        let mut due = self.clock.now();
+        let mut due = Instant::now();
         loop {
             tokio::time::sleep_until(due.min(end)).await;
-            let now = self.clock.now();
+            let now = Instant::now();
             if now >= end {
                 return Ok(());
             }
@@ -209,7 +202,7 @@ impl Source {
 
     /// Publishes as fast as the subscribers receive.
     async fn publish_until(&mut self, end: Instant) -> anyhow::Result<()> {
-        while self.clock.now() < end {
+        while Instant::now() < end {
             if self.published < self.deliveries.average() + OUTSTANDING_MAX {
                 for _ in 0..BURST {
                     self.publish();
@@ -217,10 +210,10 @@ impl Source {
                 self.publisher.flush().await?;
                 continue;
             }
-            let limit = end.min(self.clock.now() + STALL_TIMEOUT);
+            let limit = end.min(Instant::now() + STALL_TIMEOUT);
             let progress = self.deliveries.progress.notified();
             let came = tokio::time::timeout_at(limit, progress).await.is_ok();
-            ensure!(came || self.clock.now() >= end, "no delivery for {STALL_TIMEOUT:?}");
+            ensure!(came || Instant::now() >= end, "no delivery for {STALL_TIMEOUT:?}");
         }
         Ok(())
     }

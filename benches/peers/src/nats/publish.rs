@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use hdrhistogram::Histogram;
-use quorate::clock::Clock;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -15,15 +14,20 @@ use crate::meter::Reading;
 use crate::scenario::TOPICS;
 
 use super::WARM_UP;
+use super::batch::Batch;
 use super::connection::Connection;
 use super::protocol::put_publish;
 use super::server::{Program, Servers};
 
 /// Unanswered updates while the keys get their first values.
-const FILL_WINDOW: u32 = 256;
+const FILL_WINDOW: u32 = 1_024;
 /// How long a new cluster may take to create the bucket and elect its leader.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long to wait for an answer that a cluster without a leader may never send.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// The error code of JetStream for too few servers.
+const NO_PEERS: u32 = 10_005;
 /// Subject for the answers during set-up.
 const INBOX: &str = "_INBOX.setup";
 /// Subject for the answers to updates, followed by the update's place in the window.
@@ -38,24 +42,26 @@ pub(crate) async fn run(
     dir: &Path,
     window: u32,
     value_bytes: usize,
+    is_batched: bool,
     time: Duration,
 ) -> anyhow::Result<Figures> {
     let mut servers = Servers::cluster(program, dir)?;
     let setup = servers.connect(1, None).await?;
-    let leader = tokio::time::timeout(BUCKET_TIMEOUT, make_bucket(setup)).await;
+    let leader = tokio::time::timeout(BUCKET_TIMEOUT, make_bucket(setup, is_batched)).await;
     let leader = leader.context("the bucket has no leader in time")??;
     let mut connection = Connection::open(servers.address(leader)?, None).await?;
-    connection.subscribe(&format!("{ANSWERS}.*")).await?;
+    connection.subscribe(&format!("{ANSWERS}.>")).await?;
     let mut filling = ClosedLoop::new(connection, FILL_WINDOW, value_bytes, Keys::Each(0));
     filling.publish_until(None).await?;
     let mut updates = ClosedLoop::new(filling.connection, window, value_bytes, Keys::Drawn);
+    updates.batch = is_batched.then(Batch::default);
     updates.publish_until(Some(WARM_UP)).await?;
     let pids = servers.pids();
     let before = Reading::take(&pids)?;
     updates.latencies_us.reset();
-    let started = updates.clock.now();
+    let started = Instant::now();
     let acknowledged = updates.publish_until(Some(time)).await?;
-    let seconds = updates.clock.since(started).as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let after = Reading::take(&pids)?;
     let (server_s, client_s) = (after.servers_s - before.servers_s, after.own_s - before.own_s);
     let figures = Figures::of(acknowledged, seconds, &updates.latencies_us, server_s, client_s);
@@ -64,9 +70,9 @@ pub(crate) async fn run(
 }
 
 /// Makes the bucket as `nats kv add` does, and gives the number of its leader's node.
-async fn make_bucket(mut connection: Connection) -> anyhow::Result<usize> {
+async fn make_bucket(mut connection: Connection, is_batched: bool) -> anyhow::Result<usize> {
     connection.subscribe(INBOX).await?;
-    let bucket = json!({
+    let mut bucket = json!({
         "name": "KV_bench",
         "subjects": ["$KV.bench.>"],
         "retention": "limits",
@@ -84,11 +90,19 @@ async fn make_bucket(mut connection: Connection) -> anyhow::Result<usize> {
         "deny_delete": true,
         "allow_direct": true,
     });
+    if is_batched {
+        bucket["allow_batched"] = true.into();
+    }
     // A cluster without a leader refuses, or does not answer at all.
     loop {
         let asked = connection.ask("$JS.API.STREAM.CREATE.KV_bench", &bucket, INBOX);
-        match tokio::time::timeout(Duration::from_secs(5), asked).await {
+        match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok(answer)) if answer.get("error").is_none() => break,
+            Ok(Ok(answer))
+                if answer.pointer("/error/code") == Some(&400.into()) && !is_early(&answer) =>
+            {
+                bail!("the bucket is refused (fast batch publishing needs NATS 2.14): {answer}")
+            }
             Ok(Ok(_)) | Err(_) => {}
             Ok(Err(error)) if error.to_string().ends_with("does not answer") => {}
             Ok(Err(error)) => return Err(error),
@@ -102,6 +116,11 @@ async fn make_bucket(mut connection: Connection) -> anyhow::Result<usize> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether a refusal only says that not all servers have joined yet.
+fn is_early(answer: &Value) -> bool {
+    answer.pointer("/error/err_code") == Some(&NO_PEERS.into())
 }
 
 /// The number in the name of the leader's node, once both followers are up to date.
@@ -123,11 +142,12 @@ enum Keys {
 
 /// A number of updates that are unanswered at any time.
 struct ClosedLoop {
-    clock: Clock,
     connection: Connection,
     /// When the update in each place of the window was sent.
     sent: Vec<Instant>,
     idle: Vec<usize>,
+    /// With a batch, one answer acknowledges many updates. Without one, each update is answered.
+    batch: Option<Batch>,
     keys: Keys,
     draws: Draws,
     payload: Vec<u8>,
@@ -136,12 +156,11 @@ struct ClosedLoop {
 
 impl ClosedLoop {
     fn new(connection: Connection, window: u32, value_bytes: usize, keys: Keys) -> Self {
-        let clock = Clock::system();
         Self {
-            clock,
             connection,
-            sent: vec![clock.now(); window as usize],
+            sent: vec![Instant::now(); window as usize],
             idle: (0..window as usize).collect(),
+            batch: None,
             keys,
             draws: Draws(0x9E37_79B9_7F4A_7C15),
             payload: vec![b'v'; value_bytes],
@@ -152,7 +171,7 @@ impl ClosedLoop {
     /// Publishes for a time, or until all keys were sent and all updates answered. Returns how many were
     /// acknowledged; updates that are unanswered at the end of the time are not waited for.
     async fn publish_until(&mut self, time: Option<Duration>) -> anyhow::Result<u64> {
-        let end = time.map(|time| self.clock.now() + time);
+        let end = time.map(|time| Instant::now() + time);
         let mut acknowledged = 0;
         loop {
             while let Some(place) = self.idle.pop() {
@@ -166,17 +185,21 @@ impl ClosedLoop {
             }
             self.connection.flush().await?;
             self.connection.fill().await?;
-            let now = self.clock.now();
-            let (sent, idle, latencies_us) = (&self.sent, &mut self.idle, &mut self.latencies_us);
-            self.connection.messages(|subject, payload, _| {
-                let place = place_of(subject)?;
-                let sent = sent.get(place).context("an answer to nothing")?;
-                ensure!(is_acknowledgement(payload), "{}", String::from_utf8_lossy(payload));
+            let now = Instant::now();
+            let mut acknowledge = |place: usize| {
+                let sent = self.sent.get(place).context("an answer to nothing")?;
                 let latency = now.saturating_duration_since(*sent);
-                latencies_us.saturating_record(u64::try_from(latency.as_micros())?.max(1));
-                idle.push(place);
+                self.latencies_us.saturating_record(u64::try_from(latency.as_micros())?.max(1));
+                self.idle.push(place);
                 acknowledged += 1;
                 Ok(())
+            };
+            self.connection.messages(|subject, payload, _| match &mut self.batch {
+                Some(batch) => batch.acknowledged_by(payload)?.try_for_each(&mut acknowledge),
+                None => {
+                    ensure!(is_acknowledgement(payload), "{}", String::from_utf8_lossy(payload));
+                    acknowledge(place_of(subject)?)
+                }
             })?;
             if end.is_some_and(|end| now >= end) {
                 return Ok(acknowledged);
@@ -199,14 +222,16 @@ impl ClosedLoop {
             *start = mark;
         }
         if let Some(sent) = self.sent.get_mut(place) {
-            *sent = self.clock.now();
+            *sent = Instant::now();
         }
-        put_publish(
-            self.connection.outgoing(),
-            format_args!("$KV.bench.{key}"),
-            Some(format_args!("{ANSWERS}.{place}")),
-            &self.payload,
-        );
+        let (outgoing, subject) = (self.connection.outgoing(), format_args!("$KV.bench.{key}"));
+        let mut put = |reply: std::fmt::Arguments<'_>| {
+            put_publish(outgoing, subject, Some(reply), &self.payload);
+        };
+        match &mut self.batch {
+            Some(batch) => put(format_args!("{ANSWERS}.{}", batch.add(place))),
+            None => put(format_args!("{ANSWERS}.{place}")),
+        }
         true
     }
 }

@@ -1,39 +1,68 @@
-//! Checks of the parts that need no server, which `cargo test --benches` runs instead of measurements.
+//! Tests of the parts that need no server.
 
 use clap::{CommandFactory as _, Parser as _};
 
-use crate::Arguments;
 use crate::figures::{Figures, Spread, latencies};
 use crate::meter::cpu_s;
+use crate::nats::batch::Batch;
 use crate::nats::protocol::{Frame, frame, put_publish};
-use crate::quorate_bench::figures_of;
-use crate::report::{Round, ratio, row, table};
-use crate::scenario::SCENARIOS;
+use crate::quorate_bench::{Quorate, arguments, figures_of};
+use crate::report::{BASELINE, PEER, Round, ratio, row, table};
+use crate::scenario::{SCENARIOS, chosen};
+use crate::{Arguments, Who, order};
 
-/// Runs every check; the first that fails panics.
-pub(crate) fn all() {
-    arguments_are_read();
-    frames_are_read_in_any_pieces();
-    malformed_frames_are_refused();
-    the_client_writes_what_the_protocol_says();
-    our_line_is_read();
-    figures_are_computed_from_counts();
-    spreads_have_a_median();
-    the_table_is_aligned();
-    processor_time_is_found_behind_any_name();
-}
-
-fn arguments_are_read() {
+#[test]
+fn filters_choose_scenarios() {
     Arguments::command().debug_assert();
-    let given = ["peers", "--bench", "window 64", "--rounds", "2", "--nats", "/nats-server"];
-    let arguments = Arguments::try_parse_from(given).expect("they are legal");
-    assert_eq!((arguments.rounds, arguments.seconds), (2, 5));
-    let chosen = |filter: &str| SCENARIOS.iter().filter(|s| s.name.contains(filter)).count();
-    assert_eq!(chosen(arguments.filter.as_deref().unwrap_or("")), 1);
-    assert_eq!((chosen(""), chosen("durable"), chosen("fan-out")), (8, 4, 2));
-    assert!(Arguments::try_parse_from(["peers", "--rounds", "0"]).is_err());
+    let count = |filters: &[&str]| {
+        let given = [&["peers", "--quorate", "quorate"], filters].concat();
+        chosen(&Arguments::try_parse_from(given).unwrap().filters).map(|chosen| chosen.len()).ok()
+    };
+    assert_eq!(count(&[]), Some(SCENARIOS.len()));
+    assert_eq!(count(&["window 1"]), Some(4));
+    assert_eq!(count(&["window 1$", "fan-out", "max"]), Some(3));
+    assert_eq!(count(&["fan-out", "fanout"]), None);
+    assert!(Arguments::try_parse_from(["peers", "--quorate", "q", "--rounds", "0"]).is_err());
 }
 
+#[test]
+fn each_program_is_first_in_turn() {
+    assert_eq!(order(0, true), [Who::Nats, Who::Quorate, Who::Baseline]);
+    assert_eq!(order(1, true), [Who::Quorate, Who::Baseline, Who::Nats]);
+    assert_eq!(order(5, true), [Who::Baseline, Who::Nats, Who::Quorate]);
+    assert_eq!(order(1, false), [Who::Quorate, Who::Nats]);
+}
+
+#[test]
+fn a_program_gets_only_the_flags_that_it_has() {
+    let line = |can_poll, name: &str| {
+        let program = Quorate { program: "quorate".into(), can_poll };
+        let load = chosen(&[name.to_owned()]).unwrap()[0].load;
+        arguments(&program.equivalent(load)).join(" ")
+    };
+    assert!(line(true, "polling").ends_with("--handler local --poll 200us"));
+    assert_eq!(line(false, "polling"), line(true, "same node$"));
+    assert!(line(true, "in flight").starts_with("requests --window 64 "));
+    assert!(line(false, "in flight").starts_with("requests --window 60 "));
+}
+
+#[test]
+fn a_batch_is_acknowledged_cumulatively() {
+    let mut batch = Batch::default();
+    let subjects = [7, 5, 6].map(|place| batch.add(place).to_string());
+    assert_eq!(subjects[..2], ["bench.100.fail.1.0.$FI", "bench.100.fail.2.1.$FI"]);
+    let mut places =
+        |answer: &str| batch.acknowledged_by(answer.as_bytes()).map(Vec::from_iter).ok();
+    assert_eq!(places(r#"{"type":"ack","seq":0,"msgs":100}"#), Some(vec![]));
+    assert_eq!(places(r#"{"type":"ack","seq":2,"msgs":100}"#), Some(vec![7, 5]));
+    for refused in ["", r#"{"type":"ack","seq":4}"#, r#"{"type":"gap","seq":3}"#, r#"{"error":{}}"#]
+    {
+        assert_eq!(places(refused), None, "{refused}");
+    }
+    assert_eq!(batch.add(7).to_string(), "bench.100.fail.4.1.$FI");
+}
+
+#[test]
 fn frames_are_read_in_any_pieces() {
     let stream = b"INFO {\"a\":1}\r\nPING\r\nMSG a.b 1 5\r\nx\r\ny\n\r\nMSG a 7 _INBOX.1 0\r\n\r\n\
         HMSG h 1 12 14\r\nNATS/1.0\r\n\r\nhi\r\n+OK\r\n-ERR 'no'\r\nPONG\r\n";
@@ -62,6 +91,7 @@ fn frames_are_read_in_any_pieces() {
     assert!(rest.is_empty());
 }
 
+#[test]
 fn malformed_frames_are_refused() {
     let long = vec![b'x'; 70_000];
     let refused: [&[u8]; 8] = [
@@ -79,6 +109,7 @@ fn malformed_frames_are_refused() {
     }
 }
 
+#[test]
 fn the_client_writes_what_the_protocol_says() {
     let mut buffer = Vec::new();
     put_publish(&mut buffer, format_args!("a.{}", 1), Some(format_args!("r")), b"xyz");
@@ -86,6 +117,7 @@ fn the_client_writes_what_the_protocol_says() {
     assert_eq!(buffer, b"PUB a.1 r 3\r\nxyz\r\nPUB b 0\r\n\r\n");
 }
 
+#[test]
 fn our_line_is_read() {
     let output = "a note\n{\"scenario\":\"publish\",\"rate_per_s\":1000.5,\"latency_ms\":{\"p50\":1,\
         \"p99\":2.5,\"p999\":3,\"max\":4},\"server_cpu_s_per_million\":8,\
@@ -108,6 +140,7 @@ fn sample(rate_per_s: f64, p50_ms: f64) -> Figures {
     }
 }
 
+#[test]
 fn figures_are_computed_from_counts() {
     let mut histogram = latencies();
     for us in 1..=1_000 {
@@ -120,6 +153,7 @@ fn figures_are_computed_from_counts() {
     assert_eq!(Figures::of(1, 2.0, &latencies(), 1.0, 1.0), None);
 }
 
+#[test]
 fn spreads_have_a_median() {
     let of = |values: &[f64]| Spread::of(values.iter().copied());
     let spread = |median, min, max| Some(Spread { median, min, max });
@@ -129,12 +163,18 @@ fn spreads_have_a_median() {
     assert_eq!(of(&[1.0, f64::NAN]), None);
 }
 
+#[test]
 fn the_table_is_aligned() {
-    let rounds = [(100.0, 150.0), (100.0, 300.0), (200.0, 400.0)]
-        .map(|(peer, ours)| Round { peer: sample(peer, 2.0), ours: sample(ours, 1.0) });
-    let rates = ratio(&rounds, |figures| figures.rate_per_s);
+    let rounds = [(100.0, 150.0), (100.0, 300.0), (200.0, 400.0)].map(|(peer, ours)| Round {
+        peer: sample(peer, 2.0),
+        ours: sample(ours, 1.0),
+        baseline: Some(sample(200.0, 1.0)),
+    });
+    let rates = ratio(&rounds, BASELINE, |figures| figures.rate_per_s);
+    assert_eq!(rates, Some(Spread { median: 1.5, min: 0.75, max: 2.0 }));
+    let rates = ratio(&rounds, PEER, |figures| figures.rate_per_s);
     assert_eq!(rates, Some(Spread { median: 2.0, min: 1.5, max: 3.0 }));
-    let cells = row("a row", &rounds);
+    let cells = row("a row", &rounds, PEER);
     let expected = [
         "a row",
         "100",
@@ -148,13 +188,14 @@ fn the_table_is_aligned() {
         "1.00 (1.00–1.00)",
     ];
     assert_eq!(cells, expected);
-    let table = table(&[cells]);
+    let table = table("NATS", &[cells]);
     let mut widths = table.lines().map(|line| line.chars().count());
     let first = widths.next();
     assert!(widths.all(|width| Some(width) == first), "{table}");
     assert_eq!(table.lines().count(), 3);
 }
 
+#[test]
 fn processor_time_is_found_behind_any_name() {
     let stat = "4242 (na) ts (x) S 1 4242 4242 0 -1 4194560 2571 0 3 0 1234 66 0 0 20 0 9 0 118";
     assert_eq!(cpu_s(stat), Some(13.0));
