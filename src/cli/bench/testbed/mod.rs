@@ -37,6 +37,8 @@ pub(super) struct Testbed {
     profile: ProfileArguments,
     cluster: Option<LocalCluster>,
     dir: Option<PathBuf>,
+    /// How long clients, and the nodes of a scratch cluster, poll before they sleep; `None` leaves the defaults.
+    poll: Option<Duration>,
 }
 
 impl Testbed {
@@ -49,13 +51,17 @@ impl Testbed {
         dir: &Path,
         nodes: u16,
         connections: Option<u32>,
+        poll: Option<Duration>,
     ) -> anyhow::Result<Self> {
         if let Some(profile) = profile {
             let profile = ProfileArguments::of(profile.to_owned());
-            return Ok(Self { profile, cluster: None, dir: None });
+            return Ok(Self { profile, cluster: None, dir: None, poll });
         }
         let plan = Plan { nodes, base_port: free_base_port(nodes)? };
-        let cluster = LocalCluster::prepare(dir, plan)?;
+        let mut cluster = LocalCluster::prepare(dir, plan)?;
+        if let Some(time) = poll {
+            cluster.poll_for(time);
+        }
         if let Some(connections) = connections {
             for file in cluster.nodes().iter().map(NodePlace::configuration) {
                 let settings = std::fs::read_to_string(&file)?;
@@ -63,7 +69,7 @@ impl Testbed {
             }
         }
         let profile = ProfileArguments::of(cluster.profile());
-        let mut testbed = Self { profile, cluster: Some(cluster), dir: Some(dir.to_owned()) };
+        let mut testbed = Self { profile, cluster: Some(cluster), dir: Some(dir.to_owned()), poll };
         testbed.start_nodes()?;
         if let Some(cluster) = &mut testbed.cluster {
             cluster.wait_ready(READY_TIMEOUT).await?;
@@ -197,6 +203,9 @@ impl Testbed {
         };
         config.retain_values = false;
         config.patience = patience;
+        if let Some(time) = self.poll {
+            config = config.poll(time);
+        }
         Ok(config)
     }
 

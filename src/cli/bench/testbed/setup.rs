@@ -1,10 +1,13 @@
 //! The frame of every scenario: the arguments that they share, the start of the cluster, and the report at the end.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::nodes::scratch;
 use crate::output;
 use crate::runtime::Threads;
+use quorate_runtime::config::parse_duration;
+use quorate_runtime::polling::POLL_MAX;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::Testbed;
@@ -17,9 +20,23 @@ pub(in crate::bench) struct TestbedArguments {
     /// temporary directory.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// How long the nodes of the temporary cluster and the Rust clients poll before they sleep, such as 200us. 0 turns
+    /// polling off. By default, the nodes use the default of node.poll and the clients do not poll.
+    #[arg(long, value_name = "DURATION", value_parser = poll_time)]
+    poll: Option<Duration>,
     /// Print a JSON object as the last line of each scenario.
     #[arg(long)]
     json: bool,
+}
+
+fn poll_time(text: &str) -> Result<Duration, &'static str> {
+    let time = match text.strip_suffix("us") {
+        Some(number) => number.parse().ok().map(Duration::from_micros),
+        None if text == "0" => Some(Duration::ZERO),
+        None => parse_duration(text),
+    };
+    time.filter(|time| *time <= POLL_MAX)
+        .ok_or("expected a duration of at most 1ms, such as 200us, or 0 for no polling")
 }
 
 /// The cluster for a scenario that does not restart nodes.
@@ -92,11 +109,25 @@ impl<'a> Setup<'a> {
             output::note("this is a debug build, so its measurements are not representative");
         }
         scratch::run("bench", arguments.dir.as_deref(), threads, |dir| async move {
-            let mut testbed = Testbed::start(profile, &dir, nodes, connections).await?;
+            let mut testbed =
+                Testbed::start(profile, &dir, nodes, connections, arguments.poll).await?;
             let mut report = Report::new(name, columns, arguments.json);
             scenario(&mut testbed, &mut report).await?;
             report.finish();
             anyhow::Ok(ExitCode::DONE)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_polling_has_a_unit_unless_it_is_zero() {
+        assert_eq!(poll_time("200us"), Ok(Duration::from_micros(200)));
+        assert_eq!(poll_time("0"), Ok(Duration::ZERO));
+        assert_eq!(poll_time("1ms"), Ok(POLL_MAX));
+        assert!(poll_time("200").is_err() && poll_time("2ms").is_err());
     }
 }

@@ -75,8 +75,8 @@ pub(crate) struct LocalCluster {
     children: Vec<Option<Child>>,
     /// This program's file, as it was at the start.
     program: PathBuf,
-    /// The nodes' `web.origins`, as the text of an environment variable.
-    origins: Option<String>,
+    /// Settings for all nodes, as environment variables.
+    variables: Vec<(&'static str, String)>,
     /// Nodes to start again, and when; in order of time.
     restarts: VecDeque<(usize, Instant)>,
     clock: Clock,
@@ -147,8 +147,8 @@ impl LocalCluster {
             }
         }
         let children = nodes.iter().map(|_| None).collect();
-        let (program, restarts) = (own_program()?, VecDeque::new());
-        Ok(Self { dir, nodes, children, program, origins: None, restarts, clock, _lock: lock })
+        let (program, variables, restarts) = (own_program()?, Vec::new(), VecDeque::new());
+        Ok(Self { dir, nodes, children, program, variables, restarts, clock, _lock: lock })
     }
 
     /// Lets pages of these origins use the nodes that start from now on. The directory is not changed.
@@ -166,8 +166,13 @@ impl LocalCluster {
             )));
         }
         let origins: Vec<&str> = origins.iter().map(WebAddress::as_str).collect();
-        self.origins = Some(origins.join(","));
+        self.variables.push(("QUORATE_WEB_ORIGINS", origins.join(",")));
         Ok(())
+    }
+
+    /// Sets `node.poll` for the nodes that start from now on. The directory is not changed.
+    pub(crate) fn poll_for(&mut self, time: Duration) {
+        self.variables.push(("QUORATE_NODE_POLL", format!("{}us", time.as_micros())));
     }
 
     /// The directories and addresses of the nodes.
@@ -212,9 +217,7 @@ impl LocalCluster {
         for name in quorate_runtime::config::variable_names() {
             command.env_remove(name);
         }
-        if let Some(origins) = &self.origins {
-            command.env("QUORATE_WEB_ORIGINS", origins);
-        }
+        command.envs(self.variables.iter().cloned());
         let child = command
             .arg0("quorate")
             .args(["run", "--stop-with-stdin", "--config"])
