@@ -50,7 +50,7 @@ settings! { written;
 
     /// How a node uses its machine.
     MachineSettings "node." {
-        /// The number of threads that serve clients. Replication uses two additional threads.
+        /// The number of threads that serve clients. Replication uses one additional thread.
         workers: Option<u32> = None, shown "the cores that it may use", from Some(1) => Some(1_024);
         /// How long a worker polls the network after it has sent a packet, before it sleeps. The maximum is 1ms, and 0 turns
         /// polling off.
@@ -137,8 +137,8 @@ settings! { written;
         /// The maximum Keep Alive of an MQTT 5 client. Zero means no limit.
         keep_alive_max: Duration = Duration::ZERO,
             from Duration::ZERO => Duration::from_secs(u16::MAX as u64);
-        /// Whether to hide from clients that they lack a permission. In MQTT 3.1.1, refused messages are then
-        /// acknowledged.
+        /// Whether to acknowledge and drop any refused MQTT 3.1.1 message instead of closing the connection. MQTT 5
+        /// clients then receive Unspecified error instead of Not authorized.
         hide_refusals: bool = false;
         /// How many unacknowledged QoS 1 and QoS 2 messages an MQTT 5 client may have.
         receive_maximum: u32 = 65_535, from 1 => u16::MAX as u32;
