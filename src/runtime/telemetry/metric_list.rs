@@ -118,7 +118,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_commands_answered_total",
         &[("result", &["done", "rejected"])],
-        "Commands of this node's sessions that were answered.",
+        "Commands from this node's clients that have completed, by result.",
     ),
     seconds(
         "quorate_command_seconds",
@@ -132,7 +132,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_updates_applied_total",
         &[],
-        "Topic value changes among the commands that this node has applied.",
+        "Changes to topic values that this node has applied.",
     ),
     counter(
         "quorate_events_delivered_total",
@@ -179,14 +179,18 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_quota_refusals_total",
         &[],
-        "Commands of this node's sessions that were refused by the quota of a branch.",
+        "Commands from this node's clients that were refused because they would exceed a branch's quota.",
     ),
     counter(
         "quorate_web_requests_failed_total",
         &[STATUS],
         "Requests on the web port that were answered with an error, by HTTP status.",
     ),
-    gauge("quorate_web_tickets", Unit::Count, "Tickets that this node has issued and still keeps."),
+    gauge(
+        "quorate_web_tickets",
+        Unit::Count,
+        "Login tickets that this node has issued and still holds in memory.",
+    ),
     counter(
         "quorate_web_tickets_evicted_total",
         &[],
@@ -196,7 +200,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_publish_rate_limited_total",
         &[],
-        "Writes after which a connection was delayed by limits.publish_rate_max.",
+        "Times that a connection was throttled because it exceeded limits.publish_rate_max.",
     ),
     // Node
     Metric {
@@ -209,7 +213,11 @@ pub const ALL: &[Metric] = &[
     },
     Metric {
         labels: &[("state", &[])],
-        ..gauge("quorate_node_state", Unit::Count, "1 for the state that the node is in.")
+        ..gauge(
+            "quorate_node_state",
+            Unit::Count,
+            "1 for the node's current state, and 0 for the other states.",
+        )
     },
     gauge(
         "quorate_certificate_remaining_seconds",
@@ -224,9 +232,17 @@ pub const ALL: &[Metric] = &[
     // Consensus
     Metric {
         labels: &[("role", &[])],
-        ..gauge("quorate_node_role", Unit::Count, "1 for the node's role in consensus.")
+        ..gauge(
+            "quorate_node_role",
+            Unit::Count,
+            "1 for the node's current Raft role, and 0 for the other roles.",
+        )
     },
-    gauge("quorate_term_number", Unit::Count, "The newest term that this node knows."),
+    gauge(
+        "quorate_term_number",
+        Unit::Count,
+        "The latest Raft election term that this node has seen.",
+    ),
     counter(
         "quorate_leader_changes_total",
         &[],
@@ -262,7 +278,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_log_committed_lost_total",
         &[],
-        "Entries that this node knew to be committed and that the cluster has lost.",
+        "Committed log entries that this node found to be missing from the cluster's log.",
     ),
     // Storage
     gauge("quorate_log_bytes", Unit::Bytes, "Size of this node's log segments."),
@@ -301,7 +317,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_sessions_open",
         Unit::Count,
-        "Sessions of this node in the replicated state, connected or not.",
+        "Open sessions that belong to this node, including disconnected sessions.",
     ),
     counter(
         "quorate_sessions_refused_total",
@@ -316,7 +332,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_authentications_failed_total",
         &[("kind", &["anonymous", "password", "token", "certificate", "unchecked"])],
-        "Credentials that were refused. The reason `unchecked` means that too many failed logins had come from the address.",
+        "Failed logins, by kind of credentials. The kind `unchecked` counts logins that were refused without checking the credentials, because too many logins from the same address had failed.",
     ),
     counter(
         "quorate_authentication_handlers_silent_total",
@@ -341,7 +357,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_states_held",
         Unit::Count,
-        "Previous states of the topic tree that the node keeps until new subscribers have read their initial values.",
+        "Older versions of the topic tree that the node keeps because new subscribers are still reading their initial values.",
     ),
     gauge(
         "quorate_reader_bytes",
@@ -356,7 +372,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_readers_displaced_total",
         &[],
-        "Times that the node lacked the memory to keep a previous state for a slow client, or to replay past events.",
+        "Times that the node ran out of memory for clients that read slowly or replay past events. If this counter keeps rising, increase limits.reader_bytes.",
     ),
     counter(
         "quorate_wills_published_total",
@@ -417,7 +433,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_mqtt_rate_limited_total",
         &[],
-        "Messages after which a connection was delayed by mqtt.publish_rate_max.",
+        "Times that an MQTT connection was throttled because it exceeded mqtt.publish_rate_max.",
     ),
     counter(
         "quorate_mqtt_hidden_topics_total",
@@ -501,7 +517,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_peer_requests_total",
         &[("path", &["link", "mesh"])],
-        "Requests forwarded to clients of other members, on a connection of the worker (link) or on the slower connection that replication uses (mesh).",
+        "Requests forwarded to clients on other nodes. The path is `link` for a direct connection from a worker, or `mesh` for the slower connection that replication uses.",
     ),
 ];
 
