@@ -352,7 +352,7 @@ pub enum Rejection {
     #[error("the branch belongs to a remote server: change the topic there")]
     RemoteTopic = 723,
     /// The step of a link does not follow the last one that was applied.
-    #[error("another step of the link was applied first")]
+    #[error("an update from the remote server was skipped because it is out of order")]
     RemoteMoved = 724,
 }
 

@@ -145,7 +145,7 @@ error_codes! {
     OverlappingWriter = 314, "the branch overlaps with one that has an exclusive writer";
 
     /// The command was sent to the cluster's log for a topic that is not replicated, or the reverse.
-    OtherLog = 315, "the topic belongs to the other log";
+    OtherLog = 315, "the operation does not match the topic's replication setting";
     /// A topic view makes the topic: clients cannot change it.
     ReferenceTopic = 316, "the topic is derived by a topic view; change its source or the view";
     /// The specification of a topic view cannot be parsed.
@@ -255,7 +255,7 @@ error_codes! {
     /// The topic is in the branch of a remote server.
     RemoteTopic = 723, "the branch belongs to a remote server: change the topic there";
     /// The step of a link does not follow the last one that was applied. Clients never receive it.
-    RemoteMoved = 724, "another step of the link was applied first";
+    RemoteMoved = 724, "an update from the remote server was skipped because it is out of order";
 }
 
 impl ErrorCode {
