@@ -18,7 +18,7 @@ macro_rules! events {
 events! {
     /// The node process started.
     NODE_STARTED = "Q-001";
-    /// The node's state changed.
+    /// The node's status changed, for example from `starting` to `joining`.
     STATE_CHANGED = "Q-002";
     /// The node is shutting down.
     NODE_STOPPING = "Q-003";
@@ -46,47 +46,47 @@ events! {
     HANGUP = "Q-026";
     /// The node was drained. It no longer serves clients, but continues to replicate and vote.
     NODE_DRAINED = "Q-027";
-    /// `quorate node password` requested a password change. The password was changed unless the line has a `refusal` field.
+    /// Someone ran `quorate node password` to change a password. The change succeeded unless the line has a `refusal` field.
     PASSWORD_REQUESTED = "Q-028";
     /// The socket for `quorate node password` could not be opened; the node runs without it.
     PASSWORD_SOCKET_FAILED = "Q-029";
     /// Trace spans were dropped.
     SPANS_LOST = "Q-040";
 
-    /// The log was opened; the fields say what was found.
+    /// The node opened its log. The fields describe the log's contents.
     LOG_OPENED = "Q-100";
-    /// The end of the log, after its last durable mark, was damaged and was truncated.
+    /// The end of the log was damaged and has been truncated. That part had not been marked as flushed to disk.
     LOG_TAIL_CUT = "Q-101";
-    /// Records before the last durable mark are damaged.
+    /// A part of the log that had already been flushed to disk is damaged.
     LOG_HOLE = "Q-102";
-    /// A flush failed; the node acknowledges nothing from now on.
+    /// A flush to disk (fsync) failed, so the node has stopped acknowledging writes.
     STORAGE_POISONED = "Q-103";
-    /// The disk is full; the node is read-only, or waits to start, until there is space.
+    /// The disk is full. Until there is space, a running node is read-only, and a starting node waits.
     DISK_FULL = "Q-104";
     /// The disk has free space again.
     DISK_RECOVERED = "Q-105";
-    /// The index was damaged or missing and is being rebuilt.
+    /// The index of the log was damaged or missing and is being rebuilt.
     INDEX_REBUILT = "Q-106";
     /// A snapshot was written.
     SNAPSHOT_WRITTEN = "Q-107";
     /// A snapshot from a peer was installed.
     SNAPSHOT_INSTALLED = "Q-108";
-    /// The log was purged below a snapshot.
+    /// Old log entries were deleted, because a snapshot covers them.
     LOG_PURGED = "Q-109";
 
     /// A damaged snapshot was quarantined; an older one or the log is used instead.
     SNAPSHOT_QUARANTINED = "Q-110";
     /// Old snapshots could not be removed.
     SNAPSHOTS_NOT_PRUNED = "Q-111";
-    /// The node could not record that its log is verified.
+    /// The node has confirmed that its log is complete again, but could not save that result to disk.
     DOUBTS_NOT_SETTLED = "Q-112";
     /// The index of the log cannot be read or written.
     INDEX_TROUBLE = "Q-113";
-    /// A hole in the log was filled with a peer's entries.
+    /// Damaged or missing log entries were restored from a peer.
     LOG_REPAIRED = "Q-114";
-    /// The log was replaced by a peer's snapshot that covers all of it.
+    /// The node replaced its whole log with a snapshot from a peer.
     LOG_REPLACED = "Q-115";
-    /// A hole in the log cannot be filled yet: no reachable peer has the missing entries.
+    /// Damaged or missing log entries cannot be restored yet, because no reachable peer has them.
     REPAIR_WAITS = "Q-116";
     /// Quarantined files are using a large amount of disk space.
     QUARANTINE_LARGE = "Q-117";
@@ -98,9 +98,9 @@ events! {
     PROCESS_LACKS = "Q-120";
     /// The data directory was deleted, moved or replaced. The node exits with code 73.
     DIRECTORY_GONE = "Q-121";
-    /// The cluster has lost entries that this node knew to be committed.
+    /// The cluster has lost committed entries. This node detected the loss.
     COMMITTED_LOST = "Q-122";
-    /// Committed entries were lost, so the log begins a new history (lineage), and clients start over.
+    /// Committed entries were lost, so the cluster has started a new lineage (a new history of the log).
     LINEAGE_BEGUN = "Q-123";
     /// The log and the snapshots were checked for corruption.
     SCRUBBED = "Q-124";
@@ -121,71 +121,70 @@ events! {
     QUORUM_REGAINED = "Q-204";
     /// The node belongs to another cluster.
     WRONG_CLUSTER = "Q-205";
-    /// State hashes differ at the same index.
+    /// Nodes that applied the same log entries have different states (their state hashes differ).
     STATE_DIVERGED = "Q-206";
     /// A peer forwarded data that is not a batch of commands.
     FORWARD_GARBLED = "Q-207";
     /// A snapshot offered by a peer was not accepted.
     SNAPSHOT_REFUSED = "Q-208";
-    /// The cluster rejected this node's startup announcement.
+    /// The node announced to the cluster that it has started, and the cluster rejected the announcement.
     START_REJECTED = "Q-209";
     /// The leader declared an unreachable node lost. Its sessions now count as disconnected.
     NODE_LOST = "Q-210";
-    /// The node can vote again. Either its log has every entry that it might have acknowledged, or no other node
-    /// relies on its votes.
+    /// The node can vote in leader elections again.
     VOTES_AGAIN = "Q-211";
     /// The node's state had diverged and was replaced with the majority's state.
     STATE_RESYNCED = "Q-212";
     /// This node cannot currently act as the leader and is transferring leadership.
     HANDED_OVER = "Q-213";
-    /// A node has been recorded as a member: it receives the log from now on.
+    /// A node was added to the cluster as a member, and starts to receive the log.
     MEMBER_ADDED = "Q-214";
     /// The leader applied one step of a membership change: a node started to receive the log, became a voter, or left.
     MEMBERS_CHANGED = "Q-215";
     /// This node was removed from its cluster, or lost its log. It sets its files aside and rejoins as a new
     /// member.
     MEMBER_SET_ASIDE = "Q-216";
-    /// This node's log or latest vote is lost beyond repair. It rejoins its cluster as a new member.
+    /// This node has lost its log or the record of its latest vote, and cannot repair the loss. It rejoins its cluster as a new member.
     MEMBER_UNPROVEN = "Q-217";
     /// The leader is removing a member that has been unreachable for `cluster.dead_member_timeout`.
     MEMBER_DEAD = "Q-218";
     /// This node was removed while it was unreachable. It restarts within the same process and rejoins as a new member.
     MEMBER_RETURNS = "Q-219";
-    /// This replica gets the log from its upstream.
+    /// This replica is receiving the log from the member that `cluster.upstream` specifies.
     FEED_BEGUN = "Q-220";
-    /// This replica gets the log from the leader, not from its upstream.
+    /// This replica is receiving the log from the leader instead of the member that `cluster.upstream` specifies.
     FEED_ENDED = "Q-221";
-    /// The node is waiting; logged once until the reason changes.
+    /// The node is waiting for something before it can continue. The line is repeated only if the reason changes.
     WAITING = "Q-230";
-    /// The state has reached the cluster's limit; commands that would enlarge it are refused.
+    /// The cluster has reached its memory limit (the state limit), and refuses changes that need more memory.
     STATE_FULL = "Q-240";
     /// The state is well below the cluster's limit again.
     STATE_HAS_ROOM = "Q-241";
-    /// The cluster's state limit is more than this node can hold.
+    /// This node does not have enough memory for the cluster's state limit.
     STATE_LIMIT_TOO_HIGH = "Q-242";
 
-    /// A UDP socket was bound; the fields say what buffers the kernel granted.
+    /// The node opened a UDP socket. The fields show the buffer sizes that the kernel granted.
     SOCKET_BOUND = "Q-300";
     /// A peer is connected.
     PEER_CONNECTED = "Q-301";
     /// The connection to a peer ended.
     PEER_DISCONNECTED = "Q-302";
-    /// A peer was refused, or refused this node; the field says why.
+    /// This node refused a peer, or a peer refused this node.
     PEER_REFUSED = "Q-303";
     /// Another process uses this node's name.
     NAME_IN_USE = "Q-304";
-    /// A peer cannot be reached; logged once until it is reached or the reason changes.
+    /// A peer cannot be reached. While the problem lasts, the line is repeated only if the reason changes.
     PEER_UNREACHABLE = "Q-305";
     /// A node is running from a copy or an outdated version of a member's data directory.
     DIRECTORY_REFUSED = "Q-306";
 
-    /// Receiving from a UDP socket is failing; logged once until it recovers or the error changes.
+    /// Receiving from a UDP socket is failing. While the problem lasts, the line is repeated only if the error changes.
     RECEIVE_FAILS = "Q-310";
     /// The UDP socket is receiving again.
     RECEIVES_AGAIN = "Q-311";
     /// Multicast is enabled in the settings, but the operating system does not allow it.
     MULTICAST_FAILS = "Q-312";
-    /// The operating system refused an additional socket on the client port, so fewer workers receive packets.
+    /// The operating system refused an additional socket on the client port, so fewer threads receive packets.
     PORT_NOT_SHARED = "Q-313";
     /// A setting specifies a listen address that this machine does not have. The node waits for the address.
     ADDRESS_MISSING = "Q-314";
@@ -204,33 +203,33 @@ events! {
     HTTP_OPEN = "Q-410";
     /// An MQTT listener is open.
     MQTT_OPEN = "Q-411";
-    /// An MQTT client violated the protocol, or the node refused its login, will, message or filter. Each kind is logged once per connection.
+    /// An MQTT client violated the protocol, or the node refused its login, will, message or filter.
     MQTT_REFUSED = "Q-412";
-    /// Messages for an MQTT session were not queued, because its queue is full or no node has them any more.
+    /// Messages for an MQTT session were not queued. Either its queue is full, or every node has already purged the messages from its log.
     MQTT_NOT_QUEUED = "Q-413";
     /// A TLS handshake on the MQTT port or the web port has failed.
     TLS_HANDSHAKE_FAILED = "Q-415";
     /// A WebSocket handshake was refused.
     WEBSOCKET_REFUSED = "Q-416";
-    /// A security script that was applied or checked has a rule whose path looks like a wildcard.
+    /// A security script that was applied or checked has a path that looks like a wildcard.
     RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.
     REMOTE_COPIED = "Q-420";
-    /// The link to a remote server is failing; logged once until it recovers or the reason changes.
+    /// The link to a remote server is failing. While the problem lasts, the line is repeated only if the reason changes.
     REMOTE_FAILS = "Q-421";
-    /// A value from a remote server is invalid in this cluster. The copy keeps its previous value.
+    /// A value from a remote server is invalid in this cluster. The local copy of the topic keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
-    /// Every principal can read the branches of a permission template in a security script that was applied or checked.
+    /// A security script that was applied or checked has a permission template, but every principal can read the template's branches.
     TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     ISSUER_KEYS_READ = "Q-424";
-    /// The keys of a token issuer cannot be read; logged once until a read succeeds.
+    /// The public keys of a token issuer cannot be fetched. The line is not repeated while the problem lasts.
     ISSUER_KEYS_UNREADABLE = "Q-425";
     /// A TCP connection was refused because its PROXY header is missing, malformed or not allowed.
     PROXY_HEADER_REFUSED = "Q-428";
-    /// A request from a listed reverse proxy does not name its client.
+    /// A request from a trusted reverse proxy does not include the client's address.
     CLIENT_NOT_FORWARDED = "Q-429";
-    /// The workers do not poll, because the process has a CPU quota or only one core.
+    /// Busy polling is turned off, because the process has a CPU quota or only one core.
     POLLING_OFF = "Q-435";
 
     /// Credentials were refused.
