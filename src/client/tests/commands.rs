@@ -27,7 +27,8 @@ async fn a_client_that_polls_leaves_its_thread_to_other_tasks() {
     let (client, mut served) = connected(config, &node).await;
     for request in 1..=100 {
         let pending = update(&client).await;
-        assert_eq!(served.accept().await, request);
+        assert_eq!(served.numbers(1).await, [request]);
+        served.done(request, 1).await;
         assert_eq!(soon(pending).await.unwrap().index, Index::new(request, 0));
     }
 }

@@ -22,7 +22,8 @@
 mod called;
 mod caller;
 mod resumable;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::collections::BTreeMap;
