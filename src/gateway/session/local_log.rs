@@ -21,7 +21,7 @@ use quorate_protocol::handshake::{LocalBranches, LocalPosition, ResetReason, Res
 use quorate_replication::Replication;
 use quorate_replication::local::{LocalLog, SessionRights};
 use quorate_replication::log_state::{NumberedCommand, SessionProposer};
-use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::supervisor::{StopSignal, offload};
 
 /// Between two searches for sessions that are no longer served here; one that is found twice is forgotten.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -137,7 +137,8 @@ pub(crate) async fn forget_ended(
             () = stop.stopped() => return,
             () = tokio::time::sleep(PERIOD) => {}
         }
-        let now = served_elsewhere(&context, &local);
+        // The search visits every session of the log, on the replication thread.
+        let now = offload(|| served_elsewhere(&context, &local));
         let ended: Vec<SessionId> = now.intersection(&before).copied().collect();
         local.forget(&ended).await;
         before = now;

@@ -11,7 +11,7 @@ use tokio::time::MissedTickBehavior;
 use crate::context::GatewayContext;
 use crate::session::detach;
 use quorate_domain::id::SessionId;
-use quorate_runtime::supervisor::StopSignal;
+use quorate_runtime::supervisor::{StopSignal, offload};
 
 /// Between two searches; a session without connection in both is an orphan. Longer than a handshake.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -35,7 +35,8 @@ pub(crate) async fn run(context: Arc<GatewayContext>, mut stop: StopSignal) {
             }
             _ = search.tick() => {}
         }
-        let now = unserved(&context);
+        // The search visits every session of the node, on the replication thread.
+        let now = offload(|| unserved(&context));
         for (session, epoch) in now.intersection(&before) {
             detach::detach(&context, *session, *epoch);
         }
