@@ -71,6 +71,7 @@ pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
         ("suspended", ServerMessage::Suspended { code, retry_ms }),
         ("resumed", ServerMessage::Resumed),
         ("heartbeat", ServerMessage::Heartbeat { applied: Index(6) }),
+        ("heartbeat-idle", ServerMessage::IdleHeartbeat { applied: Index(6), next_ms: 10_000 }),
         ("close", ServerMessage::Close { code: ErrorCode::Draining, retry_ms, text: "bye".into() }),
         ("refused-unknown-session", ServerMessage::Refused(unknown)),
         ("call-request", {
