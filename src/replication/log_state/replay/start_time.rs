@@ -12,7 +12,7 @@ use quorate_domain::machine::Machine;
 
 /// The estimate at which a snapshot is due. A start can take about a second longer: the log grows until the snapshot is
 /// complete, and the node has to be elected.
-const START_TIME_MAX: Duration = Duration::from_secs(2);
+const START_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// Assumed time to load a topic, and a byte of the state.
 const LOAD_NS_PER_TOPIC: u64 = 800;
 const LOAD_NS_PER_BYTE: u64 = 1;
@@ -23,8 +23,6 @@ const REPLAY_PART_MIN: u32 = 2;
 const LOG_PART_MIN: u64 = 4;
 /// and at least this length.
 const LOG_BYTES_MIN: u64 = 16 << 20;
-/// It also follows a pause of this many times the time that the last one took.
-const PAUSE_PER_WRITE: u32 = 2;
 
 /// The work of applying entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,7 +38,7 @@ pub(crate) struct ReplayBacklog {
     since_snapshot: Effort,
     /// Since the state was cloned for a snapshot, which may take long or fail.
     since_clone: Effort,
-    /// The end of the pause after the last snapshot.
+    /// The end of the pause after the last snapshot, which is as long as its writing took.
     rests_until: Option<Instant>,
 }
 
@@ -66,7 +64,7 @@ impl ReplayBacklog {
 
     pub(crate) fn snapshot_is_written(&mut self, took: Duration, now: Instant) {
         self.since_snapshot = self.since_clone;
-        self.rests_until = Some(now + took.saturating_mul(PAUSE_PER_WRITE));
+        self.rests_until = Some(now + took);
     }
 
     /// Whether a snapshot is due for the sake of the next start. `load` is the [`load_time`] of the present state, and
@@ -98,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_replay_may_take_what_the_load_leaves_and_always_half_as_long_as_the_load() {
-        for (load_ms, replay_ms) in [(0, 2_000), (1_200, 800), (2_000, 1_000), (12_000, 6_000)] {
+        for (load_ms, replay_ms) in [(0, 1_500), (800, 700), (2_000, 1_000), (12_000, 6_000)] {
             assert!(!is_due(replay_ms - 1, 100, load_ms, 200), "{load_ms}");
             assert!(is_due(replay_ms, 100, load_ms, 200), "{load_ms}");
         }
@@ -116,11 +114,11 @@ mod tests {
         let is_due_at = |backlog: &ReplayBacklog, at| backlog.is_due(ms(0), 0, now + ms(at));
         backlog.record(ms(5_000), 100 * MIB);
         backlog.snapshot_begins();
-        backlog.record(ms(1_999), 100 * MIB);
+        backlog.record(ms(1_499), 100 * MIB);
         assert!(is_due_at(&backlog, 0), "the snapshot may still fail");
         backlog.snapshot_is_written(ms(700), now);
         assert!(!is_due_at(&backlog, 9_000));
         backlog.record(ms(1), 0);
-        assert!(!is_due_at(&backlog, 1_399) && is_due_at(&backlog, 1_400));
+        assert!(!is_due_at(&backlog, 699) && is_due_at(&backlog, 700));
     }
 }
