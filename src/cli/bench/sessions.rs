@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,
     /// The heartbeat interval of a session in seconds. Heartbeats determine the CPU cost of an idle session. With the
-    /// default, an idle session gets a heartbeat only every 10 s.
+    /// value 2, the interval grows to 10 s while a session is idle, unless you add --fixed-heartbeat.
     #[arg(long, value_name = "SECONDS", default_value_t = USUAL_HEARTBEAT_S, value_parser = clap::value_parser!(u64).range(1..=60))]
     heartbeat: u64,
     /// Keep the default heartbeat interval while the sessions are idle.
