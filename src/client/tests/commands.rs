@@ -27,7 +27,10 @@ async fn a_client_that_polls_leaves_its_thread_to_other_tasks() {
     let (client, mut served) = connected(config, &node).await;
     for request in 1..=100 {
         let pending = update(&client).await;
-        assert_eq!(served.numbers(1).await, [request]);
+        // The client also reports from time to time which answers it has received.
+        while !matches!(served.next().await, ClientMessage::Update { request: sent, .. } if sent == request)
+        {
+        }
         served.done(request, 1).await;
         assert_eq!(soon(pending).await.unwrap().index, Index::new(request, 0));
     }
