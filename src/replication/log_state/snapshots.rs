@@ -179,7 +179,7 @@ impl AppliedLog {
     /// Writes a snapshot; waits while the disk is full, since nothing depends on this one. Removes
     /// all older ones but the newest intact one then.
     async fn write(&self, head: SnapshotHead, machine: Machine) -> io::Result<Kept> {
-        let (mut pause, mut is_logged) = (FULL_PAUSE, false);
+        let (mut pause, mut is_logged, load) = (FULL_PAUSE, false, load_time(&machine));
         if self.catalogue.list().len() > 1 && self.free_bytes() < self.newest_bytes() {
             self.keep_one_snapshot().await?;
         }
@@ -216,7 +216,7 @@ impl AppliedLog {
                 Ok(kept) => {
                     let (took, now) = (Clock::system().since(started), Clock::system().now());
                     metrics::snapshot_written(kept.file_bytes, took);
-                    self.state.lock().backlog.snapshot_is_written(took, now);
+                    self.state.lock().backlog.snapshot_is_written(took, load, now);
                     return Ok(kept);
                 }
                 Err(error) => return Err(io::Error::other(error)),

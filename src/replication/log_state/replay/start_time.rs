@@ -23,6 +23,9 @@ const REPLAY_PART_MIN: u32 = 2;
 const LOG_PART_MIN: u64 = 4;
 /// and at least this length.
 const LOG_BYTES_MIN: u64 = 16 << 20;
+/// A snapshot is written in about the time that it takes to load. Any further time is spent waiting for a core or for the
+/// disk, which the writes of clients need too. The pause after the snapshot is longer by so many times that waiting.
+const PAUSE_PER_WAITING: u32 = 8;
 
 /// The work of applying entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub(crate) struct ReplayBacklog {
     since_snapshot: Effort,
     /// Since the state was cloned for a snapshot, which may take long or fail.
     since_clone: Effort,
-    /// The end of the pause after the last snapshot, which is as long as its writing took.
+    /// The end of the pause after the last snapshot.
     rests_until: Option<Instant>,
 }
 
@@ -62,9 +65,10 @@ impl ReplayBacklog {
         self.since_clone = Effort::default();
     }
 
-    pub(crate) fn snapshot_is_written(&mut self, took: Duration, now: Instant) {
+    /// Begins a pause that is at least as long as the writing `took`. `load` is the [`load_time`] of the written state.
+    pub(crate) fn snapshot_is_written(&mut self, took: Duration, load: Duration, now: Instant) {
         self.since_snapshot = self.since_clone;
-        self.rests_until = Some(now + took);
+        self.rests_until = Some(now + took + took.saturating_sub(load) * PAUSE_PER_WAITING);
     }
 
     /// Whether a snapshot is due for the sake of the next start. `load` is the [`load_time`] of the present state, and
@@ -116,9 +120,18 @@ mod tests {
         backlog.snapshot_begins();
         backlog.record(ms(1_499), 100 * MIB);
         assert!(is_due_at(&backlog, 0), "the snapshot may still fail");
-        backlog.snapshot_is_written(ms(700), now);
+        backlog.snapshot_is_written(ms(700), ms(800), now);
         assert!(!is_due_at(&backlog, 9_000));
         backlog.record(ms(1), 0);
         assert!(!is_due_at(&backlog, 699) && is_due_at(&backlog, 700));
+    }
+
+    #[test]
+    fn a_snapshot_that_had_to_wait_for_a_busy_machine_is_followed_by_a_longer_pause() {
+        let (mut backlog, now) = (ReplayBacklog::default(), Clock::system().now());
+        backlog.record(ms(5_000), 100 * MIB);
+        backlog.snapshot_is_written(ms(3_000), ms(1_000), now);
+        let is_due_at = |at| backlog.is_due(ms(0), 0, now + ms(at));
+        assert!(!is_due_at(18_999) && is_due_at(19_000));
     }
 }
