@@ -11,7 +11,7 @@ use quorate_storage::{Log, LogState};
 
 use crate::log_state::AppliedLog;
 use crate::log_state::replay::replayer::restore;
-use crate::log_state::replay::start_time::{ReplayBacklog, load_time};
+use crate::log_state::replay::start_time::{ReplayBacklog, load_time, pause_after};
 use crate::log_state::state::EntryId;
 use crate::log_state::storage::{Preloaded, continue_from};
 use quorate_domain::machine::Machine;
@@ -179,13 +179,13 @@ impl AppliedLog {
     /// Writes a snapshot; waits while the disk is full, since nothing depends on this one. Removes
     /// all older ones but the newest intact one then.
     async fn write(&self, head: SnapshotHead, machine: Machine) -> io::Result<Kept> {
-        let (mut pause, mut is_logged, load) = (FULL_PAUSE, false, load_time(&machine));
+        let (mut pause, mut is_logged) = (FULL_PAUSE, false);
         if self.catalogue.list().len() > 1 && self.free_bytes() < self.newest_bytes() {
             self.keep_one_snapshot().await?;
         }
         loop {
             let catalogue = Arc::clone(&self.catalogue);
-            let (head, machine) = (head.clone(), machine.clone());
+            let (head, state) = (head.clone(), machine.clone());
             let started = Clock::system().now();
             #[cfg(feature = "otlp")]
             let _span = quorate_runtime::telemetry::traces::operation("write snapshot");
@@ -198,7 +198,7 @@ impl AppliedLog {
                 if log_waits {
                     writer.use_all_space();
                 }
-                writer.extend(machine.to_records())?;
+                writer.extend(state.to_records())?;
                 catalogue.finish(writer)
             };
             let written = self.supervisor.blocking("snapshot", write).await;
@@ -216,7 +216,8 @@ impl AppliedLog {
                 Ok(kept) => {
                     let (took, now) = (Clock::system().since(started), Clock::system().now());
                     metrics::snapshot_written(kept.file_bytes, took);
-                    self.state.lock().backlog.snapshot_is_written(took, load, now);
+                    let pause = pause_after(&machine, took);
+                    self.state.lock().backlog.snapshot_is_written(pause, now);
                     return Ok(kept);
                 }
                 Err(error) => return Err(io::Error::other(error)),

@@ -24,7 +24,8 @@ const LOG_PART_MIN: u64 = 4;
 /// and at least this length.
 const LOG_BYTES_MIN: u64 = 16 << 20;
 /// A snapshot is written in about the time that it takes to load. Any further time is spent waiting for a core or for the
-/// disk, which the writes of clients need too. The pause after the snapshot is longer by so many times that waiting.
+/// disk, which the writes of clients need too. In a cluster, the pause after the snapshot is longer by so many times that
+/// waiting, since other members serve while this one starts. The start of a single node is an outage, so it comes first.
 const PAUSE_PER_WAITING: u32 = 8;
 
 /// The work of applying entries.
@@ -52,6 +53,18 @@ pub(crate) fn load_time(machine: &Machine) -> Duration {
     Duration::from_nanos(of_topics.saturating_add(of_bytes))
 }
 
+/// The pause after a snapshot of this state, whose writing `took` so long.
+pub(crate) fn pause_after(machine: &Machine, took: Duration) -> Duration {
+    pause(took, load_time(machine), machine.configuration().members().len())
+}
+
+fn pause(took: Duration, load: Duration, members: usize) -> Duration {
+    match members {
+        0 | 1 => took,
+        _ => took + took.saturating_sub(load) * PAUSE_PER_WAITING,
+    }
+}
+
 impl ReplayBacklog {
     /// Adds the time in which so many bytes of commands were applied.
     pub(crate) fn record(&mut self, time: Duration, bytes: usize) {
@@ -65,10 +78,9 @@ impl ReplayBacklog {
         self.since_clone = Effort::default();
     }
 
-    /// Begins a pause that is at least as long as the writing `took`. `load` is the [`load_time`] of the written state.
-    pub(crate) fn snapshot_is_written(&mut self, took: Duration, load: Duration, now: Instant) {
+    pub(crate) fn snapshot_is_written(&mut self, pause: Duration, now: Instant) {
         self.since_snapshot = self.since_clone;
-        self.rests_until = Some(now + took + took.saturating_sub(load) * PAUSE_PER_WAITING);
+        self.rests_until = Some(now + pause);
     }
 
     /// Whether a snapshot is due for the sake of the next start. `load` is the [`load_time`] of the present state, and
@@ -120,18 +132,16 @@ mod tests {
         backlog.snapshot_begins();
         backlog.record(ms(1_499), 100 * MIB);
         assert!(is_due_at(&backlog, 0), "the snapshot may still fail");
-        backlog.snapshot_is_written(ms(700), ms(800), now);
+        backlog.snapshot_is_written(ms(700), now);
         assert!(!is_due_at(&backlog, 9_000));
         backlog.record(ms(1), 0);
         assert!(!is_due_at(&backlog, 699) && is_due_at(&backlog, 700));
     }
 
     #[test]
-    fn a_snapshot_that_had_to_wait_for_a_busy_machine_is_followed_by_a_longer_pause() {
-        let (mut backlog, now) = (ReplayBacklog::default(), Clock::system().now());
-        backlog.record(ms(5_000), 100 * MIB);
-        backlog.snapshot_is_written(ms(3_000), ms(1_000), now);
-        let is_due_at = |at| backlog.is_due(ms(0), 0, now + ms(at));
-        assert!(!is_due_at(18_999) && is_due_at(19_000));
+    fn a_member_of_a_cluster_pauses_longer_after_a_snapshot_that_waited_for_a_busy_machine() {
+        assert_eq!(pause(ms(700), ms(1_000), 3), ms(700));
+        assert_eq!(pause(ms(3_000), ms(1_000), 3), ms(19_000));
+        assert_eq!(pause(ms(3_000), ms(1_000), 1), ms(3_000));
     }
 }
