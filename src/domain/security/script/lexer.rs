@@ -76,6 +76,38 @@ pub(super) fn tokens(line: &str) -> Result<Vec<Token>, (usize, Problem)> {
     Ok(tokens)
 }
 
+/// Converts the CR line ends of a script that a user has written to LF. A carriage return in a quoted text is kept.
+///
+/// The parser does not do this itself: it also reads the scripts in the log, whose meaning must never change.
+#[must_use]
+pub fn with_line_feeds(script: &str) -> String {
+    #[derive(Clone, Copy)]
+    enum Place {
+        Statement,
+        Comment,
+        Text,
+        Escape,
+    }
+
+    let (mut converted, mut place) = (String::with_capacity(script.len()), Place::Statement);
+    let mut rest = script.chars().peekable();
+    while let Some(found) = rest.next() {
+        let found = match (place, found) {
+            (Place::Statement | Place::Comment, '\r') if rest.peek() != Some(&'\n') => '\n',
+            _ => found,
+        };
+        place = match (place, found) {
+            (_, '\n') | (Place::Text, '"') => Place::Statement,
+            (Place::Statement, '#') => Place::Comment,
+            (Place::Statement, '"') | (Place::Escape, _) => Place::Text,
+            (Place::Text, '\\') => Place::Escape,
+            _ => place,
+        };
+        converted.push(found);
+    }
+    converted
+}
+
 /// A text as it is written in a script.
 #[must_use]
 pub fn quoted(text: &str) -> String {
