@@ -1,8 +1,6 @@
 //! A stream of updates into a cluster: read from a file, sent at a pace, their answers counted.
 
 pub(super) mod backlog;
-mod cell;
-mod csv;
 mod documents;
 pub(super) mod feeder;
 mod input;
@@ -10,13 +8,10 @@ mod line;
 pub(super) mod pace;
 mod table;
 pub(super) mod tally;
-mod template;
 pub(super) mod updates;
 
-pub(super) use self::cell::DecimalMark;
 pub(super) use self::line::{Change, Update};
-pub(super) use self::table::TableOptions;
-pub(super) use self::template::Template;
+pub(super) use self::table::{DecimalMark, TableOptions, Template};
 
 /// A line longer than this is refused: a value's limit, a path's, and room for other fields.
 const LINE_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -8,11 +8,10 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 
 use super::LINE_BYTES_MAX;
-use super::csv::RowProblem;
 use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
-use super::table::{Table, TableOptions, TableProblem};
+use super::table::{RowProblem, Table, TableOptions, TableProblem};
 use quorate_domain::id::Position;
 use quorate_runtime::config::text_file::{NotText, not_utf8};
 

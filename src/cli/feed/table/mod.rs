@@ -3,14 +3,21 @@
 //! The head is the first row that has the columns of the template, so titles above it do no harm. The same columns tell
 //! which character divides cells.
 
+mod cell;
+mod csv;
+mod template;
+
 use std::io::{self, BufRead, Read as _};
 
 use serde_json::Value;
 
+pub(crate) use self::cell::DecimalMark;
+use self::cell::{Ambiguous, Reading};
+pub(super) use self::csv::RowProblem;
+use self::csv::{Row, Rows};
+use self::template::PathProblem;
+pub(crate) use self::template::Template;
 use super::LINE_BYTES_MAX;
-use super::cell::{self, Ambiguous, DecimalMark, Reading};
-use super::csv::{self, Row, RowProblem, Rows};
-use super::template::{PathProblem, Template};
 use quorate_domain::topic::path::TopicPath;
 
 /// Rows in which the head is looked for.
