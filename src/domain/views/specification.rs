@@ -3,6 +3,8 @@
 use super::decimal::{Decimal, Rounding};
 use crate::selector::{Matcher, Selector};
 use crate::topic::json::{Pointer, Tree};
+use crate::topic::path::TopicPath;
+use crate::topic::replicated::ReplicatedTopics;
 use crate::topic::specification::{Specification, TopicType, is_inherited};
 
 /// A text that is part of a specification, or a number of it: a JSON value that is no container, or an empty one.
@@ -197,6 +199,13 @@ impl ViewSpecification {
             1 => Some(text.to_string()),
             _ => text.rsplit_once('/').map(|(start, _)| start.to_owned()),
         }
+    }
+
+    /// Whether its sources or its reference topics begin with a path that is not replicated.
+    #[must_use]
+    pub fn names_local_topics(&self, replicated: &ReplicatedTopics) -> bool {
+        let mut starts = self.selector.prefixes().chain(self.literal_start());
+        starts.any(|start| TopicPath::parse(&start).is_ok_and(|path| !replicated.contains(&path)))
     }
 
     /// Estimated memory, in bytes: the same on every node.

@@ -121,10 +121,7 @@ fn check_branches(command: &Command, replicated: &ReplicatedTopics) -> Result<()
 /// Views map topics of the cluster's log only.
 fn check_view(specification: &str, replicated: &ReplicatedTopics) -> Result<(), InvalidRequest> {
     let Ok(view) = ViewSpecification::parse(specification) else { return Ok(()) };
-    let is_local =
-        |path: &str| TopicPath::parse(path).is_ok_and(|path| !replicated.contains(&path));
-    let target = view.literal_start().unwrap_or_default();
-    match view.selector().prefixes().any(|prefix| is_local(&prefix)) || is_local(&target) {
+    match view.names_local_topics(replicated) {
         true => refused(
             ErrorCode::OtherLog,
             "views of topics that are not replicated are not supported yet",
