@@ -24,7 +24,6 @@ pub mod commands;
 mod directory;
 mod environment;
 mod error;
-mod expiry;
 mod files;
 mod health;
 mod offline;

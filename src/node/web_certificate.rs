@@ -10,7 +10,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::expiry::Expiry;
+use super::certificate::expiry::Expiry;
 use super::files::with_causes;
 use quorate_runtime::clock::{Clock, milliseconds};
 use quorate_runtime::config::settings::{NodeSettings, TlsFiles};

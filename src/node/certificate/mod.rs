@@ -1,13 +1,15 @@
 //! The node's certificate and the authorities that it trusts: loaded at the start, then their files are
 //! checked every [`POLL_INTERVAL`], and at once on SIGHUP. What was renewed is used from the next handshake
-//! on, and the [expiry](super::expiry) of the current certificate is logged in time.
+//! on, and the [expiry] of the current certificate is logged in time.
+
+pub(super) mod expiry;
 
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::expiry::Expiry;
 use super::NodeError;
-use super::expiry::Expiry;
 use super::files::{warnings, with_causes};
 use super::web_certificate::WebCertificate;
 use quorate_domain::node::name::NodeName;

@@ -14,14 +14,14 @@ const WARN_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// What was logged of one certificate.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Expiry {
+pub(crate) struct Expiry {
     /// When its end was last logged, and whether it had passed by then.
-    pub(super) warned: Option<(Instant, bool)>,
+    pub(crate) warned: Option<(Instant, bool)>,
 }
 
 impl Expiry {
     /// Logs the end of the certificate in `file` if that is due. Returns the seconds left, negative after the end.
-    pub(super) fn announce(&mut self, clock: Clock, ends_at_ms: u64, file: &Path) -> f64 {
+    pub(crate) fn announce(&mut self, clock: Clock, ends_at_ms: u64, file: &Path) -> f64 {
         let (now, now_ms) = (clock.now(), clock.wall_ms());
         let left = Duration::from_millis(ends_at_ms.saturating_sub(now_ms));
         let has_ended = left.is_zero();
