@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use crate::problem::Problem;
-use crate::rest::topics::put_error;
 use quorate_domain::id::Index;
+use quorate_domain::topic::json::topic_line::FieldSet;
 use quorate_protocol::ErrorCode;
 
 /// Bytes of answers that wait; from then on no more lines are read.
@@ -26,6 +26,8 @@ pub(super) struct Answers {
     runs: VecDeque<Run>,
     /// Of the texts.
     text_bytes: usize,
+    /// The number of the last line that was answered.
+    last_line: u64,
 }
 
 /// Equal answers, or nearly so.
@@ -34,16 +36,41 @@ struct Run {
     answer: Answer,
     /// Lines that have it.
     count: u32,
+    /// The number of the first of them.
+    line: u64,
+    /// From one number to the next. It is 2 if an empty line follows each update.
+    step: u32,
+}
+
+impl Run {
+    /// Adds the answer to the line that is `distance` after the run's last line, if it continues the run.
+    fn extend(&mut self, answer: &Answer, distance: u64) -> bool {
+        let Ok(step) = u32::try_from(distance) else { return false };
+        let is_next = match (&self.answer, answer) {
+            (Answer::Done(first, ignored), Answer::Done(index, also_ignored)) => {
+                first.0 + u64::from(self.count) == index.0
+                    && first.entry() == index.entry()
+                    && ignored == also_ignored
+            }
+            (own, other) => own == other,
+        };
+        let continues = is_next && (self.count == 1 || self.step == step) && self.count < u32::MAX;
+        if continues {
+            (self.count, self.step) = (self.count + 1, step);
+        }
+        continues
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Answer {
     /// Carried out, the first line by this command, and the next by the one after it in the same entry.
-    Done(Index),
+    /// These fields had no effect.
+    Done(Index, FieldSet),
     /// Refused, without details.
     Refused(ErrorCode, StatusCode),
-    /// Refused, with this line.
-    Explained(Box<[u8]>),
+    /// Refused, with this problem as JSON.
+    Explained(Box<str>),
 }
 
 impl Answers {
@@ -60,42 +87,36 @@ impl Answers {
     }
 
     /// A line was carried out by this command.
-    pub(super) fn done(&mut self, index: Index) {
-        if let Some(Run { answer: Answer::Done(first), count }) = self.runs.back_mut()
-            && first.0 + u64::from(*count) == index.0
-            && first.entry() == index.entry()
-        {
-            *count += 1;
-            return;
-        }
-        self.runs.push_back(Run { answer: Answer::Done(index), count: 1 });
+    pub(super) fn done(&mut self, line: u64, index: Index, ignored: FieldSet) {
+        self.add(line, Answer::Done(index, ignored));
     }
 
     /// A line was refused.
-    pub(super) fn refused(&mut self, problem: &Problem) {
+    pub(super) fn refused(&mut self, line: u64, problem: &Problem) {
         match self.bytes() < DETAILS_BYTES_MAX {
-            true => self.explained(problem),
-            false => self.add(Answer::Refused(problem.code, problem.status)),
+            true => self.explained(line, problem),
+            false => self.add(line, Answer::Refused(problem.code, problem.status)),
         }
     }
 
-    /// A line was refused for a reason that the client has to know.
-    pub(super) fn explained(&mut self, problem: &Problem) {
-        let mut line = BytesMut::new();
-        put_error(&mut line, problem);
-        self.add(Answer::Explained(line[..].into()));
+    /// All further lines are refused, for a reason that the client has to know.
+    pub(super) fn rest_refused(&mut self, problem: &Problem) {
+        self.explained(self.last_line + 1, problem);
     }
 
-    fn add(&mut self, answer: Answer) {
-        match self.runs.back_mut() {
-            Some(run) if run.answer == answer && run.count < u32::MAX => run.count += 1,
-            _ => {
-                if let Answer::Explained(line) = &answer {
-                    self.text_bytes += line.len();
-                }
-                self.runs.push_back(Run { answer, count: 1 });
-            }
+    fn explained(&mut self, line: u64, problem: &Problem) {
+        self.add(line, Answer::Explained(problem.to_json().into()));
+    }
+
+    fn add(&mut self, line: u64, answer: Answer) {
+        let distance = line.saturating_sub(std::mem::replace(&mut self.last_line, line));
+        if self.runs.back_mut().is_some_and(|run| run.extend(&answer, distance)) {
+            return;
         }
+        if let Answer::Explained(json) = &answer {
+            self.text_bytes += json.len();
+        }
+        self.runs.push_back(Run { answer, count: 1, line, step: 1 });
     }
 
     /// Takes the first lines, a little more than so many bytes at most.
@@ -104,21 +125,31 @@ impl Answers {
         while lines.len() < bytes
             && let Some(run) = self.runs.front_mut()
         {
-            match &mut run.answer {
-                Answer::Done(index) => {
-                    lines.put_slice(format!("{{\"index\":\"{index}\"}}\n").as_bytes());
+            let line = run.line;
+            let text = match &mut run.answer {
+                Answer::Done(index, ignored) => {
+                    let names: Vec<&str> = ignored.names().collect();
+                    let ignored = match names.is_empty() {
+                        true => String::new(),
+                        false => format!(",\"ignored\":{}", serde_json::Value::from(names)),
+                    };
+                    let text = format!("{{\"index\":\"{index}\",\"line\":{line}{ignored}}}\n");
                     index.0 += 1;
+                    text
                 }
                 Answer::Refused(code, status) => {
-                    put_error(&mut lines, &Problem::of(*code).with_status(*status));
+                    let json = Problem::of(*code).with_status(*status).to_json();
+                    format!("{{\"error\":{json},\"line\":{line}}}\n")
                 }
-                Answer::Explained(line) => lines.put_slice(line),
-            }
+                Answer::Explained(json) => format!("{{\"error\":{json},\"line\":{line}}}\n"),
+            };
+            lines.put_slice(text.as_bytes());
+            run.line += u64::from(run.step);
             run.count -= 1;
             if run.count == 0
-                && let Some(Run { answer: Answer::Explained(line), .. }) = self.runs.pop_front()
+                && let Some(Run { answer: Answer::Explained(json), .. }) = self.runs.pop_front()
             {
-                self.text_bytes -= line.len();
+                self.text_bytes -= json.len();
             }
         }
         lines.freeze()
@@ -144,18 +175,18 @@ mod tests {
         let mut expected = String::new();
         let indices =
             [(7, 0), (7, 1), (7, 2), (8, 0), (8, 5), (8, 6), (8, 6), (9, u16::MAX), (10, 0)];
-        for (entry, offset) in indices {
+        for ((entry, offset), line) in indices.into_iter().zip([1, 3, 4, 5, 6, 9, 10, 11, 12]) {
             let index = Index::new(entry, offset);
-            answers.done(index);
-            expected += &format!("{{\"index\":\"{index}\"}}\n");
+            answers.done(line, index, FieldSet::default());
+            expected += &format!("{{\"index\":\"{index}\",\"line\":{line}}}\n");
         }
-        for detail in ["x", "x", "y"] {
+        for (detail, line) in [("x", 14), ("x", 16), ("x", 18), ("x", 19), ("y", 20)] {
             let problem = refusal(ErrorCode::Malformed, detail.to_owned());
-            answers.refused(&problem);
-            expected += &format!("{{\"error\":{}}}\n", problem.to_json());
+            answers.refused(line, &problem);
+            expected += &format!("{{\"error\":{},\"line\":{line}}}\n", problem.to_json());
         }
-        answers.done(Index::new(10, 1));
-        expected += "{\"index\":\"10.1\"}\n";
+        answers.done(21, Index::new(10, 1), FieldSet::default());
+        expected += "{\"index\":\"10.1\",\"line\":21}\n";
         let mut taken = Vec::new();
         while !answers.is_empty() {
             taken.extend(answers.take(20));
@@ -169,12 +200,16 @@ mod tests {
         const LINES: usize = 1_000_000;
         let mut answers = Answers::default();
         for line in 0..LINES {
-            answers.done(Index::new(line as u64 / 100, (line % 100) as u16));
+            let index = Index::new(line as u64 / 100, (line % 100) as u16);
+            answers.done(2 * line as u64 + 1, index, FieldSet::default());
         }
         assert!(answers.bytes() < ANSWERS_BYTES_MAX / 8, "{}", answers.bytes());
         // Each has another text.
         for line in 0..LINES {
-            answers.refused(&refusal(ErrorCode::InvalidPath, format!("{line}//")));
+            answers.refused(
+                (2 * LINES + line) as u64,
+                &refusal(ErrorCode::InvalidPath, format!("{line}//")),
+            );
         }
         assert!(answers.bytes() < ANSWERS_BYTES_MAX, "{}", answers.bytes());
         let mut lines = 0;

@@ -35,6 +35,8 @@ pub(super) struct Lines {
     timeout: Duration,
     /// Parts of the body that have come.
     parts: u64,
+    /// See [`Self::number`].
+    number: u64,
 }
 
 /// One line as it has come.
@@ -50,13 +52,19 @@ impl Lines {
     /// `timeout`: what a line may take once it has begun.
     pub(super) fn of(body: Body, account: Arc<Account>, timeout: Duration) -> Self {
         let (body, buffer) = (body.into_data_stream(), BytesMut::new());
-        Self { body, buffer, searched: 0, is_over: false, account, timeout, parts: 0 }
+        Self { body, buffer, searched: 0, is_over: false, account, timeout, parts: 0, number: 0 }
+    }
+
+    /// The number of the line that [`Self::next`] has returned or failed to read, counted from 1 with the empty lines.
+    pub(super) fn number(&self) -> u64 {
+        self.number
     }
 
     /// The next line without its end; none after the last. Empty lines are left out.
     pub(super) async fn next(&mut self) -> Option<Result<RawLine, Problem>> {
         let (mut place, mut is_long, mut until) = (None, false, None);
         let mut empty_lines = 0;
+        self.number += 1;
         loop {
             if place.is_none() && !self.buffer.is_empty() {
                 place = self.account.small_body().await;
@@ -72,6 +80,7 @@ impl Lines {
                             self.give_up(Problem::new(ErrorCode::ValueTooLarge, text))
                         ));
                     }
+                    self.number += 1;
                     continue;
                 }
                 if is_long {

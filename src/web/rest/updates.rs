@@ -27,7 +27,7 @@ use crate::rest::target::Parameters;
 use crate::rest::topics::NDJSON;
 use crate::rest::value::Claim;
 use crate::unread;
-use quorate_domain::topic::json::topic_line::{TopicLine, TopicLineError};
+use quorate_domain::topic::json::topic_line::{FieldSet, TopicLine, TopicLineError};
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::update_options::UpdateOptions;
@@ -49,6 +49,14 @@ const ANSWERS_BYTES_FREE: usize = 16 * 1024;
 const UNREAD_TIME: Duration = Duration::from_secs(20);
 /// Parts of the answer that the connection has not taken.
 const PARTS_MAX: usize = 1;
+
+/// A line whose answer has not been written yet.
+struct SentLine {
+    /// Counted from 1, with the empty lines.
+    number: u64,
+    /// Its command, and the fields that have no effect.
+    outcome: Result<(Submitted, FieldSet), Problem>,
+}
 
 /// The topics that the last lines have added, by the hashes of their paths: the node does not know them before it has applied
 /// these lines.
@@ -150,13 +158,14 @@ async fn submit_all(
     requester: &mut Requester,
     first: Option<Result<RawLine, Problem>>,
     mut lines: Lines,
-    submitted: mpsc::Sender<Result<Submitted, Problem>>,
+    submitted: mpsc::Sender<SentLine>,
 ) {
     if let Some(Ok(line)) = &first
         && let Some(refusal) = refusal_of_body(&line.text)
     {
         // Nobody reads the answers if this fails.
-        let _unread = submitted.send(Err(refusal)).await;
+        let _unread =
+            submitted.send(SentLine { number: lines.number(), outcome: Err(refusal) }).await;
         drop((first, submitted));
         return lines.skip_all().await;
     }
@@ -181,10 +190,11 @@ async fn submit_all(
         // Each further line would show the refused credentials again, as somebody does who guesses.
         let is_refused = |problem: &Problem| problem.status == StatusCode::UNAUTHORIZED;
         let is_last = is_unread || sent.as_ref().is_err_and(is_refused);
-        place.send(sent.map_err(|problem| {
+        let outcome = sent.map_err(|problem| {
             let detail = problem.detail.chars().take(DETAIL_MAX).collect();
             Problem { detail, ..problem }
-        }));
+        });
+        place.send(SentLine { number: lines.number(), outcome });
         if is_last {
             // The rest of the body is not read, so the connection ends with the answer, whose head does not say so. The pause
             // comes before both: after it, a client could have sent another request that nobody reads.
@@ -198,7 +208,7 @@ async fn submit_all(
 
 /// Writes the answers in the order of the lines.
 async fn answer_all(
-    mut unanswered: mpsc::Receiver<Result<Submitted, Problem>>,
+    mut unanswered: mpsc::Receiver<SentLine>,
     parts: mpsc::Sender<Bytes>,
     account: &Account,
 ) {
@@ -236,28 +246,25 @@ async fn answer_all(
 }
 
 /// Ends a request whose client reads none of many answers: those to lines that are under way, and why there are no others.
-async fn end_unread(
-    answers: &mut Answers,
-    unanswered: &mut mpsc::Receiver<Result<Submitted, Problem>>,
-) {
+async fn end_unread(answers: &mut Answers, unanswered: &mut mpsc::Receiver<SentLine>) {
     unanswered.close();
     while let Some(submitted) = unanswered.recv().await {
         put_answer(answers, submitted).await;
     }
     let text = "this line and the following lines were not applied, because too many responses are unread: send the \
          lines again, and read the responses while sending";
-    answers.explained(&Problem::new(ErrorCode::TooManyRequests, text));
+    answers.rest_refused(&Problem::new(ErrorCode::TooManyRequests, text));
 }
 
 /// Adds the answer to a line.
-async fn put_answer(answers: &mut Answers, submitted: Result<Submitted, Problem>) {
-    let answer = match submitted {
-        Ok(submitted) => submitted.answer().await,
+async fn put_answer(answers: &mut Answers, SentLine { number, outcome }: SentLine) {
+    let answer = match outcome {
+        Ok((submitted, ignored)) => submitted.answer().await.map(|answer| (answer.index, ignored)),
         Err(problem) => Err(problem),
     };
     match answer {
-        Ok(answer) => answers.done(answer.index),
-        Err(problem) => answers.refused(&problem),
+        Ok((index, ignored)) => answers.done(number, index, ignored),
+        Err(problem) => answers.refused(number, &problem),
     }
 }
 
@@ -267,7 +274,7 @@ async fn submit(
     added: &mut Added,
     history: &mut HistoryOrder,
     RawLine { text, parts, .. }: &RawLine,
-) -> Result<Submitted, Problem> {
+) -> Result<(Submitted, FieldSet), Problem> {
     let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
     let line = TopicLine::read(text);
     let line = line.map_err(|error| named_refusal(text).unwrap_or_else(|| refused(error)))?;
@@ -312,7 +319,7 @@ async fn submit(
     for order in [command.map(Order::from), record.map(Order::Update)].into_iter().flatten() {
         sent = Some(requester.submit(order).await?.after(sent));
     }
-    sent.ok_or_else(|| Problem::of(ErrorCode::Internal))
+    Ok((sent.ok_or_else(|| Problem::of(ErrorCode::Internal))?, line.ignored(topic_type)))
 }
 
 /// The record that sets a topic to a value with headers; none: the line has no headers.
@@ -338,6 +345,8 @@ fn refused(error: TopicLineError) -> Problem {
         TopicLineError::Type(_) => ErrorCode::InvalidSpecification,
         TopicLineError::Value(_) | TopicLineError::NoText { .. } => ErrorCode::IncompatibleValue,
         _ => {
+            // The parser sees one line only, so its line number would mislead.
+            let error = error.to_string().replace(" at line 1 column ", " at column ");
             let text = format!(
                 "a line must be {{\"path\":…,\"value\":…}}, with an optional \"type\": {error}"
             );
@@ -358,7 +367,7 @@ mod tests {
     const MANY: usize = ANSWERS_BYTES_MAX / 2 / size_of::<[u64; 8]>();
 
     /// What a client would read.
-    type Unread = (mpsc::Sender<Result<Submitted, Problem>>, mpsc::Receiver<Bytes>);
+    type Unread = (mpsc::Sender<SentLine>, mpsc::Receiver<Bytes>);
 
     /// Has the answers to as many refused lines as possible wait for a client that reads nothing. Gives their number.
     async fn unread(supervisor: &Supervisor, account: Arc<Account>) -> (usize, Unread) {
@@ -371,7 +380,8 @@ mod tests {
         loop {
             // No two in a row are equal, so that each takes room.
             let code = [ErrorCode::Malformed, ErrorCode::InvalidPath][waiting % 2];
-            let refused = Err(Problem::new(code, "x".repeat(DETAIL_MAX)));
+            let outcome = Err(Problem::new(code, "x".repeat(DETAIL_MAX)));
+            let refused = SentLine { number: waiting as u64 + 1, outcome };
             if submitted.send_timeout(refused, Duration::from_secs(1)).await.is_err() {
                 return (waiting, (submitted, parts));
             }
@@ -410,6 +420,7 @@ mod tests {
         let last = text.lines().last().unwrap();
         assert_eq!(text.lines().count(), waiting + 1);
         assert!(last.contains("the following lines were not applied"), "{last}");
+        assert!(last.ends_with(&format!("\"line\":{}}}", waiting + 1)), "{last}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -316,6 +316,26 @@ nothing
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_name_their_lines_and_the_ignored_fields() {
+    let node = Node::start().await;
+    let lines = r#"
+{"path":"a","value":1}
+
+{"path":"b","value":}
+{"path":"c","value":1,"value":2,"time":5,"encoding":"hex"}
+{"path":"d","value":"AP8=","type":"binary","encoding":"base64"}"#;
+    let answer = Web::of(&node).await.ask("POST /v1/updates", lines).await;
+    let outcome = |line| {
+        let answer: Json = serde_json::from_str(line).unwrap();
+        json!([answer["line"], answer["index"].is_string(), answer["ignored"]])
+    };
+    let ignored = ["value", "time", "encoding"];
+    let expected = json!([[2, true, null], [4, false, null], [5, true, ignored], [6, true, null]]);
+    assert_eq!(answer.body.lines().map(outcome).collect::<Json>(), expected);
+    assert!(!answer.body.contains("line 1"), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_formats_of_updates_are_read_or_refused_by_name() {
     let node = Node::start().await;
     let web = Web::of(&node).await;

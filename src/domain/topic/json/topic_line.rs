@@ -33,6 +33,30 @@ use crate::topic::value::{self, ValueError};
 pub const REPORTED: [&str; 10] =
     ["version", "index", "position", "time", "id", "size", "stale", "age_ms", "encoding", "text"];
 
+/// Fields that an import uses.
+pub const IMPORTED: [&str; 6] = ["path", "topic", "value", "type", "properties", "headers"];
+
+/// A set of the fields in [`IMPORTED`] and [`REPORTED`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct FieldSet(u32);
+
+impl FieldSet {
+    /// The names of the fields in the set.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        let known = IMPORTED.into_iter().chain(REPORTED).enumerate();
+        known.filter(move |(bit, _)| (self.0 >> bit) & 1 == 1).map(|(_, name)| name)
+    }
+
+    /// Adds a field, and returns whether it was in the set already.
+    fn add(&mut self, name: &str) -> bool {
+        let bit = IMPORTED.iter().chain(&REPORTED).position(|known| *known == name);
+        let mask = bit.map_or(0, |bit| 1_u32 << bit);
+        let was_there = self.0 & mask != 0;
+        self.0 |= mask;
+        was_there
+    }
+}
+
 /// One line. Its value is the text of the line.
 #[derive(Debug, Clone)]
 pub struct TopicLine<'a> {
@@ -105,6 +129,8 @@ struct Fields<'a> {
     headers: Option<&'a RawValue>,
     version: Option<&'a RawValue>,
     position: Option<&'a RawValue>,
+    encoding: Option<&'a RawValue>,
+    ignored: FieldSet,
     unknown: Option<String>,
 }
 
@@ -186,6 +212,22 @@ impl<'a> TopicLine<'a> {
         text.parse().ok()
     }
 
+    /// The known fields that have no effect on a topic of this type. A repeated field is one of them, because only its
+    /// last occurrence is used.
+    #[must_use]
+    pub fn ignored(&self, topic_type: TopicType) -> FieldSet {
+        let mut ignored = self.fields.ignored;
+        if let Some(encoding) = self.fields.encoding
+            && (topic_type != TopicType::Binary || encoding.get() != "\"base64\"")
+        {
+            ignored.add("encoding");
+        }
+        if self.fields.headers.is_some() && self.json().is_none() && !topic_type.allows_null() {
+            ignored.add("headers");
+        }
+        ignored
+    }
+
     /// The first field that no line has; none: all are known.
     #[must_use]
     pub fn unknown(&self) -> Option<&str> {
@@ -238,13 +280,16 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields<'de>, A::Error> {
-        let mut fields = Fields::default();
+        let (mut fields, mut seen) = (Fields::default(), FieldSet::default());
         while let Some(Text(name)) = map.next_key()? {
             let written: &'de RawValue = map.next_value()?;
             let text = || match serde_json::from_str::<Text<'de>>(written.get()) {
                 Ok(Text(text)) => Ok(Some(text)),
                 Err(_) => Err(A::Error::custom(format_args!("the field {name:?} is a text"))),
             };
+            if seen.add(&name) || name != "encoding" && REPORTED.contains(&&*name) {
+                fields.ignored.add(&name);
+            }
             match &*name {
                 "path" => fields.path = text()?,
                 "topic" => fields.topic = text()?,
@@ -254,6 +299,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
                 "headers" => fields.headers = Some(written),
                 "version" => fields.version = Some(written),
                 "position" => fields.position = Some(written),
+                "encoding" => fields.encoding = Some(written),
                 reported if REPORTED.contains(&reported) => {}
                 other => {
                     fields.unknown.get_or_insert_with(|| other.to_owned());
