@@ -1,15 +1,19 @@
 //! A line of an input as an update: what programs write, and what the exports of Quorate write.
 //!
-//! A line needs a topic and a value. Programs may have other fields in it, which mean nothing here. Exports say more: of
-//! which type a topic is and with which properties, which headers a value has, and its place in the log. They are known by
-//! that place, or by the name `path`.
+//! A line needs a topic and a value. Exports also have a topic's type and properties, and a value's headers. Every field
+//! and line that has no effect is recorded in the load's findings.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
+use super::ReadOptions;
+use super::fields::{Fields, Origin};
+use super::findings::{Findings, Subject};
 use quorate_domain::id::Position;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::json::topic_line::{TopicLine, TopicLineError};
@@ -40,6 +44,10 @@ pub(crate) enum Change {
     Set(Option<Bytes>),
     /// It exists.
     Add,
+    /// It is a time series, and gets this event.
+    Append { value: Option<Bytes>, time_ms: u64 },
+    /// It is removed.
+    Remove,
 }
 
 impl Update {
@@ -86,12 +94,14 @@ pub(crate) enum LineProblem {
         /// Its error.
         detail: String,
     },
-    /// A line of `topics series`.
+    /// An edit refers to a sequence number, and loaded events get new ones.
     #[error(
-        "`topics load` cannot load time series events; append them with `quorate topics append PATH VALUE \
-         --at TIME`"
+        "this time series event is an edit; apply it with `quorate topics edit PATH EVENT VALUE`"
     )]
-    Event,
+    Edit,
+    /// The time of an event.
+    #[error("the time of a time series event must be a string such as \"2026-12-31T18:00:00Z\"")]
+    Time,
 }
 
 impl From<TopicLineError> for LineProblem {
@@ -110,94 +120,6 @@ fn within_line(error: &serde_json::Error) -> String {
     error.to_string().replace(" at line 1 column ", " at column ")
 }
 
-/// What a line has that tells who wrote it, whatever programs mean by the same names.
-#[derive(Debug, Default, Deserialize)]
-struct Marks<'a> {
-    #[serde(borrow)]
-    topic: Option<&'a RawValue>,
-    path: Option<&'a RawValue>,
-    version: Option<&'a RawValue>,
-    index: Option<&'a RawValue>,
-    position: Option<&'a RawValue>,
-    ordinal: Option<&'a RawValue>,
-    kind: Option<&'a RawValue>,
-    transient: Option<&'a RawValue>,
-    id: Option<&'a RawValue>,
-    properties: Option<&'a RawValue>,
-    time: Option<&'a RawValue>,
-    event: Option<&'a RawValue>,
-    author: Option<&'a RawValue>,
-    error: Option<&'a RawValue>,
-    #[serde(rename = "type")]
-    topic_type: Option<&'a RawValue>,
-}
-
-/// Who wrote a line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    /// A program.
-    Program,
-    /// A list of topics, or a state.
-    List,
-    /// A history, at this position.
-    History(Position),
-    /// `topics watch`: a value, a topic, or something else.
-    Watch(Watched),
-    /// `topics series`.
-    Series,
-    /// A node that could not finish its list.
-    Failure,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Watched {
-    Value,
-    Topic,
-    Other,
-}
-
-impl Marks<'_> {
-    fn origin(&self) -> Origin {
-        let position = |field: Option<&RawValue>| text_of(field?)?.parse::<Position>().ok();
-        let is_there = |field: Option<&RawValue>| field.is_some();
-        match position(self.position) {
-            Some(_) if is_there(self.ordinal) && is_there(self.kind) => {
-                return Origin::Watch(match self.kind.and_then(text_of).as_deref() {
-                    Some("value") if !is_there(self.transient) => Watched::Value,
-                    Some("added" | "subscribed") => Watched::Topic,
-                    _ => Watched::Other,
-                });
-            }
-            Some(position) if is_there(self.time) && is_there(self.topic_type) => {
-                return Origin::History(position);
-            }
-            _ => {}
-        }
-        if !is_there(self.topic) {
-            return match (self.error, self.path) {
-                (Some(_), None) => Origin::Failure,
-                (_, Some(_)) => Origin::List,
-                (None, None) => Origin::Program,
-            };
-        }
-        if is_there(self.event) && is_there(self.author) && is_there(self.time) {
-            return Origin::Series;
-        }
-        let has_place = position(self.version).or_else(|| position(self.index)).is_some();
-        let is_listed = is_there(self.id) && is_there(self.properties);
-        match is_there(self.topic_type) && (has_place || is_listed) {
-            true => Origin::List,
-            false => Origin::Program,
-        }
-    }
-}
-
-fn text_of(field: &RawValue) -> Option<Cow<'_, str>> {
-    #[derive(Deserialize)]
-    struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-    serde_json::from_str::<Text<'_>>(field.get()).ok().map(|Text(text)| text)
-}
-
 /// Reads the text of a line; none if it asks for nothing. An update of a history comes with its position.
 ///
 /// # Errors
@@ -205,27 +127,91 @@ fn text_of(field: &RawValue) -> Option<Cow<'_, str>> {
 pub(super) fn read(
     text: &[u8],
     line: u64,
+    options: &ReadOptions,
 ) -> Result<Option<(Update, Option<Position>)>, LineProblem> {
     // The library accepts an array as an object whose fields are in order.
     if text.starts_with(b"[") {
         return Err(LineProblem::NoObject);
     }
-    let marks: Marks<'_> = serde_json::from_slice(text).unwrap_or_default();
-    Ok(match marks.origin() {
-        Origin::Program => Some((of_program(text, line)?, None)),
-        Origin::List => Some((of_export(text, line)?, None)),
-        Origin::History(position) => Some((of_export(text, line)?, Some(position))),
-        Origin::Watch(Watched::Value) => Some((of_export(text, line)?, None)),
-        Origin::Watch(Watched::Topic) => {
-            Some((Update { change: Change::Add, ..of_export(text, line)? }, None))
+    let (fields, findings) = (Fields::of(text), &options.findings);
+    let origin = fields.origin(options);
+    let export = || of_export(text, line, findings);
+    let update = match origin {
+        Origin::Program => of_program(text, line)?,
+        Origin::List if fields.json("derived") == Some("true") => {
+            findings.add(Subject::Derived, line, export()?.topic.as_str());
+            return Ok(None);
         }
-        Origin::Watch(Watched::Other) => None,
-        Origin::Series => return Err(LineProblem::Event),
+        // Its value is the last of the events that follow.
+        Origin::List if fields.has(&["events"]) => Update { change: Change::Add, ..export()? },
+        // A plain line gets the loader's default properties, also with `--typed`.
+        Origin::Typed if fields.has(&["topic"]) && !fields.has(&["properties"]) => {
+            Update { specification: None, ..export()? }
+        }
+        Origin::Typed | Origin::List | Origin::History(_) => export()?,
+        Origin::Watch => match of_watcher(text, &fields, line, options)? {
+            Some(update) => update,
+            None => return Ok(None),
+        },
+        Origin::Series => as_event(export()?, &fields)?,
         Origin::Failure => {
-            let detail = marks.error.map_or("", RawValue::get).to_owned();
+            let detail = fields.json("error").unwrap_or_default().to_owned();
             return Err(LineProblem::Failed { detail });
         }
-    })
+    };
+    let is_void = |name: &str| match name {
+        "path" => fields.has(&["topic"]),
+        "encoding" => {
+            update.topic_type != TopicType::Binary || fields.text(name).as_deref() != Some("base64")
+        }
+        "headers" => !update.headers.is_empty() && !matches!(update.change, Change::Set(_)),
+        _ => false,
+    };
+    fields.report_unused(origin, is_void, line, options);
+    let position = if let Origin::History(position) = origin { Some(position) } else { None };
+    Ok(Some((update, position)))
+}
+
+/// A line of `topics watch`; none if it is skipped.
+fn of_watcher(
+    text: &[u8],
+    fields: &Fields<'_>,
+    line: u64,
+    options: &ReadOptions,
+) -> Result<Option<Update>, LineProblem> {
+    let export = || of_export(text, line, &options.findings);
+    let [kind, reason, topic] =
+        ["kind", "reason", "topic"].map(|name| fields.text(name).unwrap_or_default());
+    let skipped = match (&*kind, &*reason) {
+        ("value", _) if fields.json("transient") == Some("true") => Subject::Transient,
+        ("value", _) => return export().map(Some),
+        ("added" | "subscribed", _) => {
+            return Ok(Some(Update { change: Change::Add, ..export()? }));
+        }
+        ("removed", "") | ("unsubscribed", "removed") => match options.removes {
+            true => return Ok(Some(Update { change: Change::Remove, ..export()? })),
+            false => Subject::Removal,
+        },
+        // The topic has only left the watcher's view, so it must not be removed.
+        ("removed" | "unsubscribed" | "reset", _) => Subject::Interruption,
+        // The end of a batch has no content.
+        ("end", _) => return Ok(None),
+        _ => Subject::UnknownEvent,
+    };
+    options.findings.add(skipped, line, &topic);
+    Ok(None)
+}
+
+/// An update as an event of a time series, at the time in its line.
+fn as_event(update: Update, fields: &Fields<'_>) -> Result<Update, LineProblem> {
+    if fields.has(&["edits"]) {
+        return Err(LineProblem::Edit);
+    }
+    let time = fields.text("time").and_then(|time| OffsetDateTime::parse(&time, &Rfc3339).ok());
+    let time_ns = time.ok_or(LineProblem::Time)?.unix_timestamp_nanos();
+    let time_ms = u64::try_from(time_ns / 1_000_000).map_err(|_| LineProblem::Time)?;
+    let Change::Set(value) = update.change else { return Err(LineProblem::NoValues) };
+    Ok(Update { change: Change::Append { value, time_ms }, ..update })
 }
 
 #[derive(Deserialize)]
@@ -243,7 +229,7 @@ fn of_program(text: &[u8], line: u64) -> Result<Update, LineProblem> {
 }
 
 /// The line of an export. One that names no properties has a topic without any.
-fn of_export(text: &[u8], line: u64) -> Result<Update, LineProblem> {
+fn of_export(text: &[u8], line: u64, findings: &Findings) -> Result<Update, LineProblem> {
     let export = TopicLine::read(text)?;
     let topic_type = export.topic_type()?.unwrap_or(TopicType::Json);
     let specification = Some(Box::new(Specification::new(topic_type, export.properties()?)?));
@@ -253,13 +239,16 @@ fn of_export(text: &[u8], line: u64) -> Result<Update, LineProblem> {
         Some(_) if value.is_some() || topic_type.allows_null() => Change::Set(value),
         _ => Change::Add,
     };
-    let headers = written_headers(&export.headers()?);
+    let headers = written_headers(&export.headers()?, findings);
     let topic = export.path;
     Ok(Update { topic, topic_type, specification, change, headers, line })
 }
 
 /// Headers without those that the cluster adds to the events of time series.
-fn written_headers(headers: &Headers) -> Headers {
+fn written_headers(headers: &Headers, findings: &Findings) -> Headers {
+    if headers.iter().any(|(name, _)| name.starts_with('$')) {
+        findings.add_metadata("headers.$*");
+    }
     let written = headers.iter().filter(|(name, _)| !name.starts_with('$'));
     // They were legal with the others.
     Headers::new(written.collect::<Vec<_>>()).unwrap_or_default()
@@ -272,14 +261,16 @@ mod tests {
 
     /// An update in one line: topic, type, properties, headers, value.
     fn shown(text: &str) -> Result<String, String> {
-        let Some((update, position)) =
-            read(text.as_bytes(), 1).map_err(|problem| problem.to_string())?
+        let Some((update, position)) = read(text.as_bytes(), 1, &ReadOptions::default())
+            .map_err(|problem| problem.to_string())?
         else {
             return Ok("nothing".to_owned());
         };
         let Update { topic, topic_type, specification, change, headers, .. } = update;
         let change = match change {
             Change::Add => "is added".to_owned(),
+            Change::Remove => "is removed".to_owned(),
+            Change::Append { time_ms, .. } => format!("gets an event at {time_ms}"),
             Change::Set(value) => value::to_text(topic_type, value.as_deref()),
         };
         let properties =
@@ -349,6 +340,53 @@ mod tests {
     }
 
     #[test]
+    fn no_field_is_ignored_silently() {
+        for (text, is_typed, expected) in [
+            (r#"{"topic":"a","value":1}"#, false, ""),
+            (r#"{"topic":"a","value":1,"at":2,"quiet":3,"type":"int64"}"#, false, "at type"),
+            (r#"{"topic":"a","value":1,"path":"b","type":"int64"}"#, true, "path"),
+            (r#"{"path":"a","value":1,"time":5,"encoding":"base64"}"#, false, "encoding time"),
+            (r#"{"path":"a","value":1,"value":2}"#, false, "value"),
+            (r#"{"path":"a","type":"json","headers":{"a":"b"}}"#, false, "headers"),
+            (r#"{"path":"a","type":"json","version":"7.0","value":1,"ttl":5}"#, false, "ttl"),
+        ] {
+            let options = ReadOptions {
+                is_typed,
+                ignored: vec!["quiet".to_owned()],
+                ..ReadOptions::default()
+            };
+            read(text.as_bytes(), 1, &options).unwrap().unwrap();
+            let warnings = options.findings.warnings();
+            let names = warnings
+                .iter()
+                .map(|warning| warning.to_json()["name"].as_str().unwrap().to_owned());
+            assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_true_removal_removes_a_topic() {
+        for (event, is_removal) in [
+            (r#""removed""#, true),
+            (r#""unsubscribed","reason":"removed""#, true),
+            (r#""removed","reason":"deselected""#, false),
+            (r#""unsubscribed","reason":"authorization""#, false),
+            (r#""value","transient":true"#, false),
+        ] {
+            let text = format!(
+                r#"{{"position":"7.0","ordinal":0,"topic":"a","value":null,"kind":{event}}}"#
+            );
+            for removes in [false, true] {
+                let options = ReadOptions { removes, ..ReadOptions::default() };
+                let change =
+                    read(text.as_bytes(), 1, &options).unwrap().map(|(update, _)| update.change);
+                assert_eq!(change, (removes && is_removal).then_some(Change::Remove), "{event}");
+                assert_eq!(options.findings.warnings().is_empty(), change.is_some(), "{event}");
+            }
+        }
+    }
+
+    #[test]
     fn what_is_wrong_with_a_line_is_named() {
         for (text, expected) in [
             ("nonsense", "expected ident at column 2; a line is"),
@@ -367,8 +405,8 @@ mod tests {
             ),
             (r#"{"error":{"status":503,"detail":"no quorum"}}"#, "no quorum"),
             (
-                r#"{"author":"ann","edits":null,"event":3,"time":"2026-01-01T00:00:00Z","topic":"a","type":"json","value":5}"#,
-                "topics append",
+                r#"{"author":"ann","edits":2,"event":3,"time":"2026-01-01T00:00:00Z","topic":"a","type":"json","value":5}"#,
+                "topics edit",
             ),
         ] {
             let refused = shown(text).unwrap_err();

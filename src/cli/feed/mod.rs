@@ -3,6 +3,8 @@
 pub(super) mod backlog;
 mod documents;
 pub(super) mod feeder;
+mod fields;
+mod findings;
 mod input;
 mod line;
 pub(super) mod pace;
@@ -10,8 +12,24 @@ mod table;
 pub(super) mod tally;
 pub(super) mod updates;
 
+pub(super) use self::findings::Findings;
 pub(super) use self::line::{Change, Update};
-pub(super) use self::table::{DecimalMark, TableOptions, Template};
+pub(super) use self::table::{DecimalMark, TableOptions, Template, TypedColumn};
+
+/// How an input is read.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReadOptions {
+    /// Set if the input is a table.
+    pub(crate) table: Option<TableOptions>,
+    /// Whether `type`, `properties` and `headers` are applied in plain lines too.
+    pub(crate) is_typed: bool,
+    /// Whether the removals in a watcher's output are applied.
+    pub(crate) removes: bool,
+    /// Unused fields that cause no warning, or columns that are left out.
+    pub(crate) ignored: Vec<String>,
+    /// Collects what is not loaded as it was written.
+    pub(crate) findings: Findings,
+}
 
 /// A line longer than this is refused: a value's limit, a path's, and room for other fields.
 const LINE_BYTES_MAX: usize = 2 * 1024 * 1024;

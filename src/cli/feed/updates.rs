@@ -7,11 +7,11 @@ use std::vec;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
-use super::LINE_BYTES_MAX;
 use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
-use super::table::{RowProblem, Table, TableOptions, TableProblem};
+use super::table::{RowProblem, Table, TableProblem};
+use super::{LINE_BYTES_MAX, ReadOptions};
 use quorate_domain::id::Position;
 use quorate_runtime::config::text_file::{NotText, not_utf8};
 
@@ -89,6 +89,7 @@ pub(crate) enum Problem {
 pub(crate) struct Updates {
     name: String,
     form: Form,
+    options: ReadOptions,
     /// Of a history, in the order of their positions.
     sorted: Option<vec::IntoIter<Update>>,
 }
@@ -102,16 +103,16 @@ enum Form {
 type Next = Result<(Update, Option<Position>), InputError>;
 
 impl Updates {
-    /// Opens a file; `-` is standard input. What is read of it moves `progress`. With `table` it is a table.
+    /// Opens a file; `-` is standard input. What is read of it moves `progress`.
     ///
     /// # Errors
     /// [`InputError`] when it cannot be opened, or is no text.
     pub(crate) fn open(
         path: &Path,
-        table: Option<TableOptions>,
+        options: ReadOptions,
         progress: &ProgressBar,
     ) -> Result<Self, InputError> {
-        Self::of(Input::open(path, progress)?, table)
+        Self::of(Input::open(path, progress)?, options)
     }
 
     /// Reads updates from bytes in memory.
@@ -119,18 +120,18 @@ impl Updates {
     /// # Errors
     /// [`InputError`] when they are no text.
     pub(crate) fn from_bytes(name: &str, bytes: &'static [u8]) -> Result<Self, InputError> {
-        Self::of(Input::of(name.to_owned(), Cursor::new(bytes))?, None)
+        Self::of(Input::of(name.to_owned(), Cursor::new(bytes))?, ReadOptions::default())
     }
 
-    fn of(Input { name, text }: Input, table: Option<TableOptions>) -> Result<Self, InputError> {
-        let form = match table {
+    fn of(Input { name, text }: Input, options: ReadOptions) -> Result<Self, InputError> {
+        let form = match options.table.clone() {
             None => Form::Lines { text, read: 0, is_begun: false, buffer: Vec::new() },
-            Some(options) => match Table::open(text, options) {
+            Some(table) => match Table::open(text, table, &options) {
                 Ok(table) => Form::Table(Box::new(table)),
                 Err((line, problem)) => return Err(failed(&name, line, problem.into())),
             },
         };
-        Ok(Self { name, form, sorted: None })
+        Ok(Self { name, form, options, sorted: None })
     }
 
     /// The next update in the order of the input.
@@ -159,7 +160,7 @@ impl Updates {
                     Err(error) => return Some(Err(error)),
                 },
             };
-            match line::read(&text, line) {
+            match line::read(&text, line, &self.options) {
                 Ok(None) => {}
                 Ok(Some(update)) => return Some(Ok(update)),
                 Err(problem) => return Some(Err(failed(&self.name, line, problem.into()))),
@@ -284,8 +285,8 @@ impl Iterator for Updates {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Template;
     use super::super::line::Change;
+    use super::super::{TableOptions, Template};
     use super::*;
 
     fn shown(update: Update) -> (u64, String) {
@@ -373,9 +374,16 @@ mod tests {
             let kind = path.extension().unwrap();
             let table = ["csv", "tsv", "txt"].iter().any(|table| *table == kind).then(|| {
                 let template = Template::parse("prices/{city}/{article no}").unwrap();
-                TableOptions { template, is_text: false, decimal: None }
+                TableOptions {
+                    template,
+                    columns: Vec::new(),
+                    has_quotes: true,
+                    is_text: false,
+                    decimal: None,
+                }
             });
-            let updates = Updates::open(&path, table, &ProgressBar::hidden()).unwrap();
+            let options = ReadOptions { table, ..ReadOptions::default() };
+            let updates = Updates::open(&path, options, &ProgressBar::hidden()).unwrap();
             let found: Result<Vec<_>, _> =
                 updates.map(|next| next.map(|update| shown(update).1)).collect();
             match found {

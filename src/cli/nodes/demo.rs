@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::feed::feeder::{FeedOptions, Feeder};
 use crate::feed::updates::{InputError, Updates};
-use crate::feed::{Change, Update};
+use crate::feed::{Change, Findings, ReadOptions, Update};
 use crate::output;
 use crate::profile::{self, ProfileArguments};
 use crate::runtime::Threads;
@@ -93,7 +93,7 @@ async fn demo(
 
 fn read_updates(file: Option<&PathBuf>, flights: &'static [u8]) -> anyhow::Result<Vec<Update>> {
     let updates = match file {
-        Some(file) => Updates::open(file, None, &ProgressBar::hidden())?,
+        Some(file) => Updates::open(file, ReadOptions::default(), &ProgressBar::hidden())?,
         None => Updates::from_bytes("flights", flights)?,
     };
     Ok(updates.collect::<Result<_, InputError>>()?)
@@ -125,6 +125,8 @@ async fn stream(
         window: 512,
         specification,
         patience: Duration::from_secs(60),
+        keeps_existing: false,
+        findings: Findings::default(),
     };
     let progress = output::progress(Some(updates.len() as u64), "updates");
     let mut feeder = Feeder::new(client.clone(), options, progress.clone());

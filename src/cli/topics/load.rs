@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
+use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::feed::feeder::{FeedOptions, Feeder};
 use crate::feed::updates::Updates;
-use crate::feed::{DecimalMark, TableOptions, Template};
+use crate::feed::{DecimalMark, Findings, ReadOptions, TableOptions, Template, TypedColumn};
 use crate::profile::ProfileArguments;
 use crate::{output, runtime};
+use quorate_client::{Client, ConnectionState};
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
@@ -21,12 +23,13 @@ const INTERRUPTED: ExitCode = ExitCode(130);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each line of FILE is {\"topic\": …, \"value\": …}; other fields are ignored. Missing topics are added with \
-the type json. Values are stored byte for byte.
+    after_help = "Each line of FILE is {\"topic\": …, \"value\": …}. Missing topics are added with the type json. \
+Values are stored byte for byte. At the end, warnings list the fields and lines that were ignored, and the cells that \
+look like numbers but were kept as text.
 
 The command also reads the output of `topics list --json --values`, `topics history --json`, `topics watch \
---json`, `state --json` and GET /v1/topics, including types, properties and headers. It accepts a JSON array \
-too, and with --topic a CSV or TSV table:
+--json`, `topics series --json`, `state --json` and GET /v1/topics, including types, properties and headers. \
+It accepts a JSON array too, and with --topic a CSV or TSV table:
 
   quorate topics load prices.csv --topic 'shop/{city}/{article}'"
 )]
@@ -42,6 +45,36 @@ pub(super) struct Load {
     /// Whether slow subscribers may skip values of the topics that this command adds.
     #[arg(long, value_enum, default_value_t = Conflation::Off)]
     conflation: Conflation,
+    /// Skip the lines of topics that exist already, instead of overwriting their values.
+    #[arg(long, conflicts_with = "removals")]
+    keep_existing: bool,
+    #[command(flatten)]
+    lines: LineArguments,
+    #[command(flatten)]
+    table: TableArguments,
+    /// Do not warn about this unused field. In a table, leave this column out of the values. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    ignore_field: Vec<String>,
+    /// The node that stores the topics that are not replicated. The command fails if it cannot use this node.
+    #[arg(long)]
+    node: Option<String>,
+    /// Print the statistics and warnings as a JSON object on the last line.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct LineArguments {
+    /// Apply the fields type, properties and headers in all lines, not only in exports.
+    #[arg(long, conflicts_with = "topic")]
+    typed: bool,
+    /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
+    #[arg(long, conflicts_with = "topic")]
+    removals: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct TableArguments {
     /// Read a table. Each row becomes a JSON object, and its topic path is this template with the columns in braces
     /// filled in.
     #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse)]
@@ -52,9 +85,19 @@ pub(super) struct Load {
     /// The table's decimal separator: 1234.5 or 1234,5.
     #[arg(long, value_enum, value_name = "MARK", requires = "topic")]
     decimal: Option<DecimalMark>,
-    /// Print the statistics as a JSON object on the last line.
-    #[arg(long)]
-    json: bool,
+    /// The type of a table column: number, string or boolean. A cell that does not fit stops the load. Can be repeated.
+    #[arg(long, value_name = "NAME=TYPE", requires = "topic", value_parser = TypedColumn::parse)]
+    column: Vec<TypedColumn>,
+    /// Treat quotes in the table as ordinary characters, so that every line is one row.
+    #[arg(long, requires = "topic")]
+    no_quotes: bool,
+}
+
+impl TableArguments {
+    fn options(self) -> Option<TableOptions> {
+        let Self { topic, text: is_text, decimal, column: columns, no_quotes } = self;
+        Some(TableOptions { template: topic?, columns, has_quotes: !no_quotes, is_text, decimal })
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -69,19 +112,29 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     let specification = specification(load.conflation)?;
     let acknowledged = ProgressBar::hidden();
     let progress = output::progress_in_file(size(&load.file), &acknowledged, "updates");
-    let (is_text, decimal) = (load.text, load.decimal);
-    let table = load.topic.map(|template| TableOptions { template, is_text, decimal });
-    let updates = Updates::open(&load.file, table, &progress);
+    let findings = Findings::default();
+    let options = ReadOptions {
+        table: load.table.options(),
+        is_typed: load.lines.typed,
+        removes: load.lines.removals,
+        ignored: load.ignore_field,
+        findings: findings.clone(),
+    };
+    let updates = Updates::open(&load.file, options, &progress);
     let updates = updates.map_err(|error| Failure::usage(error.to_string()))?;
-    let client = profile.connect(None).await?;
+    let client = profile.connect(load.node.as_deref()).await?;
     let options = FeedOptions {
         rate: load.rate,
         window: load.window,
         specification,
         patience: profile.patience(),
+        keeps_existing: load.keep_existing,
+        findings: findings.clone(),
     };
     let mut feeder = Feeder::new(client.clone(), options, acknowledged);
     let outcome = tokio::select! {
+        biased;
+        error = other_node(&client, load.node.as_deref()) => Err(error),
         outcome = feeder.run(updates) => outcome.map(|()| ExitCode::DONE),
         // What has been sent is counted, so that the figures are true.
         () = runtime::stop_signal() => feeder.settle().await.map(|()| INTERRUPTED),
@@ -89,11 +142,16 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     progress.finish_and_clear();
     let now = Clock::system().now();
     let gap = feeder.gap().filter(|_| outcome.is_err());
+    let (warnings, metadata) = (findings.warnings(), findings.metadata());
     let mut report = feeder.tally().report(now);
     if let Some(fields) = report.as_object_mut() {
         fields.insert("sent".into(), feeder.sent().into());
         fields.insert("topics".into(), feeder.topics().into());
         fields.insert("reconnects".into(), client.statistics().reconnects.into());
+        fields.insert("removed".into(), feeder.removed().into());
+        fields.insert("not_imported".into(), metadata.clone().into());
+        fields
+            .insert("warnings".into(), warnings.iter().map(|warning| warning.to_json()).collect());
         if let Some(gap) = gap {
             fields.insert("incomplete_from_line".into(), gap.line.into());
             fields.insert("loaded_after".into(), gap.loaded_after.into());
@@ -103,16 +161,10 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     if load.json {
         output::json(&report);
     } else {
-        let tally = feeder.tally();
-        output::line(format!(
-            "sent {}, acknowledged {} in {:.1} s; topics: {}; acknowledgement p50 {:.1} ms, p99 {:.1} ms",
-            feeder.sent(),
-            tally.count(),
-            tally.seconds(now),
-            feeder.topics(),
-            tally.latency_ms(0.5),
-            tally.latency_ms(0.99),
-        ));
+        output::line(summary(&feeder, &metadata, now));
+    }
+    for warning in warnings {
+        output::note(format!("warning: {warning}"));
     }
     if let Some(gap) = gap {
         output::note(gap.to_string());
@@ -121,6 +173,41 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
         output::note("interrupted; to load the rest, run the same command again");
     }
     outcome
+}
+
+fn summary(feeder: &Feeder, metadata: &[&str], now: Instant) -> String {
+    let tally = feeder.tally();
+    let mut summary = format!(
+        "sent {}, acknowledged {} in {:.1} s; topics: {}; acknowledgement p50 {:.1} ms, p99 {:.1} ms",
+        feeder.sent(),
+        tally.count(),
+        tally.seconds(now),
+        feeder.topics(),
+        tally.latency_ms(0.5),
+        tally.latency_ms(0.99),
+    );
+    if feeder.removed() > 0 {
+        summary += &format!("; removed: {}", feeder.removed());
+    }
+    if !metadata.is_empty() {
+        summary += &format!("; metadata not imported: {}", metadata.join(", "));
+    }
+    summary
+}
+
+/// Returns as soon as the session is not connected to the required node: any other node has different local topics.
+async fn other_node(client: &Client, required: Option<&str>) -> anyhow::Error {
+    let Some(required) = required else { return std::future::pending().await };
+    let mut states = client.states();
+    let is_there = |state: &ConnectionState| match state {
+        ConnectionState::Connected { node } | ConnectionState::Suspended { node, .. } => {
+            &**node == required
+        }
+        _ => false,
+    };
+    let _has_ended = states.wait_for(|state| !is_there(state)).await.is_err();
+    let text = format!("--node {required} is not available; load the file again when it is ready");
+    Failure::with(ExitCode::TIMED_OUT, text)
 }
 
 fn specification(conflation: Conflation) -> anyhow::Result<Specification> {

@@ -1,10 +1,10 @@
 //! Time series: append, edit and read events.
 
-use crate::Client;
 use crate::completion::{Answered, Detail};
 use crate::error::RequestError;
 use crate::reading::{ReadOptions, pick};
 use crate::value::{Value, arguments};
+use crate::{Client, Pending};
 use quorate_model::id::Index;
 use quorate_model::topic::path::TopicPath;
 use quorate_model::topic::series::range::SeriesQuery;
@@ -58,6 +58,22 @@ impl Client {
         self.admit_value(&value)?;
         let command = ClientCommand::AppendEvent { path, value: value.to_wire(), timestamp_ms };
         appended(self.answer(&command).await?)
+    }
+
+    /// Like [`append_event`](Self::append_event), but does not wait for the result, which is a [`Detail::Event`]. Events
+    /// are appended in the order of the calls.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the value is too large or the session has ended.
+    pub async fn begin_append_event(
+        &self,
+        path: &TopicPath,
+        value: Value<'_>,
+        timestamp_ms: Option<u64>,
+    ) -> Result<Pending, RequestError> {
+        self.admit_value(&value)?;
+        let (path, value) = (path.as_str().to_owned(), value.to_wire());
+        self.command(&ClientCommand::AppendEvent { path, value, timestamp_ms }, None).await
     }
 
     /// Edits the event with the sequence number `original`. The series must still retain that event, and the event must

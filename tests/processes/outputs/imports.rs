@@ -134,6 +134,87 @@ fn pipes_and_tables_are_loaded() {
     assert_eq!(run(&cluster, "quorate topics get a"), "1\n");
 }
 
+/// Runs a load. Returns its acknowledged updates, and the kind and count of each warning.
+fn load(cluster: &Cluster, arguments: &str) -> String {
+    let report = run(cluster, &format!("quorate topics load --json {arguments}"));
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["sent"], report["acknowledged"]);
+    let warnings = report["warnings"].as_array().unwrap().iter();
+    warnings.fold(report["acknowledged"].to_string(), |text, warning| {
+        format!("{text}, {} {}", warning["kind"].as_str().unwrap(), warning["count"])
+    })
+}
+
+#[test]
+fn removals_of_a_watcher_are_reported_or_applied() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let script = r#"
+timeout 60 quorate topics watch --json '?a//' >$DIR/watched 2>$DIR/notes &
+timeout 30 sh -c 'until grep -q watching $DIR/notes; do sleep 0.1; done'
+for topic in a/b a/b/below a/c; do quorate topics set $topic 1 --add int64; done
+quorate topics remove '?a/.'
+quorate topics set a/c 424242 --add int64
+timeout 30 sh -c 'until grep -q :424242 $DIR/watched; do sleep 0.1; done'
+kill $!
+quorate topics remove '?a//'
+"#;
+    run(&cluster, script);
+    let values = || run(&cluster, "quorate topics list --values '?a//'");
+    assert_eq!(load(&cluster, "$DIR/watched"), "4, skipped_removal 2");
+    assert_eq!(values(), "a/b\t1\na/b/below\t1\na/c\t424242\n");
+    assert_eq!(load(&cluster, "$DIR/watched --removals"), "4");
+    assert_eq!(values(), "a/b/below\t1\na/c\t424242\n");
+}
+
+#[test]
+fn existing_topics_are_kept_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    run(&cluster, &format!("{TOPICS}quorate topics list --json --values '?a//' >$DIR/saved"));
+    let before = topics(&cluster, "?a//");
+    run(&cluster, "quorate topics remove '?a//'");
+    assert_eq!(load(&cluster, "$DIR/saved --keep-existing"), "5");
+    assert_eq!(topics(&cluster, "?a//"), before);
+    let changes = "quorate topics set a/text newer; quorate topics set a/json 2
+        quorate topics remove a/number; quorate topics set a/number 3 --add int64";
+    run(&cluster, changes);
+    let changed = topics(&cluster, "?a//");
+    run(&cluster, "quorate topics remove a/bytes");
+    assert_eq!(
+        load(&cluster, "<(cat $DIR/saved $DIR/saved) --keep-existing"),
+        "2, existing_topic 6"
+    );
+    assert_eq!(topics(&cluster, "?a//"), changed);
+    assert_eq!(load(&cluster, "$DIR/saved"), "5, other_specification 1");
+}
+
+#[test]
+fn the_events_of_a_time_series_are_loaded_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let properties = json!({"TIME_SERIES": "true", "TIME_SERIES_RETAINED_RANGE": "limit 1000"});
+    let derived =
+        json!({"topic": "d", "type": "int64", "version": "7.0", "derived": true, "value": 1});
+    let series = json!({"topic": "s", "type": "int64", "version": "7.0", "properties": properties, "events": 900, "value": 899});
+    let event = |number: u32| {
+        let time = format!("2020-01-01T00:00:{:02}Z", number / 100);
+        json!({"topic": "s", "type": "int64", "event": number, "time": time, "author": "admin", "edits": null, "value": number})
+    };
+    let events: Vec<Value> = (0..900).map(event).collect();
+    let lines: Vec<String> =
+        [&derived, &series].into_iter().chain(&events).map(Value::to_string).collect();
+    fs::write(cluster.dir.join("saved"), lines.join("\n")).unwrap();
+    // The first load ends between two events that have the same time.
+    assert_eq!(load(&cluster, "<(head -n 152 $DIR/saved) --keep-existing"), "150, derived_topic 1");
+    assert_eq!(load(&cluster, "$DIR/saved"), "750, derived_topic 1, earlier_event 150");
+    let loaded = run(&cluster, "quorate topics series s --json --limit 1000");
+    let loaded: Vec<Value> =
+        loaded.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(loaded, events);
+    assert!(topics(&cluster, "d").is_empty());
+}
+
 #[test]
 fn values_in_files_are_exact() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,7 @@
 //! Sends updates through one session and counts their answers, over failovers.
 
-use std::borrow::Cow;
+mod commands;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -13,8 +14,7 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::profile::attended;
 use quorate_client::{
-    Acknowledgement, Acknowledgements, Answered, Client, Detail, ErrorCode, Pending, Publisher,
-    RequestError, Target, Value,
+    Acknowledgement, Acknowledgements, Client, ErrorCode, Pending, Publisher, Value,
 };
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
@@ -22,11 +22,12 @@ use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::{ExitCode, Supervisor};
 
+use self::commands::{Command, Known, SeriesEnd};
 use super::backlog::{Backlog, Gap, Ordinal};
 use super::pace::Pace;
 use super::tally::Tally;
 use super::updates::InputError;
-use super::{Change, Update};
+use super::{Change, Findings, Update};
 
 /// Updates that are read before they are sent.
 const READ_AHEAD: usize = 1_024;
@@ -42,6 +43,10 @@ pub(crate) struct FeedOptions {
     pub(crate) specification: Specification,
     /// How long the cluster may give no answer.
     pub(crate) patience: Duration,
+    /// Whether the lines of topics that exist already are skipped.
+    pub(crate) keeps_existing: bool,
+    /// Collects the lines that are skipped, or applied in part.
+    pub(crate) findings: Findings,
 }
 
 /// One stream of updates being sent.
@@ -52,10 +57,11 @@ pub(crate) struct Feeder {
     options: FeedOptions,
     clock: Clock,
     progress: ProgressBar,
-    /// Every topic so far: by path until its identifier is known, then by that.
-    targets: BTreeMap<TopicPath, Target>,
-    /// Additions that have not been answered.
-    additions: VecDeque<(Addition, Pending)>,
+    known: BTreeMap<TopicPath, Known>,
+    series: BTreeMap<TopicPath, SeriesEnd>,
+    /// Commands that have not been answered.
+    commands: VecDeque<(Command, Sent, Pending)>,
+    removed: u64,
     /// Topics that were added, or that existed already.
     topics: usize,
     backlog: Backlog,
@@ -77,14 +83,6 @@ struct Sent {
     topic: TopicPath,
 }
 
-/// A topic that is being added.
-struct Addition {
-    line: u64,
-    topic: TopicPath,
-    /// The update that this addition completes, because it has no value.
-    completes: Option<Ordinal>,
-}
-
 impl Feeder {
     /// A feeder that sends through `client`.
     pub(crate) fn new(client: Client, options: FeedOptions, progress: ProgressBar) -> Self {
@@ -97,8 +95,10 @@ impl Feeder {
             options,
             clock,
             progress,
-            targets: BTreeMap::new(),
-            additions: VecDeque::new(),
+            known: BTreeMap::new(),
+            series: BTreeMap::new(),
+            commands: VecDeque::new(),
+            removed: 0,
             topics: 0,
             backlog: Backlog::default(),
             unanswered: VecDeque::new(),
@@ -134,10 +134,7 @@ impl Feeder {
         while self.answers.outstanding() > 0 {
             self.wait_for_answers().await?;
         }
-        while let Some((addition, pending)) = self.additions.pop_front() {
-            let answer = attended(&self.client, self.options.patience, pending).await?;
-            self.learn(addition, answer);
-        }
+        self.wait_for_commands(0).await?;
         self.refused.take().map_or(Ok(()), Err)
     }
 
@@ -194,6 +191,11 @@ impl Feeder {
         self.topics
     }
 
+    /// Topics that were removed.
+    pub(crate) fn removed(&self) -> u64 {
+        self.removed
+    }
+
     /// The first update that was read and not acknowledged, if there is one.
     pub(crate) fn gap(&self) -> Option<Gap> {
         self.backlog.gap()
@@ -221,56 +223,73 @@ impl Feeder {
         Ok(())
     }
 
-    async fn send(&mut self, update: Update, ordinal: Ordinal) -> anyhow::Result<()> {
-        let patience = self.options.patience;
-        let completes = (update.change == Change::Add).then_some(ordinal);
-        if !self.targets.contains_key(&update.topic) {
-            let topic = &update.topic;
-            let specification = self.specification_of(&update)?;
-            let adding = self.client.begin_add_topic(topic, &specification);
-            let pending = attended(&self.client, patience, adding).await??;
-            let addition = Addition { line: update.line, topic: topic.clone(), completes };
-            self.additions.push_back((addition, pending));
-            // In one session the addition is applied before the update that follows it.
-            self.targets.insert(topic.clone(), Target::Path(topic.clone()));
-        } else if let Some(ordinal) = completes {
-            self.backlog.acknowledge(ordinal);
+    /// Waits until at most `left` commands are unanswered.
+    async fn wait_for_commands(&mut self, left: usize) -> anyhow::Result<()> {
+        while self.commands.len() > left
+            && let Some((_, _, pending)) = self.commands.front_mut()
+        {
+            // The command stays in the queue meanwhile, because Ctrl-C can cancel this wait.
+            let answer = attended(&self.client, self.options.patience, pending).await?;
+            if let Some((command, sent, _)) = self.commands.pop_front() {
+                self.learn(command, sent, answer);
+            }
         }
-        let Update { topic, topic_type, change, headers, line, .. } = update;
-        let Change::Set(value) = change else { return Ok(()) };
-        let value = Value::of_type(topic_type, value.as_deref());
-        let value = value.with_context(|| {
-            format!("line {line}: the value is not valid for a {topic_type} topic")
-        })?;
-        let options = UpdateOptions { headers, ..UpdateOptions::default() };
+        Ok(())
+    }
+
+    async fn send(&mut self, update: Update, ordinal: Ordinal) -> anyhow::Result<()> {
+        self.wait_for_commands((self.options.window as usize).saturating_sub(1)).await?;
+        let needs_topic = matches!(update.change, Change::Add | Change::Set(_));
+        if self.refused.is_some() || needs_topic && !self.add(&update, ordinal).await? {
+            return Ok(());
+        }
+        if self.is_kept(&update.topic).await? {
+            self.backlog.acknowledge(ordinal);
+            return Ok(());
+        }
+        match &update.change {
+            Change::Add => Ok(()),
+            Change::Remove => self.remove(&update, ordinal).await,
+            Change::Set(value) => {
+                self.set(&update, value_of(&update, value.as_deref())?, ordinal).await
+            }
+            Change::Append { value, time_ms } => {
+                self.append(&update, value_of(&update, value.as_deref())?, *time_ms, ordinal).await
+            }
+        }
+    }
+
+    async fn set(
+        &mut self,
+        update: &Update,
+        value: Value<'_>,
+        ordinal: Ordinal,
+    ) -> anyhow::Result<()> {
+        let Update { topic, headers, line, .. } = update;
+        let options = UpdateOptions { headers: headers.clone(), ..UpdateOptions::default() };
         while self.publisher.is_full() {
             self.wait_for_answers().await?;
         }
         if self.refused.is_some() {
             return Ok(());
         }
-        let Some(target) = self.targets.get(&topic) else { return Ok(()) };
-        let sending = self.publisher.send_with(target, value, &options, self.sent);
-        let sent = attended(&self.client, patience, sending).await?;
+        let Some(known) = self.known.get(topic) else { return Ok(()) };
+        let tag = self.first_tag + self.unanswered.len() as u64;
+        let sending = self.publisher.send_with(&known.target, value, &options, tag);
+        let sent = attended(&self.client, self.options.patience, sending).await?;
         sent.with_context(|| format!("line {line}: cannot send to {topic}"))?;
-        self.unanswered.push_back(Some(Sent { at: self.clock.now(), ordinal, line, topic }));
+        self.unanswered.push_back(Some(self.sent_now(update, ordinal)));
         self.sent += 1;
         Ok(())
     }
 
-    /// What a topic is added as.
-    fn specification_of(&self, update: &Update) -> anyhow::Result<Cow<'_, Specification>> {
-        let usual = &self.options.specification;
-        Ok(match &update.specification {
-            Some(own) => Cow::Owned(Specification::clone(own)),
-            None if update.topic_type == usual.topic_type() => Cow::Borrowed(usual),
-            None => Cow::Owned(Specification::new(update.topic_type, usual.properties())?),
-        })
+    fn sent_now(&self, update: &Update, ordinal: Ordinal) -> Sent {
+        Sent { at: self.clock.now(), ordinal, line: update.line, topic: update.topic.clone() }
     }
 
     /// Counts the received answers, and stores the identifiers of added topics.
     fn count_answers(&mut self) {
-        if self.taken.is_empty() {
+        if self.taken.is_empty() && self.commands.is_empty() {
             return;
         }
         let now = self.clock.now();
@@ -301,44 +320,19 @@ impl Feeder {
             self.unanswered.pop_front();
             self.first_tag += 1;
         }
-        while let Some((addition, mut pending)) = self.additions.pop_front() {
-            match (&mut pending).now_or_never() {
-                None => {
-                    self.additions.push_front((addition, pending));
-                    break;
-                }
-                Some(answer) => self.learn(addition, answer),
-            }
+        while let Some(answer) =
+            self.commands.front_mut().and_then(|(_, _, pending)| pending.now_or_never())
+            && let Some((command, sent, _)) = self.commands.pop_front()
+        {
+            self.learn(command, sent, answer);
         }
     }
+}
 
-    /// Handles the answer to an addition. A topic that exists with another specification is no
-    /// error: it is updated by path, and its updates are refused if they do not fit its type.
-    fn learn(&mut self, addition: Addition, answer: Result<Answered, RequestError>) {
-        let Addition { line, topic: path, completes } = addition;
-        match answer {
-            Err(error) if error.code() == Some(ErrorCode::ExistsMismatch) => {}
-            Err(error) => {
-                // The refusal of the topic's update may have been counted first, and only says that the topic is missing.
-                self.refused.take_if(|refused| {
-                    let code = refused.downcast_ref().and_then(RequestError::code);
-                    code == Some(ErrorCode::NoSuchTopic)
-                });
-                let text = format!("line {line}: cannot add {path}");
-                self.refused.get_or_insert_with(|| anyhow::Error::from(error).context(text));
-                return;
-            }
-            Ok(answered) => {
-                if let Detail::Topic { topic, .. } = answered.detail {
-                    self.targets.insert(path, Target::Topic(topic));
-                }
-            }
-        }
-        self.topics += 1;
-        if let Some(ordinal) = completes {
-            self.backlog.acknowledge(ordinal);
-        }
-    }
+fn value_of<'a>(update: &Update, bytes: Option<&'a [u8]>) -> anyhow::Result<Value<'a>> {
+    let Update { topic_type, line, .. } = update;
+    Value::of_type(*topic_type, bytes)
+        .with_context(|| format!("line {line}: the value is not valid for a {topic_type} topic"))
 }
 
 /// Reads the input on a separate thread, since a pipe may have nothing for a long time. The thread is not awaited: it may

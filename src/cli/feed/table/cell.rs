@@ -1,159 +1,220 @@
-//! Cells of a table as JSON: which of them are numbers.
+//! Cells of a table as JSON.
 //!
-//! A table does not say what its cells mean. So only what can mean nothing else becomes a number, with the digits that it
-//! has; everything else stays the text that it is.
+//! A table does not say what its cells mean. Unless the user specifies a column's type, only what can mean nothing else
+//! becomes a number. Everything else stays text, and is classified so that the load can report it.
 
-use std::borrow::Cow;
-
+use clap::ValueEnum;
 use serde_json::Value;
 
-/// Digits that every reader of a number keeps.
-const DIGITS_MAX: usize = 15;
+use super::number::{DecimalMark, Number, resembles_number};
+use crate::feed::findings::Inferred;
 
-/// How numbers with a fraction are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum DecimalMark {
-    /// 1234.5
-    Point,
-    /// 1234,5
-    Comma,
+/// How pandas, R, databases and spreadsheets write a missing value.
+const MISSING: [&str; 9] = ["NA", "N/A", "#N/A", "<NA>", "NaN", "null", "None", "\\N", "-"];
+
+/// The JSON type of a column's cells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum CellType {
+    Number,
+    String,
+    Boolean,
 }
 
-/// How cells are read.
+/// The argument of `--column`.
+#[derive(Debug, Clone)]
+pub(crate) struct TypedColumn {
+    pub(super) name: String,
+    pub(super) cell_type: CellType,
+}
+
+impl TypedColumn {
+    /// Parses `NAME=TYPE`.
+    ///
+    /// # Errors
+    /// The expected form.
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        const FORM: &str = "expected NAME=number, NAME=string or NAME=boolean";
+        let (name, cell_type) = text.rsplit_once('=').ok_or(FORM)?;
+        let cell_type = CellType::from_str(cell_type, true).map_err(|_| FORM)?;
+        Ok(Self { name: name.trim().to_owned(), cell_type })
+    }
+}
+
+/// What is known about a table's decimal separator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reading {
-    /// All as text.
-    Text,
-    /// Numbers with this mark.
-    Numbers(DecimalMark),
-    /// Numbers, and nobody has said with which mark, where spreadsheets may write a comma.
+pub(super) enum Decimal {
+    Specified(DecimalMark),
+    /// Commas separate the cells, so a point marks decimals.
+    ProbablyPoint,
     Unknown,
 }
 
-/// A cell that may mean two numbers.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{cell:?} is ambiguous, because its separator may mark decimals or thousands: add --decimal point, \
-     --decimal comma or --text"
-)]
-pub(crate) struct Ambiguous {
-    cell: String,
+/// Why a cell cannot be loaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CellProblem {
+    #[error(
+        "is ambiguous, because its separator may mark decimals or thousands: add --decimal point, \
+         --decimal comma or --text"
+    )]
+    Ambiguous,
+    #[error(
+        "is not a finite number: remove any unit, currency or percent sign, check --decimal, or give the column \
+         the type string"
+    )]
+    NoNumber,
+    #[error("is not true, false, 1 or 0: correct the cell, or give the column the type string")]
+    NoBoolean,
 }
 
-/// A cell as JSON.
+/// A cell of a column whose type was specified.
 ///
 /// # Errors
-/// [`Ambiguous`].
-pub(super) fn json(cell: &str, reading: Reading) -> Result<Cow<'_, str>, Ambiguous> {
+/// [`CellProblem`].
+pub(super) fn typed(
+    cell: &str,
+    cell_type: CellType,
+    decimal: Decimal,
+) -> Result<String, CellProblem> {
     let trimmed = cell.trim();
-    let text = || Cow::Owned(Value::from(trimmed).to_string());
-    let mark = match reading {
-        Reading::Text => return Ok(Cow::Owned(Value::from(cell).to_string())),
-        _ if trimmed.is_empty() => return Ok(Cow::Borrowed("null")),
-        Reading::Numbers(mark) => mark,
-        Reading::Unknown
-            if is_grouped(trimmed)
-                || is_number(&trimmed.replace(',', ".")) && trimmed.contains(',') =>
-        {
-            return Err(Ambiguous { cell: cell.to_owned() });
+    match cell_type {
+        CellType::String => Ok(Value::from(cell).to_string()),
+        _ if trimmed.is_empty() || is_one_of(trimmed, &MISSING) => Ok("null".to_owned()),
+        CellType::Number => match number(trimmed, decimal, |_| true)? {
+            Some(number) => Ok(number.json),
+            None => Err(CellProblem::NoNumber),
+        },
+        CellType::Boolean if is_one_of(trimmed, &["true", "1"]) => Ok("true".to_owned()),
+        CellType::Boolean if is_one_of(trimmed, &["false", "0"]) => Ok("false".to_owned()),
+        CellType::Boolean => Err(CellProblem::NoBoolean),
+    }
+}
+
+/// A cell of any other column, trimmed and not empty.
+///
+/// # Errors
+/// [`CellProblem::Ambiguous`].
+pub(super) fn inferred(cell: &str, decimal: Decimal) -> Result<(String, Inferred), CellProblem> {
+    let inferred = match number(cell, decimal, |number| number.is_certain) {
+        Ok(Some(number)) => return Ok((number.json, Inferred::Number)),
+        Err(problem) if decimal == Decimal::Unknown && cell.matches(',').count() < 2 => {
+            return Err(problem);
         }
-        Reading::Unknown => DecimalMark::Point,
+        // Digits with commas may also be a list.
+        _ if resembles_number(cell) => Inferred::LikeNumber,
+        _ if is_one_of(cell, &["true", "false"]) => Inferred::LikeBoolean,
+        _ if is_one_of(cell, &MISSING) => Inferred::LikeNull,
+        _ => Inferred::Text,
     };
-    Ok(match mark {
-        DecimalMark::Point if is_number(trimmed) => Cow::Borrowed(trimmed),
-        DecimalMark::Comma if !trimmed.contains('.') || is_grouped(trimmed) => {
-            let number = trimmed.replace('.', "").replace(',', ".");
-            if is_number(&number) { Cow::Owned(number) } else { text() }
-        }
-        _ => text(),
-    })
+    Ok((Value::from(cell).to_string(), inferred))
 }
 
-/// Whether it is a number as JSON writes it, without an exponent, and short enough to be kept by every reader. A leading
-/// zero or a plus belongs to a code or a telephone number.
-fn is_number(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
-    let are_digits =
-        |text: &str| !text.is_empty() && text.bytes().all(|letter| letter.is_ascii_digit());
-    are_digits(whole)
-        && are_digits(fraction)
-        && (whole == "0" || !whole.starts_with('0'))
-        && digits.bytes().filter(u8::is_ascii_digit).count() <= DIGITS_MAX
+/// The number in a cell, if `is_wanted` accepts its form.
+fn number(
+    cell: &str,
+    decimal: Decimal,
+    is_wanted: fn(&Number) -> bool,
+) -> Result<Option<Number>, CellProblem> {
+    let read = |mark| Number::parse(cell, mark).filter(is_wanted);
+    if let Decimal::Specified(mark) = decimal {
+        return Ok(read(mark));
+    }
+    let with_point = read(DecimalMark::Point);
+    let is_ambiguous = match (cell.contains(','), cell.contains('.')) {
+        (false, false) => false,
+        // A number with an exponent has no thousands separators.
+        (false, true) if decimal == Decimal::ProbablyPoint || cell.contains(['e', 'E']) => false,
+        (true, false) if with_point.is_some() => true,
+        _ => read(DecimalMark::Comma).is_some(),
+    };
+    if is_ambiguous { Err(CellProblem::Ambiguous) } else { Ok(with_point) }
 }
 
-/// Whether points may stand between its thousands: 1.234 or 1.234.567,8.
-fn is_grouped(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
-    let mut groups = digits.split(',').next().unwrap_or_default().split('.');
-    let are_digits = |group: &str| group.bytes().all(|letter| letter.is_ascii_digit());
-    let first = groups.next().unwrap_or_default();
-    let mut others = groups.peekable();
-    (1..=3).contains(&first.len())
-        && !first.starts_with('0')
-        && are_digits(first)
-        && others.peek().is_some()
-        && others.all(|group| group.len() == 3 && are_digits(group))
+fn is_one_of(cell: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| cell.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const POINT: Decimal = Decimal::Specified(DecimalMark::Point);
+    const COMMA: Decimal = Decimal::Specified(DecimalMark::Comma);
+
     #[test]
-    fn only_what_means_nothing_else_is_a_number() {
-        let point = Reading::Numbers(DecimalMark::Point);
-        for number in ["0", "-0.5", "19", "1.50", "1.234", "123456789012345"] {
-            assert_eq!(json(number, point).as_deref(), Ok(number));
+    fn numbers_keep_their_digits() {
+        let cells = "0 -0.5 1.50 123456789012345 0.30000000000000004 1e-05 1E+20 1.234E+05 5e-324 1234567890123456.0";
+        for cell in cells.split(' ') {
+            let expected = Ok((cell.to_owned(), Inferred::Number));
+            for decimal in [POINT, Decimal::ProbablyPoint, Decimal::Unknown] {
+                assert_eq!(inferred(cell, decimal), expected);
+            }
+            assert_eq!(inferred(&cell.replace('.', ","), COMMA), expected);
         }
-        assert_eq!(json(" 7 ", point).as_deref(), Ok("7"));
-        assert_eq!(json("", point).as_deref(), Ok("null"));
-        for text in [
-            "007",
-            "+49",
-            "1e5",
-            "1,5",
-            ".5",
-            "5.",
-            "-",
-            "1234567890123456",
-            "NaN",
-            "true",
-            "2024-01-02",
-            "1.2.3",
-            "x y",
-            "٣",
-        ] {
-            assert_eq!(json(text, point).unwrap(), Value::from(text).to_string());
-        }
-        assert_eq!(json(" x ", point).as_deref(), Ok("\"x\""));
-        assert_eq!(json(" x ", Reading::Text).as_deref(), Ok("\" x \""));
-        assert_eq!(json("5", Reading::Text).as_deref(), Ok("\"5\""));
-        assert_eq!(json("", Reading::Text).as_deref(), Ok("\"\""));
     }
 
     #[test]
-    fn numbers_with_a_comma_need_to_be_named() {
-        let comma = Reading::Numbers(DecimalMark::Comma);
-        for (cell, expected) in [
-            ("1,5", "1.5"),
-            ("-0,25", "-0.25"),
-            ("7", "7"),
-            ("1.234", "1234"),
-            ("1.234.567,80", "1234567.80"),
-            ("1.5", "\"1.5\""),
-            ("01.02.2024", "\"01.02.2024\""),
-            ("1,2,3", "\"1,2,3\""),
+    fn other_cells_stay_text_and_are_classified() {
+        for (cells, expected) in [
+            (
+                "007|+49|12E3|1,5|1,234|100,200,300|.5|5.|1234567890123456|123 456",
+                Inferred::LikeNumber,
+            ),
+            ("12%|$5.00|5,50 €|(5)|5-|USD 5|5 kg|-inf|12,34,567.5|'5", Inferred::LikeNumber),
+            ("True|FALSE", Inferred::LikeBoolean),
+            ("NaN|#N/A|-", Inferred::LikeNull),
+            ("2024-01-02|01.02.2024|12:30|1.2.3|x y|A 1|٣|e|.|1e+999", Inferred::Text),
         ] {
-            assert_eq!(json(cell, comma).as_deref(), Ok(expected), "{cell}");
+            for cell in cells.split('|') {
+                assert_eq!(
+                    inferred(cell, Decimal::ProbablyPoint),
+                    Ok((Value::from(cell).to_string(), expected))
+                );
+            }
         }
-        for (cell, expected) in [("7", "7"), ("1.5", "1.5"), ("21.50", "21.50"), ("a,b", "\"a,b\"")]
-        {
-            assert_eq!(json(cell, Reading::Unknown).as_deref(), Ok(expected), "{cell}");
+    }
+
+    #[test]
+    fn an_ambiguous_separator_is_never_guessed() {
+        for (cell, decimal, expected) in [
+            ("1.234", COMMA, "1234"),
+            ("1.234", Decimal::ProbablyPoint, "1.234"),
+            ("1,234", POINT, "1234"),
+            ("1.234.567,80", COMMA, "1234567.80"),
+            ("−1\u{202f}234,5", COMMA, "-1234.5"),
+            ("1,234.50", Decimal::Unknown, "1234.50"),
+            ("1.5", COMMA, "\"1.5\""),
+            ("1,2,3", COMMA, "\"1,2,3\""),
+            ("a,b", Decimal::Unknown, "\"a,b\""),
+        ] {
+            assert_eq!(inferred(cell, decimal).unwrap().0, expected, "{cell}");
         }
-        for cell in ["1,5", "1.234", "-1.234,5"] {
-            let refused = json(cell, Reading::Unknown).unwrap_err().to_string();
-            assert!(refused.contains("--decimal comma"), "{refused}");
+        for cell in ["1,5", "1.234", "1,234", "-1.234,5", "1,5e-05"] {
+            assert_eq!(inferred(cell, Decimal::Unknown), Err(CellProblem::Ambiguous), "{cell}");
+        }
+    }
+
+    #[test]
+    fn a_typed_column_has_only_its_type() {
+        for (cell, cell_type, expected) in [
+            ("007", CellType::Number, Ok("7")),
+            ("+.5", CellType::Number, Ok("0.5")),
+            ("(1 234.)", CellType::Number, Ok("-1234")),
+            ("9007199254740993", CellType::Number, Ok("9007199254740993")),
+            ("NA", CellType::Number, Ok("null")),
+            ("1,234", CellType::Number, Err(CellProblem::Ambiguous)),
+            ("12%", CellType::Number, Err(CellProblem::NoNumber)),
+            ("inf", CellType::Number, Err(CellProblem::NoNumber)),
+            ("1e", CellType::Number, Err(CellProblem::NoNumber)),
+            (" 5 ", CellType::String, Ok("\" 5 \"")),
+            ("", CellType::String, Ok("\"\"")),
+            ("True", CellType::Boolean, Ok("true")),
+            ("2", CellType::Boolean, Err(CellProblem::NoBoolean)),
+        ] {
+            assert_eq!(
+                typed(cell, cell_type, Decimal::ProbablyPoint),
+                expected.map(str::to_owned),
+                "{cell}"
+            );
         }
     }
 }

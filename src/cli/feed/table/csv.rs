@@ -7,6 +7,8 @@ use csv_core::{ReadRecordResult, Reader, ReaderBuilder, Terminator};
 use super::LINE_BYTES_MAX;
 use quorate_runtime::config::text_file::{NotText, not_utf8};
 
+const QUOTE_ADVICE: &str = "inside a quoted cell, write a quote twice; if the file does not quote its cells, pass --no-quotes";
+
 /// A row that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RowProblem {
@@ -14,13 +16,67 @@ pub(crate) enum RowProblem {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// A cell has no end.
-    #[error(
-        "a quote that opens in this row is not closed; inside a quoted cell, write a quote twice"
-    )]
+    #[error("a quote that opens in this row is not closed; {QUOTE_ADVICE}")]
     OpenQuote,
+    /// The parser would drop these quotes, and join all rows between them.
+    #[error("a cell begins with a quote, and continues after the closing quote; {QUOTE_ADVICE}")]
+    StrayQuote,
+    /// One line is over the limit.
+    #[error("longer than {LINE_BYTES_MAX} bytes")]
+    TooLong,
     /// In a code page.
     #[error("{0}")]
     Text(NotText),
+}
+
+/// How a table separates its cells.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Dialect {
+    pub(super) delimiter: u8,
+    /// False if quotes are ordinary characters.
+    pub(super) has_quotes: bool,
+}
+
+/// Where a row's text ends, relative to the quotes of its cells. The parser accepts any text, so quotes are checked here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Quoting {
+    CellStart,
+    Unquoted,
+    Open,
+    Closed,
+    /// In the white space after a closing quote.
+    Padding,
+    /// Text has followed a closing quote.
+    Stray,
+}
+
+impl Quoting {
+    /// The state after more text of the row.
+    pub(super) fn after(self, text: &[u8], delimiters: &[u8]) -> Self {
+        text.iter().fold(self, |state, byte| match (state, byte) {
+            (Self::Open, b'"') => Self::Closed,
+            (Self::Open | Self::Stray, _) => state,
+            (Self::CellStart | Self::Closed, b'"') => Self::Open,
+            _ if delimiters.contains(byte) => Self::CellStart,
+            (Self::CellStart | Self::Unquoted, _) => Self::Unquoted,
+            _ if byte.is_ascii_whitespace() => Self::Padding,
+            _ => Self::Stray,
+        })
+    }
+}
+
+impl Dialect {
+    pub(super) fn has_stray_quote(self, row: &[u8]) -> bool {
+        self.has_quotes && Quoting::CellStart.after(row, &[self.delimiter]) == Quoting::Stray
+    }
+
+    /// Whether the multi-line cells of a row contain the delimiters of a whole row. Two stray quotes can join rows into
+    /// valid CSV, and this is their only trace.
+    pub(super) fn may_hide_rows(self, cells: &[String], columns: usize) -> bool {
+        let multiline = cells.iter().filter(|cell| cell.contains('\n'));
+        let hidden = multiline.map(|cell| cell.matches(char::from(self.delimiter)).count());
+        hidden.reduce(|sum, more| sum + more).is_some_and(|hidden| hidden + 1 >= columns)
+    }
 }
 
 /// A row.
@@ -43,14 +99,15 @@ pub(super) struct Rows {
     text: Box<dyn BufRead + Send>,
     /// Lines that have been read, with those of the head.
     read: u64,
+    dialect: Dialect,
     parser: Parser,
     bytes: Vec<u8>,
 }
 
 impl Rows {
     /// Rows of a text of which `read` lines have been read before.
-    pub(super) fn new(text: Box<dyn BufRead + Send>, delimiter: u8, read: u64) -> Self {
-        Self { text, read, parser: Parser::new(delimiter), bytes: Vec::new() }
+    pub(super) fn new(text: Box<dyn BufRead + Send>, dialect: Dialect, read: u64) -> Self {
+        Self { text, read, dialect, parser: Parser::new(dialect), bytes: Vec::new() }
     }
 
     /// The next row, which may have several lines; none after the last.
@@ -71,6 +128,9 @@ impl Rows {
             if read == 0 && begin == 0 {
                 return Ok(None);
             }
+            if begin == 0 && bytes.len() > LINE_BYTES_MAX {
+                return Err(failed(RowProblem::TooLong));
+            }
             if read == 0 || bytes.len() > LINE_BYTES_MAX {
                 return Err(failed(RowProblem::OpenQuote));
             }
@@ -81,6 +141,9 @@ impl Rows {
                 return Ok(Some(Row { line, cells: Vec::new() }));
             }
             if parser.feed(added) {
+                if self.dialect.has_stray_quote(bytes) {
+                    return Err(failed(RowProblem::StrayQuote));
+                }
                 let cells = parser.cells().map_err(|at| {
                     // Quotes are left out of the cells, so the place is looked for in the line itself.
                     let at =
@@ -93,10 +156,12 @@ impl Rows {
     }
 }
 
-/// The cells of a text with this delimiter; none if it is not a whole row.
-pub(super) fn cells(text: &[u8], delimiter: u8) -> Option<Vec<String>> {
-    let mut parser = Parser::new(delimiter);
-    parser.feed(text).then(|| parser.cells().ok()).flatten()
+/// The cells of a text in this dialect; none if it is not exactly one row.
+pub(super) fn cells(text: &[u8], dialect: Dialect) -> Option<Vec<String>> {
+    let mut parser = Parser::new(dialect);
+    let mut lines = text.split_inclusive(|byte| *byte == b'\n');
+    let is_one_row = lines.any(|line| parser.feed(line)) && lines.next().is_none();
+    is_one_row.then(|| parser.cells().ok()).flatten()
 }
 
 /// Takes a row line by line.
@@ -109,9 +174,12 @@ struct Parser {
 }
 
 impl Parser {
-    fn new(delimiter: u8) -> Self {
-        let csv =
-            ReaderBuilder::new().delimiter(delimiter).terminator(Terminator::Any(b'\n')).build();
+    fn new(dialect: Dialect) -> Self {
+        let csv = ReaderBuilder::new()
+            .delimiter(dialect.delimiter)
+            .quoting(dialect.has_quotes)
+            .terminator(Terminator::Any(b'\n'))
+            .build();
         Self { csv, bytes: Vec::new(), filled: 0, ends: Vec::new(), cells: 0 }
     }
 
@@ -172,7 +240,11 @@ mod tests {
     type Found = Vec<(u64, Vec<String>)>;
 
     fn rows(text: &'static [u8]) -> Result<Found, (u64, String)> {
-        let mut rows = Rows::new(Box::new(Cursor::new(text)), b';', 0);
+        let mut rows = Rows::new(
+            Box::new(Cursor::new(text)),
+            Dialect { delimiter: b';', has_quotes: true },
+            0,
+        );
         let mut found = Vec::new();
         while let Some(row) = rows.next().map_err(|(line, problem)| (line, problem.to_string()))? {
             found.push((row.line, row.cells));

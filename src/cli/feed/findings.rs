@@ -1,0 +1,314 @@
+//! The parts of an input that were not loaded as they were written. They are counted while the input is read and sent, and
+//! reported at the end, so that a million similar lines give one warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde_json::{Value, json};
+
+/// Occurrences that one warning lists.
+const EXAMPLES_MAX: usize = 5;
+/// Characters of a cell or path that a warning shows.
+const EXAMPLE_CHARACTERS_MAX: usize = 60;
+/// Ignored fields that get a separate warning. An input can have new names in every line.
+const FIELDS_MAX: usize = 32;
+
+/// What a warning is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Field(String),
+    /// `type`, `properties` or `headers` in a plain line.
+    TypeField(String),
+    RepeatedField(String),
+    FurtherFields,
+    /// Strings in this column of numbers.
+    Numbers(String),
+    /// Strings in this column of booleans.
+    Booleans(String),
+    IndexColumn,
+    MergedRows,
+    Removal,
+    NotRemoved,
+    /// A watcher's event after which it may have missed changes.
+    Interruption,
+    Transient,
+    UnknownEvent,
+    Derived,
+    Existing,
+    OtherSpecification,
+    EarlierEvent,
+}
+
+impl Subject {
+    /// The kind in `--json`, what happened, and the reason or fix.
+    fn explained(&self) -> (&'static str, String, String) {
+        let (kind, what, advice): (_, &str, &str) = match self {
+            Self::Field(name) => (
+                "ignored_field",
+                &format!("the field {name:?} was ignored"),
+                &format!("move it into the value, or pass --ignore-field '{name}'"),
+            ),
+            Self::TypeField(name) => (
+                "ignored_field",
+                &format!("the field {name:?} was ignored"),
+                &format!("to apply it, pass --typed; otherwise pass --ignore-field {name}"),
+            ),
+            Self::RepeatedField(name) => (
+                "repeated_field",
+                &format!("the field {name:?} is repeated"),
+                "all but its last occurrence in a line were ignored",
+            ),
+            Self::FurtherFields => {
+                ("ignored_field", "further fields were ignored", "move them into the value")
+            }
+            Self::Numbers(name) => (
+                "text_cells",
+                &format!("cells of the column {name:?} were kept as text"),
+                &format!("choose a type with --column '{name}=number' or --column '{name}=string'"),
+            ),
+            Self::Booleans(name) => (
+                "text_cells",
+                &format!("cells of the column {name:?} were kept as text"),
+                &format!(
+                    "choose a type with --column '{name}=boolean' or --column '{name}=string'"
+                ),
+            ),
+            Self::IndexColumn => (
+                "unnamed_column",
+                "the unnamed first column was loaded as \"index\"",
+                "to omit it, pass --ignore-field index, or index=False to pandas",
+            ),
+            Self::MergedRows => (
+                "merged_rows",
+                "quotes joined lines that look like separate rows",
+                "if the quotes are part of the text, pass --no-quotes",
+            ),
+            Self::Removal => {
+                ("skipped_removal", "removals were skipped", "to apply them, pass --removals")
+            }
+            Self::NotRemoved => (
+                "not_removed",
+                "removals had no effect",
+                "the topic does not exist, or you may not remove it",
+            ),
+            Self::Interruption => (
+                "interrupted_watch",
+                "the watcher was reset or unsubscribed",
+                "its output may lack updates and removals",
+            ),
+            Self::Transient => {
+                ("transient_value", "transient values were skipped", "topics do not store them")
+            }
+            Self::UnknownEvent => (
+                "unknown_event",
+                "events of an unknown kind were skipped",
+                "load them with the version of quorate that printed them",
+            ),
+            Self::Derived => (
+                "derived_topic",
+                "derived topics were skipped",
+                "their topic view or remote server creates them",
+            ),
+            Self::Existing => (
+                "existing_topic",
+                "existing topics were kept",
+                "to overwrite them, omit --keep-existing",
+            ),
+            Self::OtherSpecification => (
+                "other_specification",
+                "topics exist with a different type or different properties",
+                "to change these, remove the topics first",
+            ),
+            Self::EarlierEvent => (
+                "earlier_event",
+                "time series events were skipped",
+                "the series already has these events or later ones",
+            ),
+        };
+        (kind, what.to_owned(), advice.to_owned())
+    }
+
+    /// The field or column, if the subject is one.
+    fn name(&self) -> Option<&str> {
+        match self {
+            Self::Field(name)
+            | Self::TypeField(name)
+            | Self::RepeatedField(name)
+            | Self::Numbers(name)
+            | Self::Booleans(name) => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// How often something occurred, and the first lines with their cells or paths.
+#[derive(Debug, Clone, Default)]
+struct Occurrences {
+    count: u64,
+    examples: Vec<(u64, String)>,
+}
+
+impl Occurrences {
+    fn add(&mut self, line: u64, text: &str) {
+        self.count += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push((line, text.chars().take(EXAMPLE_CHARACTERS_MAX).collect()));
+        }
+    }
+}
+
+/// What a cell has become in a column whose type was not specified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Inferred {
+    Number,
+    /// A string such as `007` or `12%`.
+    LikeNumber,
+    /// A string such as `True`.
+    LikeBoolean,
+    /// A string such as `NA`, which says nothing about its column.
+    LikeNull,
+    Text,
+}
+
+/// The cells of one column so far.
+#[derive(Debug, Default)]
+struct Census {
+    has_numbers: bool,
+    like_numbers: u64,
+    like_booleans: u64,
+    texts: u64,
+    strings: Occurrences,
+}
+
+impl Census {
+    fn warning(&self, column: &str) -> Option<Warning> {
+        let prevail = |cells: u64| cells > 0 && cells >= self.texts;
+        let subject = if self.has_numbers && self.strings.count > 0 || prevail(self.like_numbers) {
+            Subject::Numbers(column.to_owned())
+        } else if prevail(self.like_booleans) {
+            Subject::Booleans(column.to_owned())
+        } else {
+            return None;
+        };
+        Some(Warning { subject, occurrences: self.strings.clone() })
+    }
+}
+
+/// The findings of one load. Clones share them, because the input is read on a separate thread.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Findings(Arc<Mutex<Counts>>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    subjects: BTreeMap<Subject, Occurrences>,
+    columns: BTreeMap<String, Census>,
+    metadata: BTreeSet<&'static str>,
+}
+
+impl Findings {
+    /// Counts one occurrence. `text` is its path or cell, and may be empty.
+    pub(super) fn add(&self, subject: Subject, line: u64, text: &str) {
+        let subjects = &mut self.counts().subjects;
+        let is_full = subjects.len() >= FIELDS_MAX && !subjects.contains_key(&subject);
+        match subject {
+            Subject::Field(name) if is_full => {
+                subjects.entry(Subject::FurtherFields).or_default().add(line, &name);
+            }
+            subject => subjects.entry(subject).or_default().add(line, text),
+        }
+    }
+
+    /// Counts a cell whose type was inferred.
+    pub(super) fn add_cell(&self, column: &str, inferred: Inferred, line: u64, cell: &str) {
+        let columns = &mut self.counts().columns;
+        let census = match columns.get_mut(column) {
+            Some(census) => census,
+            None => columns.entry(column.to_owned()).or_default(),
+        };
+        match inferred {
+            Inferred::Number => census.has_numbers = true,
+            Inferred::LikeNumber => census.like_numbers += 1,
+            Inferred::LikeBoolean => census.like_booleans += 1,
+            Inferred::LikeNull => {}
+            Inferred::Text => census.texts += 1,
+        }
+        if inferred != Inferred::Number {
+            census.strings.add(line, cell);
+        }
+    }
+
+    /// Records a field of an export that describes its source, such as `version`. Every export has some, so they cause no
+    /// warning.
+    pub(super) fn add_metadata(&self, field: &'static str) {
+        self.counts().metadata.insert(field);
+    }
+
+    pub(crate) fn metadata(&self) -> Vec<&'static str> {
+        self.counts().metadata.iter().copied().collect()
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<Warning> {
+        let counts = self.counts();
+        let subjects = counts.subjects.iter().map(|(subject, occurrences)| Warning {
+            subject: subject.clone(),
+            occurrences: occurrences.clone(),
+        });
+        let columns = counts.columns.iter().filter_map(|(column, census)| census.warning(column));
+        subjects.chain(columns).collect()
+    }
+
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// All occurrences of one subject.
+#[derive(Debug)]
+pub(crate) struct Warning {
+    subject: Subject,
+    occurrences: Occurrences,
+}
+
+impl Warning {
+    pub(crate) fn to_json(&self) -> Value {
+        let Occurrences { count, examples } = &self.occurrences;
+        let lines: Vec<u64> = examples.iter().map(|(line, _)| *line).collect();
+        let (kind, ..) = self.subject.explained();
+        json!({ "kind": kind, "name": self.subject.name(), "count": count, "lines": lines })
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Occurrences { count, examples } = &self.occurrences;
+        let place = |(line, text): &(u64, String)| match text.is_empty() {
+            true => format!("line {line}"),
+            false => format!("{text:?} in line {line}"),
+        };
+        let mut places = examples.iter().map(place).collect::<Vec<_>>().join(", ");
+        let more = count - examples.len() as u64;
+        if more > 0 {
+            places += &format!(" and {more} more");
+        }
+        let (_, what, advice) = self.subject.explained();
+        write!(formatter, "{what} ({places}); {advice}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_field_names_gives_few_warnings() {
+        let findings = Findings::default();
+        for line in 1..=1_000 {
+            findings.add(Subject::Field(format!("f{line}")), line, "");
+        }
+        let warnings = findings.warnings();
+        assert_eq!(warnings.len(), FIELDS_MAX + 1);
+        let last = warnings[FIELDS_MAX].to_string();
+        assert!(last.contains("\"f37\" in line 37 and 963 more"), "{last}");
+    }
+}

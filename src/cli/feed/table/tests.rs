@@ -1,0 +1,155 @@
+//! Whole tables, with their rows and warnings.
+
+use std::io::Cursor;
+
+use super::*;
+
+fn options(template: &str) -> TableOptions {
+    let template = Template::parse(template).unwrap();
+    TableOptions { template, columns: Vec::new(), has_quotes: true, is_text: false, decimal: None }
+}
+
+/// The rows, one on each line, and the warnings.
+fn load(text: &str, options: TableOptions) -> Result<(String, Vec<String>), String> {
+    let (text, read) = (Box::new(Cursor::new(text.to_owned())), ReadOptions::default());
+    let named = |(line, problem): (u64, TableProblem)| format!("line {line}: {problem}");
+    let mut table = Table::open(text, options, &read).map_err(named)?;
+    let mut found = String::new();
+    while let Some(row) = table.next().map_err(named)? {
+        found += &format!("{} {} {}\n", row.line, row.topic, row.value);
+    }
+    Ok((found, read.findings.warnings().iter().map(ToString::to_string).collect()))
+}
+
+fn read(text: &str, template: &str) -> Result<String, String> {
+    load(text, options(template)).map(|(rows, _)| rows)
+}
+
+const EXPECTED: &str = "2 shop/Berlin/A 1 {\"city\":\"Berlin\",\"article no\":\"A 1\",\"price\":19.50}\n\
+        3 shop/Köln/007 {\"city\":\"Köln\",\"article no\":\"007\",\"price\":null}\n";
+
+#[test]
+fn rows_are_objects_under_the_names_of_their_columns() {
+    let template = "shop/{city}/{article no}";
+    let table = "city,article no,price\nBerlin,A 1,19.50\nKöln,007,\n";
+    assert_eq!(read(table, template).as_deref(), Ok(EXPECTED));
+    for delimiter in [";", "\t"] {
+        assert_eq!(read(&table.replace(',', delimiter), template).as_deref(), Ok(EXPECTED));
+    }
+    assert_eq!(read(&table.replace('\n', "\r\n"), template).as_deref(), Ok(EXPECTED));
+    let spaced = table.replace(',', " , ");
+    assert_eq!(read(&spaced, "shop/{City}/{ARTICLE NO}").as_deref(), Ok(EXPECTED));
+    let quoted = table.replace("price", "\"price\"").replace("Berlin", "\"Berlin\"");
+    assert_eq!(read(&quoted, template).as_deref(), Ok(EXPECTED));
+}
+
+#[test]
+fn titles_and_empty_rows_are_passed_over() {
+    let table = "sep=;\nPrices of May;;\n\n;;\ncity ; price;\nBerlin;5;\n;;\n\nKöln;6;;;\n";
+    let expected =
+        "6 Berlin {\"city\":\"Berlin\",\"price\":5}\n9 Köln {\"city\":\"Köln\",\"price\":6}\n";
+    assert_eq!(read(table, "{city}").as_deref(), Ok(expected));
+}
+
+#[test]
+fn a_comma_in_a_number_has_to_be_named() {
+    let table = "city;price\nBerlin;1.234,50\n";
+    let refused = read(table, "{city}").unwrap_err();
+    assert!(refused.starts_with("line 2: column \"price\": \"1.234,50\""), "{refused}");
+    let comma =
+        load(table, TableOptions { decimal: Some(DecimalMark::Comma), ..options("{city}") })
+            .map(|(rows, _)| rows);
+    assert_eq!(comma.as_deref(), Ok("2 Berlin {\"city\":\"Berlin\",\"price\":1234.50}\n"));
+}
+
+#[test]
+fn what_is_wrong_is_named_with_its_line() {
+    for (table, expected) in [
+        ("", "line 1: the table has no rows"),
+        ("\n\nTown,price\nBerlin,5\n", "line 3: the table has no column \"city\""),
+        ("Town,price\nBerlin,5\n", "its columns are [\"Town\", \"price\"]"),
+        ("city,price\rBerlin,5\r", "line 1: the lines end with a carriage return"),
+        ("city,price\r\"Bad, Ems\",5\r", "line 1: the lines end with a carriage return"),
+        ("\"city\",\"price\"\rBonn,5\r", "line 1: the lines end with a carriage return"),
+        ("city,price,price\nBerlin,5,6\n", "line 1: two columns have the name \"price\""),
+        ("city,price\nBerlin\n", "line 2: the row has 1 cells, and the table has 2 columns"),
+        ("city,price\nBerlin,1,5\n", "line 2: the row has 3 cells"),
+        ("city,\nBerlin,5\n", "line 2: \"5\" is in column 2"),
+        ("city,price\nBerlin,5\n,6\n", "line 3: the cell in the column \"city\" is empty"),
+        ("city,price\nBerlin/Mitte,5\n", "line 2: \"Berlin/Mitte\""),
+        ("city,price\nBerlin,\"5\nKöln,6\n", "line 2: a quote that opens"),
+    ] {
+        let refused = read(table, "shop/{city}").unwrap_err();
+        assert!(refused.contains(expected), "{refused}");
+    }
+}
+
+#[test]
+fn text_in_a_column_of_numbers_is_reported() {
+    let table = "id,mixed,share,flag,name,zip\na,NA,5%,True,Ann,01067\nb,1.5,7%,False,NA,10115\n";
+    let (_, warnings) = load(table, options("{id}")).unwrap();
+    let expected = [
+        r#""flag" were kept as text ("True" in line 2, "False" in line 3)"#,
+        r#""mixed" were kept as text ("NA" in line 2)"#,
+        r#""share" were kept as text ("5%" in line 2, "7%" in line 3)"#,
+        r#""zip" were kept as text ("01067" in line 2)"#,
+    ];
+    assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+    for (warning, expected) in warnings.iter().zip(expected) {
+        assert!(warning.contains(expected), "{warning}");
+    }
+    let (rows, warnings) =
+        load(table, typed(&["mixed=number", "share=string", "flag=boolean", "zip=string"]))
+            .unwrap();
+    assert!(
+        rows.contains(r#""mixed":null,"share":"5%","flag":true"#)
+            && rows.contains(r#""zip":"10115""#),
+        "{rows}"
+    );
+    assert!(warnings.is_empty(), "{warnings:?}");
+    assert!(load(table, typed(&["zap=string"])).unwrap_err().contains("which --column refers to"));
+}
+
+fn typed(columns: &[&str]) -> TableOptions {
+    let columns = columns.iter().map(|column| TypedColumn::parse(column).unwrap()).collect();
+    TableOptions { columns, ..options("{id}") }
+}
+
+/// Tries every placement of quotes around and inside the cells of two rows and the header.
+#[test]
+fn quotes_never_merge_rows_silently() {
+    let forms = ["x", "\"x", "x\"", "\"x\" y"];
+    for choice in 0..forms.len().pow(5) {
+        let [a, b, c, d, e] =
+            [0, 1, 2, 3, 4].map(|at| forms[choice / forms.len().pow(at) % forms.len()]);
+        let table = format!("id\tname\t{a}\n1\t{b}\t{c}\n2\tx\tx\n3\t{d}\t{e}\n");
+        if let Ok((rows, warnings)) = load(&table, options("{id}")) {
+            let is_reported = warnings.iter().any(|warning| warning.contains("--no-quotes"));
+            assert_eq!(rows.lines().count() != 3, is_reported, "{table}");
+        }
+        let (rows, _) =
+            load(&table, TableOptions { has_quotes: false, ..options("{id}") }).unwrap();
+        assert!(rows.lines().count() == 3 && rows.contains(&Value::from(d).to_string()), "{table}");
+    }
+    let refused = read("id\tname\n1\t\"Weird Al\" Yankovic\n", "{id}").unwrap_err();
+    assert!(refused.starts_with("line 2") && refused.contains("--no-quotes"), "{refused}");
+    let (_, warnings) = load("id,address\n1,\"High Street\nLeeds\" \n", options("{id}")).unwrap();
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+#[test]
+fn files_of_pandas_have_the_values_of_their_data_frame() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/pandas");
+    let file = |name: &str| std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
+    let expected: Vec<Value> = serde_json::from_str(&file("expected.json")).unwrap();
+    for (name, decimal) in
+        [("default.csv", None), ("tabs.tsv", None), ("decimal-comma.csv", Some(DecimalMark::Comma))]
+    {
+        let (rows, warnings) =
+            load(&file(name), TableOptions { decimal, ..typed(&["flag=boolean", "code=string"]) })
+                .unwrap();
+        let value = |row: &str| serde_json::from_str(&row[row.find('{').unwrap()..]).unwrap();
+        assert_eq!(rows.lines().map(value).collect::<Vec<Value>>(), expected, "{name}");
+        assert!(warnings.len() == 1 && warnings[0].contains("index=False"), "{warnings:?}");
+    }
+}
