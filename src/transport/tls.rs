@@ -149,6 +149,11 @@ impl Identity {
         let chain = parse_certificates(certificate.1, certificate.0)?;
         let secret = PrivateKeyDer::from_pem_slice(key.1)
             .map_err(|_| TlsError::Pem { path: key.0.to_owned(), wanted: "private key" })?;
+        if provider().key_provider.load_private_key(secret.clone_key()).is_err() {
+            let wanted =
+                "private key: use ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
+            return Err(TlsError::Pem { path: key.0.to_owned(), wanted });
+        }
         let shown = CertifiedKey::from_der(chain, secret, &provider()).map_err(|source| {
             let (certificate, key) = (certificate.0.to_owned(), key.0.to_owned());
             TlsError::Unmatched { certificate, key, source }

@@ -6,7 +6,7 @@ use quorate::domain::command::{AcquireLock, Command, PutCollector};
 use quorate::domain::machine::Machine;
 use quorate::domain::security::authorizer::Denied;
 use quorate::domain::security::permission::{GlobalPermission, PathPermission};
-use quorate::domain::security::script::Script;
+use quorate::domain::security::script::{Script, with_line_feeds};
 use quorate::domain::security::store::SecurityStore;
 use quorate::domain::session::locks::LockScope;
 use quorate::domain::topic::path::TopicPath;
@@ -199,6 +199,16 @@ fn what_a_handler_allows_gets_no_roles_of_a_principal_of_the_same_name() {
     assert_eq!(store.roles_of("ann"), ["ADMINISTRATOR", "CLIENT"]);
     assert_eq!(store.roles_with("ann", &given), ["CLIENT", "OPERATOR"]);
     assert_eq!(store.roles_with("", &given), ["ANONYMOUS", "OPERATOR"]);
+}
+
+#[test]
+fn all_line_ends_mean_the_same() {
+    let script = "# a 5\" disk\nisolate path \"a\" # b\n\nadd principal \"c\" \"#\\\"\r\"\nisolate path \"d\"\n";
+    let expected = Script::parse(script).unwrap();
+    assert_eq!(expected.statements.len(), 3);
+    for end in ["\n", "\r\n", "\r"] {
+        assert_eq!(Script::parse(&with_line_feeds(&script.replace('\n', end))).unwrap(), expected);
+    }
 }
 
 #[test]

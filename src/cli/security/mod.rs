@@ -5,8 +5,8 @@ pub mod audit;
 mod may;
 pub mod revisions;
 mod revocation;
+mod roles;
 
-use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,12 +15,13 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use serde_json::json;
 
+use self::roles::{similar_roles, unknown_roles};
 use super::failure::Failure;
 use super::profile::ProfileArguments;
 use super::sessions::control::property;
 use super::{output, runtime};
 use quorate_client::{Client, PermissionQuestion, RequestError, ScriptOptions, SessionControl};
-use quorate_domain::security::script::{Script, Statement, quoted};
+use quorate_domain::security::script::{Script, quoted, with_line_feeds};
 use quorate_runtime::config::text_file;
 use quorate_runtime::supervisor::ExitCode;
 
@@ -222,6 +223,12 @@ async fn apply(client: &Client, script: &str, options: ScriptOptions) -> Result<
             let role = quoted(&role);
             output::note(format!("the role {role} has no permissions; check its name"));
         }
+        for (role, other) in similar_roles(script, &rules.script) {
+            let (role, other) = (quoted(&role), quoted(&other));
+            output::note(format!(
+                "warning: {role} and {other} are different roles, because role names are case-sensitive"
+            ));
+        }
     }
     Ok(version)
 }
@@ -234,47 +241,6 @@ fn warn(script: &str, mut warnings: Vec<String>) {
     for warning in warnings {
         output::note(format!("warning: {warning}"));
     }
-}
-
-/// Roles that a script assigns or includes, and to which neither it nor the rules give anything.
-fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
-    let statements = |text: &str| Script::parse(text).unwrap_or_default().statements;
-    let (script, rules) = (statements(script), statements(rules));
-    let mut given = BTreeSet::new();
-    for line in &script {
-        if let Statement::AddPrincipal { roles, .. }
-        | Statement::AssignRoles { roles, .. }
-        | Statement::Includes { roles, .. }
-        | Statement::MapRoles { roles, .. }
-        | Statement::TicketRoles { roles, .. }
-        | Statement::NamedRoles(roles)
-        | Statement::AnonymousRoles(roles)
-        | Statement::Anonymous { roles, .. } = &line.statement
-        {
-            given.extend(roles.iter().cloned());
-        }
-        if let Statement::TrustIssuer { issuer, .. } = &line.statement {
-            given.extend(issuer.roles.iter().cloned());
-        }
-        if let Statement::TrustAuthority { authority, .. } = &line.statement {
-            given.extend(authority.roles.iter().cloned());
-        }
-    }
-    for line in script.iter().chain(&rules) {
-        if let Statement::Permissions { role, .. }
-        | Statement::DefaultPermissions { role, .. }
-        | Statement::PathPermissions { role, .. }
-        | Statement::TemplatePermissions { role, .. }
-        | Statement::TicketRoles { role, .. }
-        | Statement::Includes { role, .. } = &line.statement
-        {
-            given.remove(role);
-        }
-        if let Statement::ReserveGroup { roles, .. } = &line.statement {
-            given.retain(|role| !roles.contains(role));
-        }
-    }
-    given
 }
 
 /// Revokes a principal's tokens, or removes it, and ends its sessions; gives how many there were.
@@ -309,18 +275,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
     } else {
         text_file::read_text(file)
     };
-    read.map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn roles_without_permissions_are_found() {
-        let rules = "set \"OPERATOR\" permissions [VIEW_SERVER]";
-        let script = "add principal \"a\" \"p\" [\"OPERATER\" \"OPERATOR\" \"NEW\"]\n\
-            set \"NEW\" path \"x\" permissions [READ_TOPIC]";
-        assert_eq!(unknown_roles(script, rules), ["OPERATER".to_owned()].into());
-    }
+    // Nodes of earlier releases do not convert line ends.
+    read.map(|script| with_line_feeds(&script))
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }

@@ -8,7 +8,25 @@ pub(crate) fn hint(selector: &str) {
         output::note(format!(
             "hint: selectors do not have the wildcards of {selector}; you may mean '{meant}'"
         ));
+    } else if let Some(meant) = with_literal_plus(selector) {
+        output::note(format!(
+            "hint: in {selector}, + repeats the previous character; to match a plus sign, write '{meant}'"
+        ));
     }
+}
+
+/// A split-path selector with the segments quoted that look like `a+b@example.com`. `None` if it has no such segment.
+fn with_literal_plus(text: &str) -> Option<String> {
+    let is_word = |word: &str| {
+        word.ends_with(char::is_alphanumeric)
+            && word.chars().all(|found| found.is_alphanumeric() || "@.-_: ".contains(found))
+    };
+    let literal = |segment: &str| match segment.contains('+') && segment.split('+').all(is_word) {
+        true => format!(r"\Q{segment}\E"),
+        false => segment.to_owned(),
+    };
+    let segments: Vec<String> = text.strip_prefix('?')?.split('/').map(literal).collect();
+    Some(format!("?{}", segments.join("/"))).filter(|meant| meant != text)
 }
 
 /// `None` if the text has no such wildcard, or names its kind of selector.
@@ -39,6 +57,15 @@ fn quoted(letter: char) -> impl Iterator<Item = char> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plus_sign_in_a_name_is_quoted() {
+        let meant = r"?users/\Qa+b@example.com\E//";
+        assert_eq!(with_literal_plus("?users/a+b@example.com//").as_deref(), Some(meant));
+        for text in [meant, "?a/.+", "?a/x.+y", r"?a/\d+x", "?a/b+", "a/b+c"] {
+            assert_eq!(with_literal_plus(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn wildcards_of_mqtt_and_of_shells_have_a_selector() {

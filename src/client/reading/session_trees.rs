@@ -4,6 +4,8 @@ use crate::Client;
 use crate::completion::Detail;
 use crate::error::RequestError;
 use crate::reading::pick;
+use quorate_model::limits::MAPPING_ROWS_MAX;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
 use quorate_protocol::read::{Answer, Query};
@@ -26,12 +28,23 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`RequestError`] if the request fails. An invalid mapping fails with
-    /// [`ErrorCode::InvalidBranchMapping`](quorate_protocol::ErrorCode), and the message describes the problem.
+    /// [`ErrorCode::InvalidBranchMapping`], and the message describes the problem.
     pub async fn put_branch_mapping(
         &self,
         branch: &str,
         rows: &[(&str, &str)],
     ) -> Result<bool, RequestError> {
+        // A node cannot decode a longer list, so it could not name the cause.
+        if rows.len() > MAPPING_ROWS_MAX {
+            let text = format!(
+                "a branch mapping can have at most {MAPPING_ROWS_MAX} rows, but this one has {}",
+                rows.len()
+            );
+            return Err(RequestError::Refused {
+                code: ErrorCode::InvalidBranchMapping,
+                text: text.into(),
+            });
+        }
         let row = |(filter, target): &(&str, &str)| MappingRow {
             filter: (*filter).to_owned(),
             target: (*target).to_owned(),

@@ -96,6 +96,10 @@ fn certificates_are_stored_with_a_private_key_and_never_overwritten() {
     let other = make_node(&loaded, &name, &[]).unwrap();
     let mixed = Identity::from_pem(&node.certificate, &other.key);
     assert!(matches!(mixed, Err(TlsError::Unmatched { .. })), "{mixed:?}");
+    // A key that the library cannot read, such as one on the curve P-521, is not called a mismatch.
+    let unreadable = node.certificate.replace("CERTIFICATE", "PRIVATE KEY");
+    let refused = Identity::from_pem(&node.certificate, &unreadable).unwrap_err().to_string();
+    assert!(refused.contains("use ECDSA P-256"), "{refused}");
 }
 
 #[test]

@@ -168,6 +168,9 @@ async fn rights_count_at_the_paths_of_the_session_tree() {
     };
     denied("shared", &[("all", "internal")]).await;
     denied("elsewhere", &[("all", "open")]).await;
+    let rows = vec![("all", "open"); 4_097];
+    let refused = soon(ann.put_branch_mapping("shared", &rows)).await.unwrap_err().to_string();
+    assert!(refused.contains("at most 4096 rows"), "{refused}");
     let invalid = soon(ann.put_branch_mapping("shared", &[("Team is", "open")])).await;
     assert_eq!(invalid.unwrap_err().code(), Some(ErrorCode::InvalidBranchMapping));
     assert_eq!(soon(ann.put_branch_mapping("shared", &[("all", "open")])).await, Ok(true));
