@@ -9,7 +9,7 @@ use quorate_cli::signals::{self, Unnoticed};
 use quorate_cli::{
     bench, certificate, cluster, failure, nodes, output, runtime, security, sessions, topics,
 };
-use quorate_node::commands::{configuration, control, log, run};
+use quorate_node::commands::{backup, configuration, control, log, restore, run};
 use quorate_runtime::supervisor::ExitCode;
 
 /// Flights and meteorological readings of New York's airports in January 2013 (CC0).
@@ -87,12 +87,14 @@ enum Subcommands {
     Audit(security::audit::Arguments),
     /// Inspect, verify, compare or repair a node's log.
     Log(log::Arguments),
-    /// Print topics and their values as of a log entry.
-    State(log::state::Arguments),
+    /// Print topics and their values as of a time or a log entry, from a data directory or a backup.
+    State(restore::state::Arguments),
     /// Back up the cluster's state to a file.
-    Backup(log::backup::BackupArguments),
-    /// Create the first node of a new cluster from a backup.
-    Restore(log::backup::RestoreArguments),
+    Backup(backup::Arguments),
+    /// List and verify continuous backups, and find removals in them.
+    Backups(restore::backups::Arguments),
+    /// Create the first node of a new cluster from a backup, optionally as of a point in time.
+    Restore(restore::Arguments),
     /// Run benchmarks of throughput, latency, CPU time, memory and disk writes.
     Bench(bench::Arguments),
     /// Create and list CA, node and client certificates.
@@ -156,9 +158,10 @@ pub fn main() -> std::process::ExitCode {
         Subcommands::Security(arguments) => security::run(arguments),
         Subcommands::Audit(arguments) => security::audit::run(arguments),
         Subcommands::Log(arguments) => log::run(arguments),
-        Subcommands::State(arguments) => log::state::run(&arguments),
-        Subcommands::Backup(arguments) => log::backup::back_up(&arguments),
-        Subcommands::Restore(arguments) => log::backup::restore(&arguments),
+        Subcommands::State(arguments) => restore::state::run(&arguments),
+        Subcommands::Backup(arguments) => backup::run(&arguments),
+        Subcommands::Backups(arguments) => restore::backups::run(&arguments),
+        Subcommands::Restore(arguments) => restore::run(&arguments),
         Subcommands::Bench(arguments) => bench::run(&arguments),
         Subcommands::Cert(arguments) => certificate::run(arguments),
         Subcommands::Config(arguments) => configuration::run(arguments),

@@ -11,6 +11,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod failure;
 mod feed;
+pub mod moment;
 pub mod nodes;
 pub mod output;
 pub mod profile;

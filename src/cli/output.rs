@@ -9,7 +9,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use indicatif::style::TemplateError;
-use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+pub use indicatif::{HumanBytes, ProgressBar};
+use indicatif::{HumanCount, ProgressDrawTarget, ProgressState, ProgressStyle};
 use serde_json::Value;
 
 use super::failure::Failure;
@@ -54,7 +55,7 @@ pub fn json(value: &Value) {
 }
 
 /// Prints the result of a command: `object` with `--json`, otherwise `text` as one line.
-pub(super) fn json_or_line(as_json: bool, object: &Value, text: impl AsRef<str>) {
+pub fn json_or_line(as_json: bool, object: &Value, text: impl AsRef<str>) {
     if as_json { json(object) } else { line(text) }
 }
 
@@ -163,6 +164,22 @@ pub(super) fn progress(length: Option<u64>, unit: &'static str) -> ProgressBar {
     let bar = drawn(length, ProgressStyle::with_template(template));
     bar.set_message(unit);
     bar
+}
+
+/// A progress bar for bytes. Its message says what is being done, and the bar disappears when it is dropped.
+#[must_use]
+pub fn progress_in_bytes(bytes: Option<u64>) -> ProgressBar {
+    let template = match bytes {
+        Some(_) => "{bar:30} {bytes}/{total_bytes} {msg} {elapsed} (eta {eta})",
+        None => "{spinner} {bytes} {msg} {elapsed}",
+    };
+    drawn(bytes, ProgressStyle::with_template(template))
+}
+
+/// Shows that work of unknown length is in progress, until the result is dropped.
+#[must_use]
+pub fn spinner(work: String) -> ProgressBar {
+    drawn(None, ProgressStyle::with_template("{spinner} {msg} {elapsed}")).with_message(work)
 }
 
 /// The progress through a file of so many bytes, with what has come of it; without them that alone.

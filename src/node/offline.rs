@@ -15,11 +15,11 @@ use super::directory::LockedDirectory;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::name::NodeName;
 pub use quorate_replication::log_state::{Explained, LogDifference, OfflineError, Subject};
-use quorate_replication::{self as replication, log_state};
+use quorate_replication::{self as replication, BackupState, log_state};
 pub use quorate_replication::{AcceptedLoss, Backup, BackupError};
 use quorate_runtime::clock::Clock;
 
-fn disk() -> Arc<dyn Disk> {
+pub(crate) fn disk() -> Arc<dyn Disk> {
     Arc::new(RealDisk)
 }
 
@@ -85,9 +85,6 @@ pub fn compare_logs(one: &Path, other: &Path) -> Result<LogDifference, OfflineEr
 /// Why there is no backup, or why it was not restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupFileError {
-    /// A backup never replaces a file.
-    #[error("{} exists; choose another name", file.display())]
-    Exists { file: PathBuf },
     /// A restore never replaces a node.
     #[error("{} is not empty; specify a new directory", dir.display())]
     NotEmpty { dir: PathBuf },
@@ -103,48 +100,13 @@ pub enum BackupFileError {
     },
 }
 
-/// Writes the state of the cluster that a node's directory belongs to into a new file. With `whole_log`
-/// it includes what is in the log and not known to be committed.
-///
-/// # Errors
-/// [`BackupFileError`]; there is no file then.
-pub fn backup(dir: &Path, file: &Path, whole_log: bool) -> Result<Backup, BackupFileError> {
-    let failed = |source| BackupFileError::System { path: file.to_owned(), source };
-    if file.symlink_metadata().is_ok() {
-        return Err(BackupFileError::Exists { file: file.to_owned() });
-    }
-    // Its own folder, since backups of several nodes may be made in one place at the same time.
-    let mut folder = file.as_os_str().to_owned();
-    folder.push(format!(".{}.partial", std::process::id()));
-    let folder = PathBuf::from(folder);
-    let written = replication::backup(&disk(), dir, &folder, whole_log);
-    let named = written.map_err(BackupFileError::from).and_then(|(backup, written)| {
-        // Unlike a rename, a link replaces no file that was created meanwhile.
-        match std::fs::hard_link(&written, file) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                return Err(BackupFileError::Exists { file: file.to_owned() });
-            }
-            // Not every file system has links.
-            Err(_) => std::fs::rename(&written, file).map_err(failed)?,
-            Ok(()) => {}
-        }
-        let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-        disk().sync_dir(parent.unwrap_or_else(|| Path::new("."))).map_err(failed)?;
-        Ok(backup)
-    });
-    // Only what this call has written.
-    let _left = std::fs::remove_dir_all(&folder);
-    named
-}
-
 /// Where a restored directory is written, inside of the new one, until it is complete.
 const PARTIAL: &str = "restoring";
 /// The file that makes a directory a node's begins with this.
 const IDENTITY: &str = "identity";
 
 /// Creates the directory of the node `name`, the first of a new cluster with the state of a backup. If it is
-/// interrupted, the directory is not empty and cannot be restored into again; a node that is started with
-/// it does not have the state.
+/// interrupted, the directory is not empty and cannot be restored into again, and a node refuses to start with it.
 ///
 /// If root restores, the files are given to the owner of `dir` or, if that is root, to the owner of the directory above it:
 /// a service runs as that user.
@@ -152,13 +114,22 @@ const IDENTITY: &str = "identity";
 /// # Errors
 /// [`BackupFileError`].
 pub async fn restore(file: &Path, dir: &Path, name: &NodeName) -> Result<Backup, BackupFileError> {
+    let state = std::fs::File::open(file).and_then(|mut file| BackupState::read(&mut file));
+    let state = state.map_err(|source| BackupError::State { file: file.to_owned(), source })?;
+    restore_state(state, dir, name).await
+}
+
+/// As [`restore`], with a state that has been read.
+pub(crate) async fn restore_state(
+    state: BackupState,
+    dir: &Path,
+    name: &NodeName,
+) -> Result<Backup, BackupFileError> {
     let failed = |source| BackupFileError::System { path: dir.to_owned(), source };
     disk().create_dir(dir).map_err(failed)?;
-    if std::fs::read_dir(dir).map_err(failed)?.count() > 0 {
-        return Err(BackupFileError::NotEmpty { dir: dir.to_owned() });
-    }
+    check_empty(dir)?;
     let partial = dir.join(PARTIAL);
-    let restored = replication::restore(&disk(), file, &partial, name).await;
+    let restored = state.restore(&disk(), &partial, name).await;
     let restored = restored.inspect_err(|_| {
         // Only what this call has written.
         let _left = std::fs::remove_dir_all(&partial);
@@ -168,6 +139,32 @@ pub async fn restore(file: &Path, dir: &Path, name: &NodeName) -> Result<Backup,
         give_to_service_user(dir).map_err(failed)?;
     }
     Ok(restored)
+}
+
+/// Checks that a directory is empty or does not exist.
+pub(crate) fn check_empty(dir: &Path) -> Result<(), BackupFileError> {
+    match std::fs::read_dir(dir).map(Iterator::count) {
+        Ok(1..) => Err(BackupFileError::NotEmpty { dir: dir.to_owned() }),
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(BackupFileError::System { path: dir.to_owned(), source })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a directory is a node's data directory.
+pub(crate) fn has_identity(dir: &Path) -> bool {
+    let mut entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_string_lossy().starts_with(IDENTITY))
+}
+
+/// A node would take the directory of an unfinished restore for an empty one, and might create an empty cluster.
+pub(crate) fn refuse_unfinished_restore(dir: &Path) -> Result<(), NodeError> {
+    if !dir.join(PARTIAL).exists() || has_identity(dir) {
+        return Ok(());
+    }
+    let cause = "`quorate restore` has not finished; if it was interrupted, empty the directory and run it again";
+    Err(NodeError::File { path: dir.to_owned(), source: io::Error::other(cause) })
 }
 
 /// Gives the files in a directory to its owner or, if that is root, to the owner of the directory above it.

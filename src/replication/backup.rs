@@ -1,7 +1,7 @@
 //! Backup and restore: the cluster's state in one file, and a new cluster from it.
 //!
 //! A backup is a snapshot file: each byte is covered by a checksum, and the state by its hash. It is
-//! made from the directory of any node, which may be running. A restore creates the directory of the
+//! made from the state of any node (`backup_source.rs`). A restore creates the directory of the
 //! first node of a new cluster, with new identifiers, so that it can never meet the cluster that
 //! the backup was made of; other nodes join it with empty directories.
 
@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::snapshot::{
-    Owner, SnapshotError, SnapshotHead, SnapshotReader, SnapshotWriter,
+    Owner, SnapshotError, SnapshotFault, SnapshotHead, SnapshotReader, SnapshotStream,
 };
 use quorate_storage::{Disk, layout};
 
@@ -24,15 +23,12 @@ use crate::consensus::raft_codec::vote_bytes;
 use crate::consensus::raft_types::{Leader, Membership, StoredMembership, Vote, log_id};
 use crate::consensus::state_store::membership_bytes;
 use crate::directory::data_dir::{Directory, random_number};
-use crate::directory::marker::QUARANTINED;
 use crate::directory::switches;
 use crate::error::StartError;
 use crate::log_state::Retention;
-use crate::log_state::replay::offline::{OfflineError, OfflineReplica};
+use crate::log_state::replay::offline::OfflineError;
 use crate::log_state::replay::replayer;
 use crate::log_state::storage::{ReplicaStorage, StorageOptions, durably, restart_after};
-use crate::members::committed::CommittedFile;
-use crate::repair::accept_loss::members;
 use quorate_domain::configuration::ClusterIdentity;
 use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::machine::Machine;
@@ -42,8 +38,6 @@ use quorate_runtime::supervisor::Supervisor;
 
 /// How long the threads that write the log have to end.
 const WRITER_PATIENCE: Duration = Duration::from_secs(10);
-/// How often the directory of a running node is opened again while its files are replaced.
-const ATTEMPTS_MAX: usize = 8;
 
 /// What a backup holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +52,66 @@ pub struct Backup {
     pub topics: usize,
     /// Length of the file.
     pub bytes: u64,
+    /// The state hash that the cluster had after that entry.
+    pub state_hash: u64,
+}
+
+/// A state that was read from a backup, and its place in the log of the cluster that it was made of.
+#[derive(Debug, Clone)]
+pub struct BackupState {
+    /// Describes the last entry that the machine has applied.
+    pub head: SnapshotHead,
+    /// The state.
+    pub machine: Machine,
+    /// The bytes that were read.
+    pub bytes: u64,
+}
+
+impl BackupState {
+    /// Reads a backup to its end, and checks every byte and the state hash.
+    ///
+    /// # Errors
+    /// The error of `source`, or one of the kind [`io::ErrorKind::InvalidData`] if the backup is damaged.
+    pub fn read(source: &mut dyn io::Read) -> io::Result<Self> {
+        let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        let mut stream = SnapshotStream::open(source).map_err(|fault| match fault {
+            SnapshotFault::Disk(error) => error,
+            SnapshotFault::Format(error) => damaged(io::Error::other(error)),
+        })?;
+        let head = stream.head().clone();
+        let mut is_unreadable = false;
+        let mut records = stream.by_ref().map(|record| {
+            is_unreadable = matches!(record, Err(SnapshotFault::Disk(_)));
+            record.map_err(io::Error::other)
+        });
+        let machine = replayer::restore_records(&head, &mut records);
+        let machine =
+            machine.map_err(|error| if is_unreadable { error } else { damaged(error) })?;
+        Ok(Self { head, machine, bytes: stream.bytes_read() })
+    }
+
+    /// What it holds.
+    #[must_use]
+    pub fn describe(&self) -> Backup {
+        describe(&self.machine, self.head.cluster_id, self.bytes)
+    }
+
+    /// As [`restore`], with this state.
+    ///
+    /// # Errors
+    /// [`BackupError`].
+    pub async fn restore(
+        self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        name: &NodeName,
+    ) -> Result<Backup, BackupError> {
+        let restored = self.describe();
+        let supervisor = Supervisor::new("restore");
+        let written = write_directory(disk, dir, name, &self.head, self.machine, &supervisor).await;
+        supervisor.stop(WRITER_PATIENCE).await;
+        written.map(|()| restored)
+    }
 }
 
 /// Why there is no backup, or no restore. Nothing has changed.
@@ -111,93 +165,6 @@ pub enum BackupError {
     },
 }
 
-/// What a backup is made from.
-struct Source {
-    log_state: OfflineReplica,
-    /// The entry up to which the node is backed up.
-    entry: u64,
-    /// The state after it.
-    machine: Machine,
-}
-
-/// Reads a node's directory.
-fn read(disk: &Arc<dyn Disk>, dir: &Path, whole_log: bool) -> Result<Source, BackupError> {
-    // What is known to be committed, before the log is opened: the log must reach that far.
-    let overlay: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
-    let committed = CommittedFile::open(&overlay, dir);
-    let log_state = OfflineReplica::open(disk, dir)?;
-    // Everything that an only member has flushed is committed.
-    let entry =
-        if whole_log || members(disk, dir) == Some(1) || log_state.snapshot_ahead().is_some() {
-            log_state.newest()
-        } else {
-            let known =
-                committed.newest_in(&log_state.log, &log_state.catalogue).map(|known| known.index);
-            if known < committed.stored_index() {
-                return Err(BackupError::Changing { dir: dir.to_owned() });
-            }
-            known
-        };
-    let entry = entry.ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
-    let machine = log_state.state_after(entry)?;
-    Ok(Source { log_state, entry, machine })
-}
-
-/// Writes the newest state that a node's directory is known to have committed into a new file in
-/// `folder`, which is created; returns its path. The node may be running. The state of a node that runs, or
-/// was killed, is up to 5 s old. With `whole_log` everything in its log is included, committed or not.
-///
-/// # Errors
-/// [`BackupError`].
-pub fn backup(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    folder: &Path,
-    whole_log: bool,
-) -> Result<(Backup, PathBuf), BackupError> {
-    if disk.list(dir).is_ok_and(|files| files.iter().any(|file| file == QUARANTINED)) {
-        return Err(BackupError::Quarantined { dir: dir.to_owned() });
-    }
-    // Segments of a running node are purged and begun meanwhile.
-    let mut attempts = 1;
-    let Source { log_state, entry, machine } = loop {
-        match read(disk, dir, whole_log) {
-            Ok(source) => break source,
-            Err(BackupError::Changing { .. } | BackupError::Directory(_))
-                if attempts < ATTEMPTS_MAX =>
-            {
-                attempts += 1;
-            }
-            Err(error) => return Err(error),
-        }
-    };
-    let (log, catalogue) = (&log_state.log, &log_state.catalogue);
-    let of_snapshot = || {
-        let kept = catalogue.list().into_iter().find(|kept| kept.id.index == entry);
-        kept.map(|kept| (kept.id.term, kept.head.chain))
-    };
-    let of_log = || Some((log.term_at(entry)?, log.chain_at(entry).ok()?));
-    let (term, chain) = of_log()
-        .or_else(of_snapshot)
-        .ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
-    let head = SnapshotHead {
-        lineage: log_state.owner.lineage,
-        cluster_id: log_state.owner.cluster_id,
-        index: entry,
-        term,
-        chain,
-        state_hash: machine.hash(),
-        meta: Bytes::new(),
-    };
-    let refused = |source| BackupError::Disk { path: folder.to_owned(), source };
-    disk.create_dir(folder).map_err(refused)?;
-    let mut writer = SnapshotWriter::create(Arc::clone(disk), folder, head)?;
-    writer.extend(machine.to_records())?;
-    let written = writer.finish()?;
-    let backup = describe(&machine, log_state.owner.cluster_id, written.file_bytes);
-    Ok((backup, folder.join(written.id.file_name())))
-}
-
 /// Creates the directory of a node called `name`, the only member of a new cluster with the state of a
 /// backup. `dir` must not exist; after an error it is incomplete.
 ///
@@ -212,11 +179,8 @@ pub async fn restore(
     let reader = SnapshotReader::open(&**disk, file)?;
     let machine = replayer::restore(&reader);
     let machine = machine.map_err(|source| BackupError::State { file: file.to_owned(), source })?;
-    let restored = describe(&machine, reader.head().cluster_id, reader.file_bytes());
-    let supervisor = Supervisor::new("restore");
-    let written = write_directory(disk, dir, name, reader.head(), machine, &supervisor).await;
-    supervisor.stop(WRITER_PATIENCE).await;
-    written.map(|()| restored)
+    let state = BackupState { head: reader.head().clone(), machine, bytes: reader.file_bytes() };
+    state.restore(disk, dir, name).await
 }
 
 async fn write_directory(
@@ -284,5 +248,6 @@ fn describe(machine: &Machine, cluster: u64, bytes: u64) -> Backup {
         wall_time_ms: machine.wall_time_ms(),
         topics: machine.topics().len(),
         bytes,
+        state_hash: machine.hash(),
     }
 }

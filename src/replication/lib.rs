@@ -14,6 +14,7 @@
 
 mod background;
 mod backup;
+mod backup_source;
 mod bootstrap;
 mod cluster;
 mod consensus;
@@ -37,7 +38,8 @@ pub use crate::log_state::DiskTrouble;
 
 pub use background::remote_links::RemoteLinks;
 pub use background::waiting::Waiting;
-pub use backup::{Backup, BackupError, backup, restore};
+pub use backup::{Backup, BackupError, BackupState, restore};
+pub use backup_source::{BackupExtent, BackupParts, BackupSource};
 pub use bootstrap::password_hash::hash_password;
 pub use bootstrap::rules::{BootstrapFault, FOUNDERS_MAX};
 #[cfg(feature = "fuzzing")]
@@ -46,6 +48,7 @@ pub use consensus::fuzzing;
 pub use error::{ReadError, StartError, TransferError};
 pub use handle::{Member, Replication};
 pub use log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
+pub use log_state::replay::offline::{state_at_time, state_before};
 pub use members::directory_check::Dismissal;
 pub use repair::accept_loss::{AcceptLossError, AcceptedLoss, accept_loss, members};
 pub use repair::doubts::clear_doubts;

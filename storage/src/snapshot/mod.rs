@@ -10,11 +10,13 @@
 //! any byte afterwards is detected before the last record is returned.
 
 mod catalogue;
+mod encoder;
 pub mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod reader;
+mod stream;
 mod transfer;
 mod writer;
 
@@ -23,9 +25,11 @@ pub use catalogue::{
     Catalogue, CatalogueError, Kept, Owner, QUARANTINED_FILES_MAX, QuarantinedSnapshot,
     RANGE_BYTES_MAX, Sending, Sent,
 };
+pub use encoder::encode;
 pub use format::{
     FormatError, META_BYTES_MAX, PAGE_BYTES, RECORD_BYTES_MAX, SnapshotHead, SnapshotId,
 };
 pub use reader::{Records, SnapshotError, SnapshotFault, SnapshotReader};
+pub use stream::SnapshotStream;
 pub use transfer::{Receiving, SnapshotReceiver, TransferError};
 pub use writer::{SnapshotWriter, Written};

@@ -4,10 +4,8 @@
 //! The files of a running node change while they are inspected. So a bad result is checked again,
 //! and if it remains, the command reports only that the node is running.
 
-pub mod backup;
 mod diff;
 mod explain;
-pub mod state;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

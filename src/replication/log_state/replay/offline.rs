@@ -7,13 +7,19 @@ use std::sync::Arc;
 use quorate_storage::identity::IdentityFile;
 use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::snapshot::{Catalogue, CatalogueError, Owner, SnapshotId};
-use quorate_storage::{Disk, Log, LogOptions, OpenError, ReadError, layout};
+use quorate_storage::{Disk, Log, LogOptions, OpenError, ReadError, RecordKind, layout};
 
 use crate::log_state::replay::replayer::{ReplayError, Replayer, restore};
+use quorate_domain::command::entry::{Payload, wall_time_of};
+use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
+use quorate_runtime::clock::wall_time_text;
 
 /// Bytes reserved for a segment that opening the log creates in memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
+
+/// Bytes of log that are read at once.
+const PAGE_BYTES: usize = 1 << 20;
 
 /// How often the newest state of a running node is looked for.
 const ATTEMPTS_MAX: usize = 8;
@@ -46,6 +52,14 @@ pub enum OfflineError {
         /// The newest entry.
         last: u64,
     },
+    /// The log does not cover that time.
+    #[error("the log covers {} to {}; specify a time in that period", wall_time_text(*from_ms), wall_time_text(*until_ms))]
+    NoSuchTime {
+        /// The wall time of its first entry.
+        from_ms: u64,
+        /// The highest wall time of its entries.
+        until_ms: u64,
+    },
     /// An entry or a snapshot cannot be decoded.
     #[error("the log cannot be applied")]
     Replay(#[source] io::Error),
@@ -65,7 +79,12 @@ impl OfflineReplica {
         let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
         let (_, identity) = IdentityFile::open(Arc::clone(&disk), dir)?;
         let identity = identity.ok_or_else(|| OfflineError::NotANode { dir: dir.to_owned() })?;
-        let owner = Owner { cluster_id: identity.cluster_id, lineage: identity.lineage };
+        // A local log belongs to no cluster: its files carry its lineage instead.
+        let cluster_id = match identity.cluster_id {
+            0 => identity.lineage,
+            id => id,
+        };
+        let owner = Owner { cluster_id, lineage: identity.lineage };
         let options = LogOptions {
             segment_bytes: SEGMENT_BYTES,
             ..LogOptions::new(owner.cluster_id, owner.lineage)
@@ -142,6 +161,53 @@ pub fn state_after(
             state => return state,
         }
     }
+}
+
+/// The state after the last entry before the first one whose wall time is later than `wall_ms`.
+pub fn state_at_time(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    wall_ms: u64,
+) -> Result<Machine, OfflineError> {
+    let log_state = OfflineReplica::open(disk, dir)?;
+    let (mut next, end) = (log_state.log.first_index(), log_state.log.next_index());
+    let (mut from_ms, mut until_ms) = (None, 0);
+    while next < end {
+        for record in log_state.log.read(next..end, PAGE_BYTES)? {
+            next = record.index + 1;
+            let time =
+                wall_time_of(&record.payload).filter(|_| record.kind == RecordKind::Commands);
+            let Some(time) = time else { continue };
+            if (*from_ms.get_or_insert(time)..time).contains(&wall_ms) {
+                return log_state.state_after(record.index - 1);
+            }
+            until_ms = until_ms.max(time);
+        }
+    }
+    match from_ms {
+        Some(_) if wall_ms == until_ms => log_state.state_after(end - 1),
+        _ => Err(OfflineError::NoSuchTime { from_ms: from_ms.unwrap_or(0), until_ms }),
+    }
+}
+
+/// The state just before a command, which includes the commands that precede it in its entry.
+pub fn state_before(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    command: Index,
+) -> Result<Machine, OfflineError> {
+    let (log_state, entry) = (OfflineReplica::open(disk, dir)?, command.entry());
+    let mut machine = log_state.state_after(entry.saturating_sub(1))?;
+    if command.offset() > 0
+        && let Some(record) = log_state.log.read(entry..entry + 1, PAGE_BYTES)?.pop()
+        && record.kind == RecordKind::Commands
+    {
+        let payload = Payload::decode(record.payload);
+        let mut payload = payload.map_err(|error| OfflineError::Replay(io::Error::other(error)))?;
+        payload.proposals.truncate(command.offset().into());
+        machine.apply(entry, &payload);
+    }
+    Ok(machine)
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 use std::io;
 use std::sync::Arc;
 
-use quorate_storage::snapshot::{Catalogue, SnapshotReader};
+use bytes::Bytes;
+use quorate_storage::snapshot::{Catalogue, SnapshotHead, SnapshotReader};
 use quorate_storage::{Log, ReadError, RecordKind};
 
 use quorate_domain::command::entry::Payload;
@@ -210,8 +211,17 @@ impl Replayer {
 
 /// The machine of a snapshot, with every byte checked.
 pub(crate) fn restore(reader: &SnapshotReader) -> io::Result<Machine> {
+    let mut records = reader.records().map(|record| record.map_err(io::Error::other));
+    restore_records(reader.head(), &mut records)
+}
+
+/// The machine of a snapshot's records, which must be the state that its header names.
+pub(crate) fn restore_records(
+    head: &SnapshotHead,
+    records: &mut dyn Iterator<Item = io::Result<Bytes>>,
+) -> io::Result<Machine> {
     let mut fault = None;
-    let records = reader.records().map_while(|record| match record {
+    let records = records.map_while(|record| match record {
         Ok(record) => Some(record),
         Err(error) => {
             fault = Some(error);
@@ -220,10 +230,9 @@ pub(crate) fn restore(reader: &SnapshotReader) -> io::Result<Machine> {
     });
     let restored = Machine::from_records(records);
     if let Some(error) = fault {
-        return Err(io::Error::other(error));
+        return Err(error);
     }
     let machine = restored.map_err(io::Error::other)?;
-    let head = reader.head();
     if !machine.is_of(head.state_hash) || machine.applied() != head.index {
         return Err(io::Error::other(format!(
             "the snapshot at entry {} does not restore the state that it was made from",
@@ -235,9 +244,7 @@ pub(crate) fn restore(reader: &SnapshotReader) -> io::Result<Machine> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use quorate_storage::disk::SimulatedDisk;
-    use quorate_storage::snapshot::SnapshotHead;
 
     use super::*;
 

@@ -1,0 +1,99 @@
+//! Why a continuous backup does not give the requested state.
+
+use std::io;
+
+use super::point::Point;
+use crate::archive::error::StoreError;
+use crate::archive::listing::History;
+use crate::archive::name::{HistoryId, ObjectName};
+use quorate_domain::command::entry::PayloadError;
+use quorate_runtime::clock::wall_time_text;
+use quorate_runtime::supervisor::ExitCode;
+
+/// Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the object {name} cannot be read: {cause}")]
+    Download { name: ObjectName, cause: io::Error },
+    #[error("the object {name} is damaged: {cause}")]
+    Snapshot { name: ObjectName, cause: io::Error },
+    #[error("the object {name} is damaged: its content does not match its name")]
+    Misnamed { name: ObjectName },
+    #[error(
+        "the object {name} does not continue the log: the checksum chain differs at entry {entry}"
+    )]
+    Chain { name: ObjectName, entry: u64 },
+    #[error("entry {entry} in the object {name} cannot be applied: {cause}")]
+    Payload { name: ObjectName, entry: u64, cause: PayloadError },
+    #[error(
+        "the object {name} has the state hash {recorded:016x} after entry {entry}, but the replay gives \
+         {replayed:016x}; use a release that is at least as new as the cluster's"
+    )]
+    Hash { name: ObjectName, entry: u64, recorded: u64, replayed: u64 },
+    #[error(
+        "the object {history}/{first:020}-*.entries is missing: entries {first} to {last} were deleted or never \
+         uploaded"
+    )]
+    MissingEntries { history: HistoryId, first: u64, last: u64 },
+    #[error(
+        "the object {history}/{entry:020}-*.backup is missing: the entries after {entry} have no snapshot"
+    )]
+    MissingSnapshot { history: HistoryId, entry: u64 },
+    #[error(
+        "the backup does not contain {point}; these periods can be restored:{}",
+        periods(histories)
+    )]
+    Outside { point: Point, histories: Vec<History> },
+    #[error(
+        "the backup ends before {point}, with entry {entry} at {}: the cluster has written nothing since, or has not \
+         uploaded it; omit --at and --before to use the newest state",
+        wall_time_text(*until_ms)
+    )]
+    AfterEnd { point: Point, entry: u64, until_ms: u64 },
+    #[error(
+        "the store has backups of several clusters or lineages; choose one with --cluster:{}",
+        periods(histories)
+    )]
+    Ambiguous { histories: Vec<History> },
+}
+
+impl ReadError {
+    /// The object that is wrong or has disappeared.
+    pub(crate) fn object(&self) -> Option<ObjectName> {
+        match self {
+            Self::Store(StoreError::Missing { name } | StoreError::Damaged { name, .. })
+            | Self::Snapshot { name, .. }
+            | Self::Misnamed { name }
+            | Self::Chain { name, .. }
+            | Self::Payload { name, .. }
+            | Self::Hash { name, .. } => Some(*name),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn exit_code(&self) -> ExitCode {
+        match self {
+            Self::Outside { .. } | Self::AfterEnd { .. } | Self::Ambiguous { .. } => {
+                ExitCode::USAGE
+            }
+            Self::MissingEntries { .. } | Self::MissingSnapshot { .. } => ExitCode::DAMAGED,
+            _ if self.object().is_some() => ExitCode::DAMAGED,
+            _ => ExitCode::FAILED,
+        }
+    }
+}
+
+/// One indented line for each period.
+fn periods(histories: &[History]) -> String {
+    let mut text = String::new();
+    for history in histories {
+        for period in history.periods() {
+            let (from, until) = (wall_time_text(period.from_ms), wall_time_text(period.until_ms));
+            let (id, first, last) = (history.id, period.first, period.last);
+            text.push_str(&format!("\n  {id}  {from} to {until}  entries {first} to {last}"));
+        }
+    }
+    text
+}

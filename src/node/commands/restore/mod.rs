@@ -1,0 +1,85 @@
+//! `quorate restore`, and the other subcommands that read backups: `state` and `backups`.
+
+pub mod backups;
+mod source;
+pub mod state;
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use self::source::{PointArguments, StoreArguments};
+use crate::{Backup, BackupFileError, offline};
+use quorate_cli::failure::Failure;
+use quorate_cli::{output, runtime};
+use quorate_domain::node::name::NodeName;
+use quorate_runtime::supervisor::ExitCode;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The restored node is the first member of a new cluster. Start it with this data directory, and then start \
+the other nodes with empty data directories and this node among their seeds. Sessions are not restored, so \
+clients open new ones.
+
+The exit code is 2 if a continuous backup does not cover the requested point, and 73 if an object that is needed \
+is damaged or missing. In both cases, nothing is written.
+
+Examples:
+  quorate restore monday.backup n1 --name n1
+  quorate restore s3://backups/prod n1 --name n1 --at '2026-12-31 18:00 +01:00'"
+)]
+pub struct Arguments {
+    /// A backup file, - for standard input, or the directory or URL of a continuous backup.
+    backup: PathBuf,
+    /// The node's new data directory. It must be empty or not exist.
+    dir: PathBuf,
+    /// The node's name, which must match its certificate.
+    #[arg(long)]
+    name: NodeName,
+    #[command(flatten)]
+    point: PointArguments,
+    #[command(flatten)]
+    store: StoreArguments,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let Arguments { backup, dir, name, point, store, json } = arguments;
+    // Reading may take long, and standard input cannot be read again.
+    offline::check_empty(dir).map_err(failure)?;
+    let state = source::read(backup, store, point.point())?;
+    let progress = output::spinner(format!("writing {}", dir.display()));
+    let restored = runtime::block_on(offline::restore_state(state, dir, name))?;
+    drop(progress);
+    let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } =
+        restored.map_err(failure)?;
+    let time = output::time(wall_time_ms);
+    if *json {
+        output::json(&json!({
+            "of_cluster": cluster.to_string(), "entry": entry, "time": time, "topics": topics,
+            "bytes": bytes, "state_hash": format!("{state_hash:016x}"),
+        }));
+    } else {
+        output::line(format!(
+            "{} is the first node of a new cluster with {topics} topics: the state of cluster {cluster} {}, {time}",
+            dir.display(),
+            state::place(point.point(), entry)
+        ));
+    }
+    if let Ok(owner) = std::fs::metadata(dir).map(|found| found.uid())
+        && owner != rustix::process::geteuid().as_raw()
+    {
+        output::note(format!("its files belong to user {owner}: run the node as that user"));
+    }
+    Ok(ExitCode::DONE)
+}
+
+fn failure(error: BackupFileError) -> anyhow::Error {
+    match error {
+        BackupFileError::NotEmpty { .. } => Failure::usage(error.to_string()),
+        error => error.into(),
+    }
+}
