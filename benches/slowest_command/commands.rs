@@ -3,15 +3,16 @@
 use bytes::Bytes;
 
 use super::domain::collectors::{CollectorDefinition, Counted};
+use super::domain::command::step::{Step, StepAction};
 use super::domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, ControlSessions, EditEvent, HashReplacement,
     Listen, NodeLost, PublishMessage, PublishWill, PutBranchMapping, PutCollector, PutView,
     ReleaseLock, RemoveTopics, ReplaceHashes, Select, SessionControl, SetByPath, SetTopic, SetWill,
-    TopicAction,
+    TopicAction, Transact,
 };
 use super::domain::constraint::{Constraint, JsonCondition, Operator, Scalar};
 use super::domain::limits;
-use super::domain::machine::cost::check_compiling;
+use super::domain::machine::cost::{check_compiling, policies_work};
 use super::domain::selector::compiling::specification_work;
 use super::domain::session::locks::LockScope;
 use super::domain::session::profile::ProfileChange;
@@ -44,6 +45,7 @@ pub(crate) const SUBJECTS: [Subject; 13] = [
             ("select", select),
             ("listen", listen),
             ("removal policy", add_with_policy),
+            ("transaction with policies", transact_with_policies),
             ("branch mapping", put_mapping),
             ("collector", put_collector),
             ("view", put_view),
@@ -60,6 +62,7 @@ pub(crate) const SUBJECTS: [Subject; 13] = [
             ("view with a patch", put_patching_view),
             ("constraint", json_constraint),
             ("time series", change_series),
+            ("transaction", transact),
             ("set", set),
         ],
         is_bounded: true,
@@ -117,6 +120,7 @@ pub(crate) const SUBJECTS: [Subject; 13] = [
             ("set", set),
             ("message", message),
             ("will", publish_will),
+            ("transaction", transact),
             ("control", control),
             ("expire", expire),
         ],
@@ -131,13 +135,18 @@ pub(crate) const SUBJECTS: [Subject; 13] = [
     Subject {
         name: "shares",
         state: State::of_shares,
-        kinds: &[("set", set), ("message", message)],
+        kinds: &[("set", set), ("message", message), ("transaction", transact)],
         is_bounded: true,
     },
     Subject {
         name: "views",
         state: State::of_views,
-        kinds: &[("set", set), ("message", message), ("will", publish_will)],
+        kinds: &[
+            ("set", set),
+            ("message", message),
+            ("will", publish_will),
+            ("transaction", transact),
+        ],
         is_bounded: true,
     },
     Subject {
@@ -366,6 +375,45 @@ fn message(state: &State, genes @ [.., retained, exact, _]: Genes) -> Option<Com
         is_will: false,
         topic: TopicAction::Add { topics_max: u32::MAX },
     }))
+}
+
+/// Adds many topics with values. Neighbouring steps are in one branch, or in different ones.
+fn transact(state: &State, genes @ [.., alternates, count]: Genes) -> Option<Command> {
+    let (mut steps, mut bytes) = (Vec::new(), 0);
+    for number in 0..size(count, state.scaled(limits::TRANSACTION_STEPS_MAX)) {
+        let mut genes = genes;
+        genes[0] ^= if number % 2 == 0 { 0 } else { alternates };
+        let Command::SetTopic(SetTopic { path: at, specification, constraint, value }) =
+            set(state, genes)?
+        else {
+            return None;
+        };
+        bytes += at.as_str().len() + value.bytes.as_ref().map_or(0, Bytes::len);
+        if bytes > limits::VALUE_BYTES_MAX {
+            break;
+        }
+        let action = StepAction::Set { specification, value };
+        steps.push(Step { path: path(&format!("{at}{number}")), constraint, action });
+    }
+    Transact::new(steps).ok().map(Command::Transact)
+}
+
+/// Adds as many topics with a removal policy as a host accepts in one transaction.
+fn transact_with_policies(state: &State, genes: Genes) -> Option<Command> {
+    let Command::AddTopic(AddTopic { specification, .. }) = add_with_policy(state, genes)? else {
+        return None;
+    };
+    let count =
+        limits::COMPILING_WORK_MAX / policies_work(specification.removal().into_iter()).max(1);
+    let steps = (0..count.min(state.scaled(limits::TRANSACTION_STEPS_MAX))).map(|number| Step {
+        path: path(&format!("new/{number}")),
+        constraint: Constraint::unconstrained(),
+        action: StepAction::Set {
+            specification: Some(specification.clone()),
+            value: text_value("1"),
+        },
+    });
+    Transact::new(steps.collect()).ok().map(Command::Transact)
 }
 
 /// Asks for a lock or releases it: one for which many sessions wait, or a new one with a long name.

@@ -61,6 +61,13 @@ pub enum Outcome {
     },
     /// Nothing was changed, for this reason.
     Rejected(Rejection),
+    /// A transaction changed nothing, because one of its steps failed.
+    StepRejected {
+        /// The number of the step, counted from 1.
+        step: u16,
+        /// Why it failed.
+        reason: Rejection,
+    },
 }
 
 /// Bytes that are not an outcome.
@@ -80,9 +87,16 @@ mod tag {
     pub(super) const SESSIONS: u8 = 7;
     pub(super) const LOCK: u8 = 8;
     pub(super) const EVENT: u8 = 20;
+    pub(super) const STEP_REJECTED: u8 = 21;
 }
 
 impl Outcome {
+    /// Whether the command was refused, as a whole or for one of its steps.
+    #[must_use]
+    pub fn is_rejected(&self) -> bool {
+        matches!(self, Self::Rejected(_) | Self::StepRejected { .. })
+    }
+
     /// Its bytes: `tag u8 · fields`, little-endian, booleans as bytes, the path to the end. One
     /// sequence per outcome.
     #[must_use]
@@ -93,6 +107,11 @@ impl Outcome {
             Self::Unchanged => bytes.put_u8(tag::UNCHANGED),
             Self::Rejected(reason) => {
                 bytes.put_u8(tag::REJECTED);
+                bytes.put_u16_le(reason.code());
+            }
+            Self::StepRejected { step, reason } => {
+                bytes.put_u8(tag::STEP_REJECTED);
+                bytes.put_u16_le(*step);
                 bytes.put_u16_le(reason.code());
             }
             Self::Topic { id, created } => {
@@ -150,6 +169,10 @@ impl Outcome {
             tag::DONE => Self::Done,
             tag::UNCHANGED => Self::Unchanged,
             tag::REJECTED => Self::Rejected(Rejection::from_code(bytes.try_get_u16_le().ok()?)?),
+            tag::STEP_REJECTED => Self::StepRejected {
+                step: bytes.try_get_u16_le().ok()?,
+                reason: Rejection::from_code(bytes.try_get_u16_le().ok()?)?,
+            },
             tag::TOPIC => Self::Topic {
                 id: TopicId(bytes.try_get_u64_le().ok()?),
                 created: read_bool(bytes)?,

@@ -16,6 +16,7 @@ use super::read::remotes::WireRemote;
 use super::read::requests::HandlerPurpose;
 use super::read::session_trees::MappingRow;
 use super::topic::{ConstraintNode, WireSpecification, WireValue};
+use super::transaction::WireStep;
 use quorate_model::id::SessionId;
 use quorate_model::limits;
 
@@ -297,6 +298,14 @@ pub enum ClientCommand {
         #[cbor(n(1), default, decode_with = "cbor::list::<_, _, { limits::MAPPING_ROWS_MAX }>")]
         #[cfg_attr(feature = "server", serde(default))]
         rows: Vec<MappingRow>,
+    },
+    /// Check and change several topics, completely or not at all.
+    #[n(36)]
+    #[cbor(map)]
+    Transact {
+        /// The steps, at most `TRANSACTION_STEPS_MAX`.
+        #[cbor(n(0), decode_with = "cbor::list::<_, _, { limits::TRANSACTION_STEPS_MAX }>")]
+        steps: Vec<WireStep>,
     },
 }
 

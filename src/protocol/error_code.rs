@@ -165,6 +165,8 @@ error_codes! {
     TooManyRevocations = 323, "the cluster has reached its limit of revocations";
     /// The command would enlarge a branch beyond its quota.
     QuotaExceeded = 324, "the branch has reached its quota of topics or bytes; remove topics or shorten values";
+    /// A transaction has no steps, or names a path twice.
+    InvalidTransaction = 325, "the transaction is invalid";
 
     // 4xx: security.
     /// The caller may not do this.

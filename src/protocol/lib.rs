@@ -33,6 +33,7 @@ pub mod peer_message;
 pub mod read;
 pub mod server_message;
 pub mod topic;
+pub mod transaction;
 
 pub use client_message::ClientMessage;
 pub use codec::{record, value_delta};

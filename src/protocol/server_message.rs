@@ -218,6 +218,23 @@ pub enum Reply {
         #[cbor(n(1), default)]
         text: String,
     },
+    /// A transaction changed nothing, because one of its steps failed.
+    #[n(9)]
+    #[cbor(map)]
+    StepRefused {
+        /// An [`ErrorCode`]'s number.
+        #[n(0)]
+        code: u16,
+        /// Explanation for people. It names the step and its path.
+        #[cbor(n(1), default)]
+        text: String,
+        /// The number of the step, counted from 1.
+        #[n(2)]
+        step: u16,
+        /// The path of the step.
+        #[n(3)]
+        path: String,
+    },
 }
 
 /// Collects outcomes for one acknowledgement frame, joining consecutive ones into runs.

@@ -64,7 +64,7 @@ pub(crate) const STAIRS: &[(&str, &str)] = &[
 pub(crate) const COMMANDS_NAMED_MAX: usize = 5;
 /// The files that dispatch commands or make them.
 pub(crate) const COMMAND_LISTS: &[&str] =
-    &["src/domain/machine/", "src/gateway/session/request/translate.rs"];
+    &["src/domain/machine/", "src/gateway/session/request/translate/"];
 
 /// Paths that the modules of a folder may not name, within or below their own crate.
 pub(crate) const WALLS: &[(&str, &[&str])] = &[

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate::domain::command::{Command, RemoveTopics, SetByPath, SetTopic, Update};
+use quorate::domain::command::step::{Step, StepAction};
+use quorate::domain::command::{Command, RemoveTopics, SetByPath, SetTopic, Transact, Update};
 use quorate::domain::constraint::Constraint;
 use quorate::domain::effect::Effect;
 use quorate::domain::id::{Index, Position, SessionId, TopicId};
@@ -162,6 +163,20 @@ async fn page(node: &Replication, request: &HistoryRequest) -> Result<HistoryPag
     tokio::time::timeout(PATIENCE, reading).await.expect("the index catches up")
 }
 
+/// Sets the topics that are given a value, and checks the others.
+fn transaction(steps: [(&str, Option<u64>); 2]) -> Command {
+    let steps = steps.map(|(at, value)| {
+        let action = match value.map(|value| update(TopicId(0), value)) {
+            Some(Command::Update(Update { value, .. })) => {
+                StepAction::Set { specification: None, value }
+            }
+            _ => StepAction::Check,
+        };
+        Step { path: path(at), constraint: Constraint::unconstrained(), action }
+    });
+    Command::Transact(Transact::new(steps.into()).unwrap())
+}
+
 /// Sets the topic in every way, with values and commands that change nothing between. Returns the
 /// values with the commands that set them.
 async fn write_history(writer: &mut Writer, topic: TopicId, count: u64) -> Vec<(Index, u64)> {
@@ -172,9 +187,10 @@ async fn write_history(writer: &mut Writer, topic: TopicId, count: u64) -> Vec<(
             Command::Update(Update { value, .. }) => value,
             _ => unreachable!("an update"),
         };
-        let command = match value % 3 {
+        let command = match value % 4 {
             0 => Command::SetByPath(SetByPath { path: path("recorded"), value: typed(value) }),
             1 => update(topic, value),
+            2 => transaction([("other", Some(0)), ("recorded", Some(value))]),
             _ => Command::SetTopic(SetTopic {
                 path: path("recorded"),
                 specification: None,
@@ -191,6 +207,11 @@ async fn write_history(writer: &mut Writer, topic: TopicId, count: u64) -> Vec<(
         let refused = Command::Update(Update { topic, stream: None, value: text });
         assert!(matches!(writer.ask(&refused).await.0, Outcome::Rejected(_)));
         writer.ask(&update(other, value)).await;
+        if value % 4 == 2 {
+            let refused = transaction([("recorded", Some(0)), ("missing", Some(0))]);
+            assert!(writer.ask(&refused).await.0.is_rejected());
+            writer.ask(&transaction([("recorded", None), ("other", Some(0))])).await;
+        }
     }
     expected
 }
@@ -349,6 +370,8 @@ async fn the_log_explains_a_topic_and_a_session() {
         .ask(&Command::RemoveTopics(RemoveTopics { selector: ">recorded".into(), from: None }))
         .await;
     let added_again = writer.add_topic("recorded").await;
+    writer.ask(&transaction([("other", None), ("recorded", Some(2))])).await;
+    writer.ask(&transaction([("recorded", None), ("missing", Some(2))])).await;
     drop((node, writer, other));
     cluster.stop_all().await;
 
@@ -374,6 +397,12 @@ async fn the_log_explains_a_topic_and_a_session() {
             line(8, "set recorded", "refused: the value does not match the topic's type"),
             line(7, "remove >recorded", "removed"),
             line(7, "add recorded", &format!("added as int64 {added_again}")),
+            line(7, "transaction (check other, set recorded)", "value of 8 bytes"),
+            line(
+                7,
+                "transaction (check recorded, set missing)",
+                "refused at step 2: no such topic"
+            ),
         ]
     );
     let of_session = lines(&Subject::Session(SessionId(8)));

@@ -73,6 +73,25 @@ pub(crate) fn deal(
     }
 }
 
+/// Estimates the work of dealing the values of a transaction, whose sender could give each value other groups.
+#[derive(Default)]
+pub(super) struct DealingEstimate<'a> {
+    previous: Vec<&'a Selecting>,
+}
+
+impl<'a> DealingEstimate<'a> {
+    /// The most work for the next value. Members are looked at anew only if the groups differ from the previous ones.
+    pub(super) fn next(&mut self, sessions: &'a SessionTable, path: &TopicPath) -> usize {
+        let selecting = sessions.shares().selecting(path);
+        let mut visits = selecting.len();
+        if !selecting.is_empty() && !are_same(&selecting, &self.previous) {
+            visits += Selecting::groups_of(&selecting).iter().map(|it| it.len()).sum::<usize>();
+            self.previous = selecting;
+        }
+        visits * SEAT_WORK
+    }
+}
+
 /// The groups that select a value. A view may make a thousand values of one, and they usually have the same groups.
 #[derive(Default)]
 struct Audience<'a> {

@@ -110,7 +110,7 @@ impl Fixture {
         assert_eq!(applied.outcomes.len(), 1);
         let answered = applied.outcomes.remove(0);
         assert_eq!(answered.origin, origin);
-        if let Outcome::Rejected(_) = answered.outcome {
+        if answered.outcome.is_rejected() {
             assert_eq!(count, 0, "a rejection has no events");
         }
         (answered, applied.events.into_iter().map(|event| event.effect).collect())
@@ -136,7 +136,7 @@ impl Fixture {
         let payload = Payload { log_time_ms: self.log_time_ms, wall_time_ms: 0, proposals };
         let applied = self.machine.apply(self.entry, &payload);
         for answered in applied.outcomes {
-            assert!(!matches!(answered.outcome, Outcome::Rejected(_)), "{answered:?}");
+            assert!(!answered.outcome.is_rejected(), "{answered:?}");
         }
     }
 

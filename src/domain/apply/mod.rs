@@ -6,7 +6,7 @@
 //!
 //! A new command is a file here, with its `mod` line and its row of the table below. It implements
 //! `CommandRules`, or the shorter `InternalRules` if it is the cluster's own and has no target.
-//! A client's command also needs a variant of `ClientCommand`, an arm in `translate.rs`, a method of
+//! A client's command also needs a variant of `ClientCommand`, an arm in `translate/mod.rs`, a method of
 //! `Client`, a row in `docs/internals/protocol.md` and a line in each of three files of `tests/fixtures`.
 
 pub(super) mod acquire_lock;
@@ -73,6 +73,7 @@ pub(super) mod set_will;
 pub(super) mod settle_remainder;
 pub(super) mod subscribe;
 mod takeover;
+pub(super) mod transact;
 pub(super) mod unlisten;
 pub(super) mod unregister_handler;
 pub(super) mod update;
@@ -147,6 +148,7 @@ macro_rules! table {
             120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
             121 = revoke_logins::RevokeLogins(configuration, context),
             122 = set_console_token::SetConsoleToken(configuration, context),
+            130 = transact::Transact(topics, sessions, context, effects),
         }
     };
 }

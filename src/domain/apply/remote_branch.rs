@@ -21,10 +21,11 @@ pub(crate) fn check_branch(command: &Command, topics: &TopicTree) -> Result<(), 
             | Access::Edit(_)
             | Access::LeaveWill,
         ) => Some(path),
-        // A look-up writes nothing. The other three decide for each topic when they are applied.
+        // A look-up writes nothing. The others decide for each topic when they are applied.
         Target::Path(_, Access::LookUp | Access::PublishWill(_))
         | Target::Selector(_)
         | Target::Copies(_)
+        | Target::Steps(_)
         | Target::Nothing => None,
     };
     match path.is_some_and(|path| topics.remotes().holds(path)) {

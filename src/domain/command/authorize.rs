@@ -1,8 +1,10 @@
 //! Checks a session's command against its rights. Each command names its permissions in its own file.
 
+use crate::command::step::Step;
 use crate::command::target::{Access, Target};
 use crate::command::{Command, RemoveTopics};
 use crate::security::authorizer::{Authorizer, Denied, may_remove};
+use crate::security::disclosure::Asker;
 use crate::security::permission::PathPermission;
 use crate::security::rights::Rights;
 use crate::topic::record::Topic;
@@ -23,6 +25,15 @@ pub fn authorize(
     command.authorize(&Authorizer { rights, principal, topics })
 }
 
+/// Checks all permissions for one step of a transaction, including those for what its outcome discloses.
+///
+/// # Errors
+/// [`Denied`] names the missing permission.
+pub fn authorize_step(step: &Step, asker: Asker<'_>, topics: &TopicTree) -> Result<(), Denied> {
+    step.authorize(&Authorizer { rights: asker.rights, principal: asker.principal, topics })?;
+    asker.may_learn_from(step)
+}
+
 /// Whether a permission that [`authorize`] has found here lasts until the command is applied, as long as the rights do
 /// not change. Other topics may be there by then.
 #[must_use]
@@ -40,6 +51,7 @@ pub fn is_decided(command: &Command, rights: &Rights, topics: &TopicTree) -> boo
         )
         | Target::Selector(_)
         | Target::Copies(_) => true,
+        Target::Steps(steps) => steps.iter().all(|step| step.is_decided(rights)),
         // The removal names no branch, and the remote server may be put or moved before it is applied.
         Target::Nothing => !matches!(command, Command::RemoveRemote(_)),
     }

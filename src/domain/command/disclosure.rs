@@ -3,6 +3,7 @@
 //! Members of earlier versions do not know [`authorize_indirect`]: the machine asks it from
 //! [`FeatureLevel::CORRECTIONS`](crate::node::feature_level::FeatureLevel::CORRECTIONS) on.
 
+use crate::command::step::Step;
 use crate::command::target::Target;
 use crate::command::{Command, ControlSessions, SessionControl};
 use crate::constraint::Constraint;
@@ -36,11 +37,20 @@ pub fn authorize_indirect(
             sessions: controlled,
             control: SessionControl::Select { selector, select: true, .. },
         }) => asker.may_select_for(controlled.iter(), selector, sessions),
+        Command::Transact(transaction) => {
+            transaction.steps().iter().try_for_each(|step| asker.may_learn_from(step))
+        }
         _ => Ok(()),
     }
 }
 
 impl Asker<'_> {
+    /// The refusal of a transaction tells which step failed.
+    pub(super) fn may_learn_from(self, step: &Step) -> Result<(), Denied> {
+        self.may_depend_on(&step.constraint, &step.path)?;
+        step.specification().map_or(Ok(()), |specification| self.may_specify(specification))
+    }
+
     /// When a topic is removed can depend on the sessions that there are.
     fn may_specify(self, specification: &Specification) -> Result<(), Denied> {
         let policy = specification.removal().and_then(|text| RemovalPolicy::parse(text).ok());

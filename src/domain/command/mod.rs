@@ -26,6 +26,7 @@ pub(crate) mod rules;
     expect(dead_code, reason = "for tests and fuzz targets")
 )]
 pub(crate) mod samples;
+pub mod step;
 mod table;
 pub mod target;
 
@@ -41,6 +42,7 @@ pub use crate::apply::publish_message::TopicAction;
 pub use crate::apply::replace_hashes::HashReplacement;
 pub use crate::apply::revoke_logins::RevocationChange;
 pub use crate::apply::subscribe::SubscriptionLimits;
+pub use crate::apply::transact::TransactionError;
 use crate::id::{StreamId, TopicId};
 use crate::topic::path::TopicPath;
 use crate::topic::update_options::UpdateOptions;

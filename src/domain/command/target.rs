@@ -4,6 +4,7 @@
 //! of a topic all ask [`Command::target`](super::Command::target).
 
 use crate::apply::apply_remote::RemoteChange;
+use crate::command::step::Step;
 use crate::constraint::Constraint;
 use crate::id::TopicId;
 use crate::topic::path::TopicPath;
@@ -24,6 +25,8 @@ pub enum Target<'a> {
     Selector(&'a str),
     /// The link to a remote server changes its copies.
     Copies(&'a [RemoteChange]),
+    /// A transaction checks, sets or removes the topic of each step.
+    Steps(&'a [Step]),
 }
 
 /// The action of a command on the topic at a path.

@@ -45,6 +45,7 @@ impl Claim {
             | Command::SetByPath(_)
             | Command::AddTopic(_)
             | Command::SetTopic(_)
+            | Command::Transact(_)
             | Command::OpenStream(_)
             | Command::AppendEvent(_)
             | Command::EditEvent(_)

@@ -1,6 +1,7 @@
 //! The work that follows from a command alone. Its host checks it before the command enters the log.
 
 use crate::collectors::Counted;
+use crate::command::step::Step;
 use crate::command::target::Target;
 use crate::command::{Command, ControlSessions, Listen, Select, SessionControl, Subscribe};
 use crate::limits::COMPILING_WORK_MAX;
@@ -48,9 +49,16 @@ pub fn compiling_work(command: &Command) -> usize {
                 let policy = access.specification().and_then(|it| it.removal());
                 policy.map_or(0, specification_work)
             }
+            Target::Steps(steps) => policies_work(steps.iter().filter_map(Step::policy)),
             Target::Id(..) | Target::Copies(_) | Target::Nothing => 0,
         },
     }
+}
+
+/// The work of compiling the removal policies of a transaction.
+#[must_use]
+pub fn policies_work<'a>(policies: impl Iterator<Item = &'a str>) -> usize {
+    sum(policies.map(specification_work))
 }
 
 fn sum(works: impl Iterator<Item = usize>) -> usize {

@@ -156,6 +156,7 @@ impl Machine {
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if let Ok(outcome) = &decision
             && !self.views.is_empty()
+            && !outcome.is_rejected()
         {
             // A client may send any number of commands that change no view.
             let is_idle = catch_up == CatchUp::WithinEntry && *outcome == Outcome::Unchanged;

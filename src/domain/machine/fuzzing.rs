@@ -336,6 +336,7 @@ mod tests {
             "Session",
             "Sessions",
             "Event",
+            "StepRejected",
             "Undecodable",
             "NoSuchSession",
             "StaleEpoch",

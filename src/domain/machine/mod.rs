@@ -18,6 +18,7 @@ mod new_cluster;
 mod quotas;
 pub mod snapshot;
 pub mod steps;
+mod transaction_quotas;
 
 use crate::collectors::{CollectorReading, Countable, count_all};
 use crate::command::Command;

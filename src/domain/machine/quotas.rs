@@ -21,9 +21,9 @@ use crate::topic::path::TopicPath;
 use crate::topic::record::Topic;
 
 /// The most that a command adds to a topic beside a multiple of its length: the topic itself, a time series, an event's author.
-const GROWTH_BYTES_MAX: u64 = 4 << 10;
+pub(super) const GROWTH_BYTES_MAX: u64 = 4 << 10;
 /// The most that a command adds to a topic for each of its bytes: the payload of a message may be stored with escapes.
-const GROWTH_PER_BYTE_MAX: u64 = 8;
+pub(super) const GROWTH_PER_BYTE_MAX: u64 = 8;
 
 /// What the fullest limited branch around a path can still take.
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +66,9 @@ impl Machine {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
+        if let Command::Transact(transaction) = command {
+            return self.transact_within_quotas(transaction, command_bytes, context, effects);
+        }
         let growth_max = GROWTH_BYTES_MAX + GROWTH_PER_BYTE_MAX * command_bytes as u64;
         let Some((path, room)) = self.scarce_room(&command, growth_max) else {
             return self.apply_within_budget(command, command_bytes, context, effects);
@@ -107,6 +110,7 @@ impl Machine {
             Target::Path(_, Access::LookUp | Access::LeaveWill)
             | Target::Selector(_)
             | Target::Copies(_)
+            | Target::Steps(_)
             | Target::Nothing => return None,
             Target::Path(path, _) => (path, None),
         };

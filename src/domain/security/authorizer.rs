@@ -145,11 +145,14 @@ impl Authorizer<'_> {
     pub(crate) fn removes(&self, selector: &str) -> Result<(), Denied> {
         let own = selector.strip_prefix('>').and_then(|path| TopicPath::parse(path).ok());
         match own {
-            Some(path) if self.owns(&path) => Ok(()),
-            Some(path) => self.may(PathPermission::ModifyTopic, path.as_str()),
+            Some(path) => self.removes_at(&path),
             None if self.rights.may_anywhere(PathPermission::ModifyTopic) => Ok(()),
             None => Err(Denied::Path(PathPermission::ModifyTopic, String::new())),
         }
+    }
+
+    pub(crate) fn removes_at(&self, path: &TopicPath) -> Result<(), Denied> {
+        if self.owns(path) { Ok(()) } else { self.may(PathPermission::ModifyTopic, path.as_str()) }
     }
 
     pub(crate) fn joins(&self, subscription: &str) -> Result<(), Denied> {

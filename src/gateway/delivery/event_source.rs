@@ -164,8 +164,7 @@ impl EventSource {
                     return delivery;
                 }
             } else {
-                let next = self.outbox.lock().next(&mut self.write_buffer);
-                match next {
+                match self.take_from_queue() {
                     Next::Write { blocks } => {
                         self.observe_delay();
                         batches = Some(blocks);
@@ -213,6 +212,21 @@ impl EventSource {
                 return Delivery::Events(self.write_buffer.take());
             }
         }
+    }
+
+    /// Takes the next events or the next order from the session's queue.
+    ///
+    /// A session that does not want the last event of a command, such as a transaction, learns of the command's end from
+    /// a progress item. A session that catches up gets that item when it joins the fan-out.
+    fn take_from_queue(&mut self) -> Next {
+        let mut queue = self.outbox.lock();
+        let next = queue.next(&mut self.write_buffer);
+        if self.write_buffer.is_open_ended() && !self.write_buffer.encoding().is_stateless() {
+            // Batches are taken whole, so the cursor is at the end of an entry.
+            self.progress = queue.cursor();
+            self.write_buffer.put(&Item::Progress { position: self.progress });
+        }
+        next
     }
 
     /// Chooses when the next events may be taken, after those in the buffer: it holds at most those of a second.

@@ -27,6 +27,8 @@ pub struct WriteBuffer {
     /// Events in them.
     events: u64,
     events_max: Option<u64>,
+    /// The last item that was taken from a batch lacks the flag `last`.
+    is_open_ended: bool,
 }
 
 impl WriteBuffer {
@@ -34,7 +36,7 @@ impl WriteBuffer {
     #[must_use]
     pub fn new(encoding: Encoding) -> Self {
         let (chunks, tail) = (VecDeque::new(), BytesMut::new());
-        Self { encoding, chunks, tail, bytes: 0, events: 0, events_max: None }
+        Self { encoding, chunks, tail, bytes: 0, events: 0, events_max: None, is_open_ended: false }
     }
 
     /// From now on it is full with so many events, if there is a limit.
@@ -94,6 +96,16 @@ impl WriteBuffer {
         }
     }
 
+    /// Records whether the items that a batch has appended end without the flag `last`.
+    pub(super) fn set_open_ended(&mut self, is_open_ended: bool) {
+        self.is_open_ended = is_open_ended;
+    }
+
+    /// Whether the client could not tell from these items that their last command has no further events.
+    pub(super) fn is_open_ended(&self) -> bool {
+        self.is_open_ended
+    }
+
     /// Appends one item.
     pub fn put(&mut self, item: &Item<'_>) {
         self.reserve(0);
@@ -108,6 +120,7 @@ impl WriteBuffer {
         self.seal();
         self.bytes = 0;
         self.events = 0;
+        self.is_open_ended = false;
         self.chunks.drain(..).collect()
     }
 

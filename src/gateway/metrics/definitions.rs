@@ -44,7 +44,7 @@ pub(crate) fn put(
                 CollectorError::Selector(_) => ErrorCode::InvalidSelector,
                 _ => ErrorCode::InvalidCollector,
             };
-            Err(InvalidRequest { code, text: error.to_string() })
+            Err(InvalidRequest::new(code, error))
         }
     }
 }

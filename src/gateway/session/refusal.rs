@@ -86,7 +86,9 @@ pub(crate) fn answer(outcome: &Outcome) -> Answer {
             Answer::Detailed(Reply::Event { sequence, timestamp_ms })
         }
         Outcome::Unchanged => Answer::Plain(Acknowledged::Unchanged),
-        Outcome::Rejected(reason) => Answer::Plain(Acknowledged::Refused(code(*reason))),
+        Outcome::Rejected(reason) | Outcome::StepRejected { reason, .. } => {
+            Answer::Plain(Acknowledged::Refused(code(*reason)))
+        }
         Outcome::Topic { id, created } => {
             Answer::Detailed(Reply::Topic { topic: *id, created: *created })
         }

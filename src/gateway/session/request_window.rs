@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+
 use crate::session::request::translate::InvalidRequest;
 use quorate_domain::command::Command;
 use quorate_domain::command::target::Target;
@@ -63,7 +65,7 @@ impl NamedTopic {
         match command.target() {
             Target::Id(id, _) => Some(Self::Id(id)),
             Target::Path(path, _) => Some(Self::Path(path.clone())),
-            Target::Selector(_) | Target::Copies(_) | Target::Nothing => None,
+            Target::Selector(_) | Target::Copies(_) | Target::Steps(_) | Target::Nothing => None,
         }
     }
 }
@@ -81,6 +83,8 @@ pub(crate) enum Note {
     AsksForTopics(String),
     /// If the log refuses it for this reason, the answer has the text.
     Explained(Rejection, String),
+    /// It is this encoded transaction, which has the path of a step that fails.
+    Transaction(Bytes),
 }
 
 /// Topics that a command selects, for handlers of missing topics.

@@ -47,15 +47,23 @@ struct Outcome<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     unchanged: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    refused: Option<Reason>,
+    refused: Option<Reason<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reply: Option<&'a Reply>,
 }
 
 #[derive(Serialize)]
-struct Reason {
+struct Reason<'a> {
     code: u16,
     text: String,
+    #[serde(flatten)]
+    failed: Option<FailedStep<'a>>,
+}
+
+#[derive(Serialize)]
+struct FailedStep<'a> {
+    step: u16,
+    path: &'a str,
 }
 
 #[derive(Serialize)]
@@ -133,7 +141,12 @@ fn put_reply(buffer: &mut BytesMut, n: u64, index: Index, reply: &Reply) {
     // A refusal has one form, with detail or without.
     let outcome = match reply {
         Reply::Refused { code, text } => {
-            let refused = Some(Reason { code: *code, text: explained(*code, text) });
+            let refused = Some(Reason { code: *code, text: explained(*code, text), failed: None });
+            Outcome { n, index, refused, ..Outcome::default() }
+        }
+        Reply::StepRefused { code, text, step, path } => {
+            let failed = Some(FailedStep { step: *step, path });
+            let refused = Some(Reason { code: *code, text: explained(*code, text), failed });
             Outcome { n, index, refused, ..Outcome::default() }
         }
         reply => Outcome { n, index, reply: Some(reply), ..Outcome::default() },

@@ -4,7 +4,6 @@ use crate::log_state::AppliedLog;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Answered;
-use quorate_domain::outcome::Outcome;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::telemetry::traces::{AppliedCommand, EntryTrace};
 
@@ -33,7 +32,7 @@ impl AppliedLog {
                 index: *index,
                 session: origin.session,
                 traceparent: headers.and_then(|headers| headers.get("traceparent")),
-                is_rejected: matches!(outcome, Outcome::Rejected(_)),
+                is_rejected: outcome.is_rejected(),
                 applied,
             };
             trace.command(&command, || self.pending.submitted_at(origin));

@@ -22,6 +22,7 @@ fn stored_outcomes() {
         (Outcome::Sessions { count: 4, more: true }, "070400000001"),
         (Outcome::Lock { sequence: Some(Index(5)) }, "080500000000000000"),
         (Outcome::Lock { sequence: None }, "080000000000000000"),
+        (Outcome::StepRejected { step: 2, reason: Rejection::NoSuchTopic }, "1502002d01"),
         (Outcome::Event { sequence: 6, timestamp_ms: 7 }, "1406000000000000000700000000000000"),
     ] {
         let bytes = outcome.encode();

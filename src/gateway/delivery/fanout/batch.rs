@@ -53,6 +53,8 @@ pub struct Batch {
     runs: Vec<Range<usize>>,
     events: usize,
     is_incomplete: bool,
+    /// Its last item lacks the flag `last`.
+    is_open_ended: bool,
     /// Item by item, only if at least one of them may be replaced by a newer one.
     pieces: Vec<Piece>,
 }
@@ -92,6 +94,16 @@ impl BlockItems {
             None => 0,
         };
         encoded.bytes.slice(end(run.start)..end(run.end))
+    }
+
+    /// Whether the item of this number has the flag `last`.
+    fn is_last(&self, item: usize) -> bool {
+        match self.items.get(item) {
+            Some(BlockItem::Event(number) | BlockItem::Renamed(number, _)) => {
+                self.block.events.get(*number as usize).is_some_and(|event| event.last)
+            }
+            Some(BlockItem::Notification(..)) | None => false,
+        }
     }
 
     fn encode(&self, encoding: &Encoding) -> Encoded {
@@ -167,7 +179,8 @@ impl BatchDraft {
     pub fn finish(self, mark: u64, items: &Arc<BlockItems>) -> Batch {
         let Self { runs, pieces, events, is_incomplete } = self;
         let items = Arc::clone(items);
-        Batch { items, mark, runs, events, is_incomplete, pieces }
+        let is_open_ended = runs.last().is_some_and(|run| !items.is_last(run.end - 1));
+        Batch { items, mark, runs, events, is_incomplete, is_open_ended, pieces }
     }
 }
 
@@ -207,12 +220,14 @@ impl Batch {
         for run in &self.runs {
             write_buffer.put_encoded(&self.items.bytes(run, encoding), run.len());
         }
+        write_buffer.set_open_ended(self.is_open_ended);
     }
 
     /// Appends one item.
     pub fn put_piece(&self, piece: &Piece, write_buffer: &mut WriteBuffer, encoding: &Encoding) {
         let run = piece.item..piece.item + 1;
         write_buffer.put_encoded(&self.items.bytes(&run, encoding), 1);
+        write_buffer.set_open_ended(!self.items.is_last(piece.item));
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn constraint(nodes: &[ConstraintNode]) -> Result<Constraint, Invalid
 }
 
 fn invalid(text: impl ToString) -> InvalidRequest {
-    InvalidRequest { code: ErrorCode::InvalidConstraint, text: text.to_string() }
+    InvalidRequest::new(ErrorCode::InvalidConstraint, text)
 }
 
 /// Takes one whole constraint off the front.

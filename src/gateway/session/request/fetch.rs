@@ -98,8 +98,7 @@ pub(crate) async fn rows(
 ) -> Result<Answer, InvalidRequest> {
     let local = context.local().map(|log| (log.view(), Arc::clone(log.replicated())));
     let topics = &Arc::new(AllTopics { replicated: view.clone(), local, tree });
-    let stopped =
-        || InvalidRequest { code: ErrorCode::Overloaded, text: "fetches are stopped".to_owned() };
+    let stopped = || InvalidRequest::new(ErrorCode::Overloaded, "fetches are stopped");
     let (request, page) = if Selector::is_quick(&fetch.selector) {
         let request = request(fetch)?.readable_by(rights);
         let short = request.clone().maximum_visits(INLINE_VISITS_MAX);
@@ -142,7 +141,7 @@ pub(super) async fn turn<'a>(
         () = held.released() => None,
     };
     let text = "too many large reads are pending; try again later";
-    permit.ok_or_else(|| InvalidRequest { code: ErrorCode::Overloaded, text: text.to_owned() })
+    permit.ok_or_else(|| InvalidRequest::new(ErrorCode::Overloaded, text))
 }
 
 /// Rows of a fetch that are sent in the reply; more are sent on a bulk stream.
@@ -183,7 +182,7 @@ fn row(request: &FetchRequest, topics: &AllTopics, fetched: &Fetched) -> Row {
 }
 
 fn request(fetch: &Fetch) -> Result<FetchRequest, InvalidRequest> {
-    let invalid = |text: String| InvalidRequest { code: ErrorCode::InvalidFetch, text };
+    let invalid = |text: String| InvalidRequest::new(ErrorCode::InvalidFetch, text);
     let mut request = FetchRequest::new(translate::selector(&fetch.selector)?);
     if let Some(from) = &fetch.from {
         request = match bound(from)? {

@@ -19,3 +19,4 @@ pub use cluster::{node_status_json, status_json, waiting_json};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use translate::fuzz_command;
+pub(crate) use translate::transaction;

@@ -1,7 +1,9 @@
 //! Which log a command belongs to: that of the cluster, or the node's local one.
 
 use crate::log::Log;
+use crate::session::request::transaction::check_each;
 use crate::session::request::translate::InvalidRequest;
+use quorate_domain::command::step::Step;
 use quorate_domain::command::target::{Access, Target};
 use quorate_domain::command::{AcquireLock, Command, PutRemote, PutView};
 use quorate_domain::selector::Selector;
@@ -50,6 +52,7 @@ pub(crate) fn check(
             Access::Append(_) | Access::Edit(_) | Access::LeaveWill | Access::PublishWill(_),
         )
         | Target::Copies(_) => return Ok(()),
+        Target::Steps(steps) => return check_steps(steps, replicated),
         Target::Nothing => return check_branches(command, replicated),
     };
     match (log, replicated.contains(path)) {
@@ -67,6 +70,14 @@ pub(crate) fn check(
         }
         (Log::Node, false) => check_local(access),
     }
+}
+
+/// The two logs have no common order, so no command can be atomic in both.
+fn check_steps(steps: &[Step], replicated: &ReplicatedTopics) -> Result<(), InvalidRequest> {
+    check_each(steps, |step| match replicated.contains(&step.path) {
+        true => Ok(()),
+        false => refused(ErrorCode::OtherLog, "a transaction requires replicated topics"),
+    })
 }
 
 /// Refuses the features that topics in a local log lack.
@@ -137,14 +148,15 @@ fn writer_of(name: &TopicPath) -> Option<TopicPath> {
 }
 
 fn refused(code: ErrorCode, text: &str) -> Result<(), InvalidRequest> {
-    Err(InvalidRequest { code, text: text.to_owned() })
+    Err(InvalidRequest::new(code, text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_domain::command::step::StepAction;
     use quorate_domain::command::{
-        AddTopic, AppendEvent, RemoveTopics, Select, SetByPath, SetTopic, SetWill, Update,
+        AddTopic, AppendEvent, RemoveTopics, Select, SetByPath, SetTopic, SetWill, Transact, Update,
     };
     use quorate_domain::constraint::Constraint;
     use quorate_domain::id::{Index, TopicId};
@@ -190,6 +202,12 @@ mod tests {
             let (path, value) = (path(text), value());
             Command::AppendEvent(AppendEvent { path, value, timestamp_ms: None })
         };
+        let transaction = |text| {
+            let (constraint, action) = (Constraint::no_topic(), StepAction::Check);
+            Command::Transact(
+                Transact::new(vec![Step { path: path(text), constraint, action }]).unwrap(),
+            )
+        };
         let update = Update { topic: TopicId(7), stream: None, value: value() };
         let remove = RemoveTopics { selector: "?.*//".to_owned(), from: None };
         let select = Select { scope: String::new(), selector: ">a".to_owned(), select: true };
@@ -207,6 +225,8 @@ mod tests {
             (append("flights"), true, false),
             (locked("flights"), true, false),
             (locked("trace"), false, false),
+            (transaction("flights"), true, false),
+            (transaction("trace"), false, false),
             (will("flights"), true, false),
             (will("trace"), false, false),
             (writer("flights"), true, false),

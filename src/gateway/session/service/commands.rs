@@ -1,5 +1,6 @@
 //! The commands of a client: admitted in the order of their numbers, checked, proposed together, and answered.
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::permission::Permission;
@@ -10,6 +11,7 @@ use crate::session::local_log::SessionCommands;
 use crate::session::refusal::{self, Answer, RETRY_MS};
 use crate::session::registry::Ending;
 use crate::session::request::locks;
+use crate::session::request::transaction::path_of_step;
 use crate::session::request::translate::{CheckedCommand, InvalidRequest};
 use crate::session::request_window::{Admission, NamedTopic, Note, Selected};
 use quorate_domain::id::{Index, LOCAL};
@@ -130,7 +132,7 @@ impl Session {
         }
         let text =
             format!("the event stream was not read for {CHANGES_AHEAD_MAX} changes of selections");
-        Err(InvalidRequest { code: ErrorCode::TooManyRequests, text })
+        Err(InvalidRequest::new(ErrorCode::TooManyRequests, text))
     }
 
     /// All members must be able to read the command. The cluster's level never falls, so the one known here
@@ -152,7 +154,7 @@ impl Session {
             "the cluster has feature level {cluster}, and this needs {needed}: some nodes run an older version, \
              or have a lower cluster.feature_level"
         );
-        Err(InvalidRequest { code: ErrorCode::FeatureLevel, text })
+        Err(InvalidRequest::new(ErrorCode::FeatureLevel, text))
     }
 
     /// This request and all above it are not taken.
@@ -194,9 +196,15 @@ impl Session {
         requests.answer(number);
         let topic = requests.take_topic(number);
         match requests.take_note(number) {
-            Some(Note::InvalidRequest(invalid)) if matches!(outcome, Outcome::Rejected(_)) => {
-                out.push(refused_reply(request, index, invalid.code, invalid.text));
+            Some(Note::InvalidRequest(invalid)) if outcome.is_rejected() => {
+                out.push(Response::Reply { request, index, reply: Box::new(invalid.into_reply()) });
                 return Ok(());
+            }
+            Some(Note::Transaction(command)) => {
+                if let Some(reply) = self.explain_step(command, outcome) {
+                    out.push(Response::Reply { request, index, reply: Box::new(reply) });
+                    return Ok(());
+                }
             }
             Some(Note::Explained(reason, text)) if *outcome == Outcome::Rejected(reason) => {
                 out.push(refused_reply(request, index, refusal::code(reason), text));
@@ -239,6 +247,24 @@ impl Session {
             Answer::Detailed(reply) => Response::Reply { request, index, reply: Box::new(reply) },
         });
         Ok(())
+    }
+
+    /// The answer to an encoded transaction, if one of its steps has failed.
+    fn explain_step(&self, command: Bytes, outcome: &Outcome) -> Option<Reply> {
+        let &Outcome::StepRejected { step, reason } = outcome else { return None };
+        let path = path_of_step(command, step)?;
+        let text = match reason {
+            Rejection::QuotaExceeded => {
+                metrics::quota_refused();
+                self.describe_quotas(NamedTopic::Path(path.clone()), Log::Cluster)
+            }
+            Rejection::TooExpensive => {
+                Some("use fewer steps, or compare versions instead of large values".to_owned())
+            }
+            _ => None,
+        };
+        let refused = InvalidRequest::new(refusal::code(reason), text.unwrap_or_default());
+        Some(refused.at_step(step, path.as_str()).into_reply())
     }
 
     /// Names the quotas that apply to a topic. None if the topic or its quotas have been removed since.

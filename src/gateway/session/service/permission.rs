@@ -3,16 +3,20 @@
 use super::{RequestedCommand, Session};
 use crate::log::Log;
 use crate::session::request::placement;
+use crate::session::request::transaction::check_each;
 use crate::session::request::translate::{self, InvalidRequest, ParsedCommand};
 use quorate_domain::command::Command;
 use quorate_domain::command::authorize::{
-    authorize, authorize_removal, is_decided, updates_unknown,
+    authorize, authorize_removal, authorize_step, is_decided, updates_unknown,
 };
 use quorate_domain::command::disclosure::authorize_indirect;
+use quorate_domain::command::step::Step;
+use quorate_domain::limits::READER_TRANSACTION_BYTES_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::disclosure::Asker;
 use quorate_domain::security::permission::PathPermission;
+use quorate_domain::session::trees::SessionTree;
 use quorate_domain::topic::tree::TopicTree;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
@@ -90,12 +94,57 @@ impl Session {
             .map(|record| self.context.credentials.rights.of(&view, record));
         let rights = newest.as_ref().unwrap_or(&self.rights);
         let asker = Asker { rights, principal: &self.principal };
+        if let Command::Transact(transaction) = command {
+            let record = view.session(self.session);
+            let tree = record.and_then(|record| self.context.registry.tree_of(&view, record));
+            check_each(transaction.steps(), |step| {
+                permit_step(step, asker, tree.as_deref(), &view)
+            })?;
+            if !transaction.steps().iter().any(Step::is_write) {
+                limit_reader(command, asker)?;
+            }
+            return Ok(Permission::final_if(is_decided(command, rights, view.topics())));
+        }
         match (log, local) {
             (Log::Node, Some(local)) => permit_in_local_log(command, asker, &view, &local.view()),
             // A node without a local log gives no command a number for one.
             (Log::Cluster, _) | (Log::Node, None) => permit_in_cluster_log(command, asker, &view),
         }
     }
+}
+
+/// Steps name real paths, so a check must not let a reader probe a topic that its session tree hides.
+fn permit_step(
+    step: &Step,
+    asker: Asker<'_>,
+    tree: Option<&SessionTree>,
+    view: &Machine,
+) -> Result<(), InvalidRequest> {
+    authorize_step(step, asker, view.topics()).map_err(InvalidRequest::denied)?;
+    let is_hidden =
+        tree.is_some_and(|tree| tree.topic_path(&step.path).as_ref() != Some(&step.path));
+    if is_hidden
+        && !step.is_write()
+        && !asker.rights.may(PathPermission::UpdateTopic, step.path.as_str())
+    {
+        let text = "a branch mapping hides the topic at this path, so a check needs the permission UPDATE_TOPIC";
+        return Err(InvalidRequest::new(ErrorCode::PermissionDenied, text));
+    }
+    Ok(())
+}
+
+/// Checks are written to the log, which a session that may only read must not be able to fill with large constraints.
+fn limit_reader(command: &Command, asker: Asker<'_>) -> Result<(), InvalidRequest> {
+    if asker.rights.may_anywhere(PathPermission::UpdateTopic)
+        || command.encode().len() <= READER_TRANSACTION_BYTES_MAX
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "without the permission UPDATE_TOPIC, checks can have at most {READER_TRANSACTION_BYTES_MAX} bytes in total; \
+         compare versions instead of values"
+    );
+    Err(InvalidRequest::new(ErrorCode::ValueTooLarge, text))
 }
 
 fn permit_in_cluster_log(
@@ -120,8 +169,8 @@ fn permit_in_local_log(
     let topics = local.topics();
     check_rights(command, asker, view, topics)?;
     if updates_unknown(command, topics) {
-        let text = "no topic has this identifier".to_owned();
-        return Err(InvalidRequest { code: ErrorCode::NoSuchTopic, text });
+        let text = "no topic has this identifier";
+        return Err(InvalidRequest::new(ErrorCode::NoSuchTopic, text));
     }
     if let Command::RemoveTopics(remove) = command {
         authorize_removal(remove, asker.rights, asker.principal, topics, local.command_work())

@@ -68,20 +68,22 @@ impl Session {
         }
     }
 
-    /// Counts a command if it is a write.
+    /// Counts the writes of a command.
     pub(super) fn count_command(&mut self, command: &Command, now: Instant) {
-        if self.context.permits.publish_rates.is_some() && is_write(command) {
-            self.count_write(now);
+        if self.context.permits.publish_rates.is_some() {
+            (0..writes(command)).for_each(|_| self.count_write(now));
         }
     }
 }
 
-fn is_write(command: &Command) -> bool {
+fn writes(command: &Command) -> usize {
     match command.target() {
         Target::Nothing
         | Target::Copies(_)
-        | Target::Path(_, Access::LookUp | Access::LeaveWill | Access::PublishWill(_)) => false,
-        Target::Id(..) | Target::Path(..) | Target::Selector(_) => true,
+        | Target::Path(_, Access::LookUp | Access::LeaveWill | Access::PublishWill(_)) => 0,
+        Target::Id(..) | Target::Path(..) | Target::Selector(_) => 1,
+        // A transaction that only checks is written to the log too.
+        Target::Steps(steps) => steps.iter().filter(|step| step.is_write()).count().max(1),
     }
 }
 

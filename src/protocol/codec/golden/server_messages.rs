@@ -64,6 +64,10 @@ pub(super) fn server_messages() -> Vec<(String, ServerMessage)> {
         ("reply-lock", reply(Reply::Lock { sequence: Some(Index(6)) })),
         ("reply-event", reply(Reply::Event { sequence: 3, timestamp_ms: 1_000 })),
         ("reply-refused", reply(Reply::Refused { code: 309, text: "at byte 3".into() })),
+        ("reply-step-refused", {
+            let (text, path) = ("step 2 (b)".into(), "b".into());
+            reply(Reply::StepRefused { code: 306, text, step: 2, path })
+        }),
         (
             "throttled",
             ServerMessage::Throttled { first: 42, code: ErrorCode::Overloaded, retry_ms: 20 },

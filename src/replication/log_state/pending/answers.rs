@@ -27,7 +27,7 @@ impl Pending {
                 table.deliver(std::mem::take(&mut run));
             }
             if let Some(submitted_at) = table.settle(&answered) {
-                tally.add(submitted_at, matches!(answered.outcome, Outcome::Rejected(_)));
+                tally.add(submitted_at, answered.outcome.is_rejected());
                 run.push(answered);
             }
         }

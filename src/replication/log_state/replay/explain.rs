@@ -121,6 +121,9 @@ impl<'a> Explainer<'a> {
             let outcome = match (&answer.outcome, &effects[..]) {
                 _ if answer.index != index => format!("repetition of {}", answer.index),
                 (Outcome::Rejected(reason), _) => format!("refused: {reason}"),
+                (Outcome::StepRejected { step, reason }, _) => {
+                    format!("refused at step {step}: {reason}")
+                }
                 (Outcome::Unchanged, _) => "unchanged".to_owned(),
                 (_, []) => "done".to_owned(),
                 (_, effects) => effects.join(", "),
@@ -167,6 +170,7 @@ impl<'a> Explainer<'a> {
             | Target::Copies(_)
             | Target::Nothing => false,
             Target::Path(path, _) => path == own,
+            Target::Steps(steps) => steps.iter().any(|step| step.path == *own),
         }
     }
 }

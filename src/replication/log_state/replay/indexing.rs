@@ -225,6 +225,11 @@ pub(crate) fn posting_keys(record: &Record, post: &mut dyn FnMut(&[u8], u16)) {
                     }
                 }
             }
+            Target::Steps(steps) => {
+                for step in steps.iter().filter(|step| step.value().is_some()) {
+                    post(&path_key(&step.path), number);
+                }
+            }
             // Updates by identifier were posted above, without decoding.
             Target::Id(..) | Target::Path(..) | Target::Selector(_) | Target::Nothing => {}
         }
@@ -239,7 +244,7 @@ pub(crate) fn ineffective(commands: usize, events: &[Event]) -> Vec<u8> {
         _ => false,
     };
     let values = || events.iter().filter(is_set);
-    // One command can set several topics: those of a remote server.
+    // One command can set several topics: those of a remote server or of a transaction.
     let (mut setting, mut last) = (0, None);
     for event in values() {
         setting += usize::from(last.replace(event.position.index) != Some(event.position.index));

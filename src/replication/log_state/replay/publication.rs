@@ -1,5 +1,6 @@
 //! The value that a command publishes, and the events that usually follow from it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -36,7 +37,9 @@ impl Publication {
         let (topic, value) = match command.target() {
             Target::Id(id, value) => (TopicName::Id(id), value),
             Target::Path(path, access) => (TopicName::Path(path.clone()), access.value()?),
-            Target::Copies(_) | Target::Selector(_) | Target::Nothing => return None,
+            Target::Steps(_) | Target::Copies(_) | Target::Selector(_) | Target::Nothing => {
+                return None;
+            }
         };
         let options = options_of(&command).cloned().unwrap_or_default();
         Some(Self { topic, value: value.clone(), options })
@@ -88,6 +91,39 @@ impl Publication {
     fn effect(&self, topic: Arc<TopicInfo>) -> Effect {
         let (value, headers) = (self.value.bytes.clone(), self.options.headers.clone());
         Effect::Value { topic, value, headers, transient: self.options.transient, dealt: None }
+    }
+}
+
+/// The values that the log has for the events of a command.
+#[derive(Debug)]
+pub(super) enum LoggedValues {
+    /// One value, which views may pass on to other topics.
+    One(Bytes),
+    /// The value of each step of a transaction.
+    ByPath(BTreeMap<TopicPath, Bytes>),
+}
+
+impl LoggedValues {
+    /// The values of a command. `keep` is given each as a slice of the command, and may copy it.
+    pub(super) fn of(command: &Bytes, keep: fn(&Bytes) -> Bytes) -> Option<Self> {
+        let kept = |value: &TypedValue| value.bytes.as_ref().map(keep);
+        match Command::decode(command.clone()).ok()?.target() {
+            Target::Id(_, value) => kept(value).map(Self::One),
+            Target::Path(_, access) => kept(access.value()?).map(Self::One),
+            Target::Steps(steps) => {
+                let set = steps.iter().filter_map(|it| Some((it.path.clone(), kept(it.value()?)?)));
+                Some(Self::ByPath(set.collect()))
+            }
+            Target::Copies(_) | Target::Selector(_) | Target::Nothing => None,
+        }
+    }
+
+    /// The value that an event of the topic at this path may have.
+    pub(super) fn at(&self, path: &TopicPath) -> Option<&Bytes> {
+        match self {
+            Self::One(value) => Some(value),
+            Self::ByPath(values) => values.get(path),
+        }
     }
 }
 

@@ -520,6 +520,7 @@ fn value_of(command: Bytes, topic: &TopicInfo) -> Option<(Option<Bytes>, Headers
             }
             _ => None,
         })?,
+        Target::Steps(steps) => (steps.iter().find(|step| step.path == topic.path)?.value()?, None),
         Target::Selector(_) | Target::Nothing => return None,
     };
     let headers = options.map(|options| options.headers.clone()).unwrap_or_default();

@@ -10,5 +10,6 @@ mod put_branch_mapping;
 mod set_by_path;
 mod set_topic;
 mod topic_line;
+mod transact;
 mod update;
 mod update_with;

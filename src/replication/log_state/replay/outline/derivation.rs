@@ -13,7 +13,7 @@ use super::Outline;
 use super::chunk::Section;
 use super::event_codec::{Fields, Omitted};
 use super::exception::{Exception, Loss, exceptions_of, losses_of};
-use crate::log_state::replay::publication::{Publication, TopicName};
+use crate::log_state::replay::publication::{LoggedValues, Publication, TopicName};
 use quorate_domain::command::Command;
 use quorate_domain::command::entry::Payload;
 use quorate_domain::effect::Event;
@@ -199,7 +199,7 @@ impl Derivation<'_> {
         fields: Fields<'_>,
         events: &mut Vec<Event>,
     ) -> Option<()> {
-        let mut listed = ListedCommand { derivation: self, index, command, value: None };
+        let mut listed = ListedCommand { derivation: self, index, command, values: None };
         let effects = fields.until_end(|fields| fields.effect(&mut listed))?;
         let count = u32::try_from(effects.len()).ok()?;
         events.extend((0..count).zip(effects).map(|(ordinal, effect)| Event {
@@ -216,16 +216,16 @@ struct ListedCommand<'a, 'b> {
     derivation: &'a mut Derivation<'b>,
     index: Index,
     command: &'a Bytes,
-    /// Its value, once an event has needed it.
-    value: Option<Bytes>,
+    /// Copies of its values, once an event has needed one.
+    values: Option<LoggedValues>,
 }
 
 impl Omitted for ListedCommand<'_, '_> {
-    fn value(&mut self) -> Option<Bytes> {
-        if self.value.is_none() {
-            self.value = Publication::of(self.command)?.detached().value.bytes;
+    fn value(&mut self, topic: &TopicInfo) -> Option<Bytes> {
+        if self.values.is_none() {
+            self.values = LoggedValues::of(self.command, |value| Bytes::copy_from_slice(value));
         }
-        self.value.clone()
+        self.values.as_ref()?.at(&topic.path).cloned()
     }
 
     fn mappings(&mut self) -> Option<Arc<SessionTrees>> {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use crate::log_state::replay::publication::LoggedValues;
 use quorate_domain::effect::{ChangedSession, CloseReason, Effect, Event, SessionChange};
 use quorate_domain::id::{Index, NodeId, SessionId, TopicId};
 use quorate_domain::selector::{ScopeChange, Selection, Selector};
@@ -61,9 +62,9 @@ mod change {
     pub(super) const CLOSED: u8 = 5;
 }
 
-/// Appends an event without its position, which follows from its place among those of its command. `logged`: the value that
+/// Appends an event without its position, which follows from its place among those of its command. `logged`: the values that
 /// the log has for that command.
-pub(super) fn put_event(record: &mut Vec<u8>, event: &Event, logged: Option<&Bytes>) {
+pub(super) fn put_event(record: &mut Vec<u8>, event: &Event, logged: Option<&LoggedValues>) {
     match &event.effect {
         Effect::TopicAdded(topic) => {
             record.put_u8(kind::ADDED);
@@ -76,6 +77,7 @@ pub(super) fn put_event(record: &mut Vec<u8>, event: &Event, logged: Option<&Byt
         Effect::Value { topic, value, headers, transient, dealt } => {
             record.put_u8(kind::VALUE);
             put_topic(record, topic);
+            let logged = logged.and_then(|logged| logged.at(&topic.path));
             put_value(record, value.as_deref(), logged.map(Bytes::as_ref));
             put_bytes(record, headers.as_bytes());
             record.put_u8(u8::from(*transient));
@@ -226,8 +228,8 @@ pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
 /// What the events of a command need besides their record.
 pub(super) trait Omitted {
-    /// The value that the log has for the command.
-    fn value(&mut self) -> Option<Bytes>;
+    /// The value that the log has for the command and this topic.
+    fn value(&mut self, topic: &TopicInfo) -> Option<Bytes>;
     /// The branch mappings before the command.
     fn mappings(&mut self) -> Option<Arc<SessionTrees>>;
 }
@@ -237,24 +239,27 @@ impl<'a> Fields<'a> {
         Some(match self.u8()? {
             kind::ADDED => Effect::TopicAdded(self.topic()?),
             kind::REMOVED => Effect::TopicRemoved(self.topic()?),
-            kind::VALUE => Effect::Value {
-                topic: self.topic()?,
-                value: match self.u8()? {
-                    value::NULL => None,
-                    value::LOGGED => Some(omitted.value()?),
-                    value::COPIED => Some(Bytes::copy_from_slice(self.bytes()?)),
-                    _ => return None,
-                },
-                headers: match self.bytes()? {
-                    [] => Headers::none(),
-                    bytes => Headers::from_bytes(bytes).ok()?,
-                },
-                transient: self.flag()?,
-                dealt: match self.flag()? {
-                    true => Some(Arc::new(self.list(|it| it.u64().map(Index))?)),
-                    false => None,
-                },
-            },
+            kind::VALUE => {
+                let topic = self.topic()?;
+                Effect::Value {
+                    value: match self.u8()? {
+                        value::NULL => None,
+                        value::LOGGED => Some(omitted.value(&topic)?),
+                        value::COPIED => Some(Bytes::copy_from_slice(self.bytes()?)),
+                        _ => return None,
+                    },
+                    headers: match self.bytes()? {
+                        [] => Headers::none(),
+                        bytes => Headers::from_bytes(bytes).ok()?,
+                    },
+                    transient: self.flag()?,
+                    dealt: match self.flag()? {
+                        true => Some(Arc::new(self.list(|it| it.u64().map(Index))?)),
+                        false => None,
+                    },
+                    topic,
+                }
+            }
             kind::SELECTIONS => Effect::SelectionsChanged {
                 session: SessionId(self.u64()?),
                 by_other: self.flag()?,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 
 use super::event_codec::{Fields, put_event, put_mapping, put_topic, put_with_length};
-use crate::log_state::replay::publication::Publication;
+use crate::log_state::replay::publication::{LoggedValues, Publication};
 use quorate_domain::command::Command;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Index, TopicId};
@@ -85,7 +85,7 @@ pub(super) fn put_exception(
         }
         _ => {
             begin(LISTED);
-            let logged = logged_value(command, events);
+            let logged = logged_values(command, events);
             put_with_length(record, |record| {
                 events.iter().for_each(|event| put_event(record, event, logged.as_ref()));
             });
@@ -122,9 +122,9 @@ fn is_derived(index: Index, command: &Bytes, events: &[Event]) -> bool {
     })
 }
 
-/// The value that the log has for a command, if the record is to leave it out.
-fn logged_value(command: &Bytes, events: &[Event]) -> Option<Bytes> {
-    let decoded = || Publication::of(command)?.value.bytes;
+/// The values that the log has for a command, if the record is to leave them out.
+fn logged_values(command: &Bytes, events: &[Event]) -> Option<LoggedValues> {
+    let decoded = || LoggedValues::of(command, Bytes::clone);
     let mut values = events.iter().filter_map(|event| match &event.effect {
         Effect::Value { topic, value: Some(value), .. } => Some((topic, value)),
         _ => None,
@@ -136,8 +136,8 @@ fn logged_value(command: &Bytes, events: &[Event]) -> Option<Bytes> {
     if events.iter().any(is_adapted) {
         return decoded();
     }
-    debug_assert_eq!(decoded().as_ref(), Some(own));
-    Some(own.clone())
+    debug_assert!(matches!(decoded(), Some(LoggedValues::One(value)) if value == *own));
+    Some(LoggedValues::One(own.clone()))
 }
 
 /// Appends what the state has lost by a command. Returns the oldest entry whose readers may need that.

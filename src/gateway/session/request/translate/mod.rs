@@ -1,11 +1,14 @@
 //! Turns requests of clients into commands: every text is parsed into a domain type here, once.
 
+pub(crate) mod transaction;
+
 use bytes::Bytes;
 
 use super::constraint::constraint;
 use super::sessions::kind_of;
 use crate::metrics::definitions;
 use crate::session::request_window::{Note, Selected};
+use quorate_domain::command::step::Step;
 use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
     OpenStream, OpenTopic, PutBranchMapping, PutRemote, PutView, Refused, RegisterHandler,
@@ -36,6 +39,7 @@ use quorate_protocol::command::{
 };
 use quorate_protocol::read::remotes::WireRemote;
 use quorate_protocol::read::session_trees::MappingRow;
+use quorate_protocol::server_message::Reply;
 use quorate_protocol::topic::{WireSpecification, WireValue};
 use quorate_protocol::{DecodeError, ErrorCode};
 use quorate_runtime::clock::wall_time_text;
@@ -46,11 +50,32 @@ pub(crate) struct InvalidRequest {
     pub(crate) code: ErrorCode,
     /// The explanation that the client is sent.
     pub(crate) text: String,
+    /// The number and path of the step, if one step of a transaction is the reason.
+    step: Option<(u16, String)>,
 }
 
 impl InvalidRequest {
-    fn new(code: ErrorCode, text: impl ToString) -> Self {
-        Self { code, text: text.to_string() }
+    pub(crate) fn new(code: ErrorCode, text: impl ToString) -> Self {
+        Self { code, text: text.to_string(), step: None }
+    }
+
+    /// The same refusal for a step of a transaction. A path that is too long is cut.
+    pub(crate) fn at_step(self, step: u16, path: &str) -> Self {
+        let path: String = path.chars().take(limits::PATH_BYTES_MAX).collect();
+        let text = match self.text.as_str() {
+            "" => format!("step {step} ({path})"),
+            text => format!("step {step} ({path}): {text}"),
+        };
+        Self { code: self.code, text, step: Some((step, path)) }
+    }
+
+    /// The answer that the client is sent.
+    pub(crate) fn into_reply(self) -> Reply {
+        let (code, text) = (self.code.number(), self.text);
+        match self.step {
+            Some((step, path)) => Reply::StepRefused { code, text, step, path },
+            None => Reply::Refused { code, text },
+        }
     }
 
     /// The session lacks a permission.
@@ -138,15 +163,15 @@ impl ParsedCommand {
         let bytes = command.encode();
         check_length(&bytes)?;
         Ok(CheckedCommand {
+            note: note(&command, &bytes),
             bytes,
-            note: note(&command),
             is_expensive: is_expensive(&command),
             feature_level,
         })
     }
 }
 
-fn note(command: &Command) -> Option<Note> {
+fn note(command: &Command, bytes: &Bytes) -> Option<Note> {
     Some(match command {
         Command::Select(Select { selector, select: true, .. })
         | Command::Subscribe(Subscribe { wanted: Some((selector, _)), .. }) => {
@@ -174,6 +199,7 @@ fn note(command: &Command) -> Option<Note> {
         Command::EditEvent(EditEvent { path, original, .. }) => {
             Note::Explained(Rejection::NoSuchEvent, format!("event {original} of {path}"))
         }
+        Command::Transact(_) => Note::Transaction(bytes.clone()),
         _ => return None,
     })
 }
@@ -195,6 +221,10 @@ fn is_expensive(command: &Command) -> bool {
         | Command::SetTopic(SetTopic { specification: Some(specification), .. })
         | Command::OpenStream(OpenStream { specification: Some(specification), .. }) => {
             specification.removal().is_some_and(|policy| policy.contains("matches"))
+        }
+        Command::Transact(transaction) => {
+            let mut policies = transaction.steps().iter().filter_map(Step::policy);
+            policies.any(|policy| policy.contains("matches"))
         }
         Command::PutView(_)
         | Command::PutCollector(_)
@@ -271,6 +301,7 @@ fn domain_command(asked: ClientCommand) -> Result<Command, InvalidRequest> {
                 value: value.map(typed_value).transpose()?,
             })
         }
+        ClientCommand::Transact { steps } => Command::Transact(transaction::parse(&steps)?),
         ClientCommand::RemoveTopics { selector: text, from } => {
             Command::RemoveTopics(RemoveTopics {
                 selector: selector(&text)?.to_string(),

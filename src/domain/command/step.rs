@@ -1,0 +1,163 @@
+//! One step of a transaction: its stored form and the permissions that it needs.
+
+use bytes::Bytes;
+use rkyv::{Archive, Serialize};
+
+use super::CommandError;
+use super::archive::{SpecificationV1, ValueV1};
+use crate::constraint::Constraint;
+use crate::security::authorizer::{Authorizer, Denied};
+use crate::security::permission::PathPermission;
+use crate::security::rights::Rights;
+use crate::topic::path::TopicPath;
+use crate::topic::specification::Specification;
+use crate::topic::tree::TopicTree;
+use crate::topic::value::TypedValue;
+
+/// One step of a transaction.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Step {
+    pub path: TopicPath,
+    /// Must hold in the state before the transaction.
+    pub constraint: Constraint,
+    pub action: StepAction,
+}
+
+/// What a step does with its topic.
+#[derive(Debug, Clone, PartialEq)]
+pub enum StepAction {
+    /// Changes nothing.
+    Check,
+    /// Publishes a value, even if the topic has it already.
+    Set {
+        /// A missing topic is added with it. If it has properties, an existing topic must have the same.
+        specification: Option<Specification>,
+        value: TypedValue,
+    },
+    /// Removes the topic if it exists.
+    Remove,
+}
+
+/// Pairs steps with their numbers, which count from 1.
+pub fn numbered<T>(steps: impl IntoIterator<Item = T>) -> impl Iterator<Item = (u16, T)> {
+    (1..=u16::MAX).zip(steps)
+}
+
+impl Step {
+    /// Whether it sets or removes its topic.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        !matches!(self.action, StepAction::Check)
+    }
+
+    /// The value that it publishes if the transaction succeeds.
+    #[must_use]
+    pub fn value(&self) -> Option<&TypedValue> {
+        match &self.action {
+            StepAction::Set { value, .. } => Some(value),
+            StepAction::Check | StepAction::Remove => None,
+        }
+    }
+
+    /// The specification of the topic that it may add.
+    #[must_use]
+    pub fn specification(&self) -> Option<&Specification> {
+        match &self.action {
+            StepAction::Set { specification, .. } => specification.as_ref(),
+            StepAction::Check | StepAction::Remove => None,
+        }
+    }
+
+    /// The removal policy of the topic that it may add.
+    #[must_use]
+    pub fn policy(&self) -> Option<&str> {
+        self.specification()?.removal()
+    }
+
+    /// Its specification, unless that has no properties and the topic exists. A client cannot try each step with and
+    /// without a specification, as it does for a single update.
+    pub(crate) fn required_specification(&self, topics: &TopicTree) -> Option<&Specification> {
+        let has_properties = |it: &Specification| it.property_texts().next().is_some();
+        self.specification().filter(|it| has_properties(it) || topics.at(&self.path).is_none())
+    }
+
+    pub(crate) fn authorize(&self, session: &Authorizer<'_>) -> Result<(), Denied> {
+        match self.action {
+            StepAction::Check => session.may(PathPermission::ReadTopic, self.path.as_str()),
+            StepAction::Set { .. } => {
+                // In this order, so that a session without permissions does not learn whether the topic exists.
+                session.updates_at(&self.path)?;
+                match self.required_specification(session.topics) {
+                    Some(_) => session.may(PathPermission::ModifyTopic, self.path.as_str()),
+                    None => Ok(()),
+                }
+            }
+            StepAction::Remove => session.removes_at(&self.path),
+        }
+    }
+
+    /// Whether these rights decide about it, whichever topic is at its path when it is applied.
+    pub(super) fn is_decided(&self, rights: &Rights) -> bool {
+        let may = |permission| rights.may(permission, self.path.as_str());
+        match &self.action {
+            StepAction::Check => true,
+            StepAction::Set { specification, .. } => {
+                may(PathPermission::UpdateTopic)
+                    && (specification.is_none() || may(PathPermission::ModifyTopic))
+            }
+            StepAction::Remove => may(PathPermission::ModifyTopic),
+        }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let verb = match self.action {
+            StepAction::Check => "check",
+            StepAction::Set { .. } => "set",
+            StepAction::Remove => "remove",
+        };
+        format!("{verb} {}", self.path)
+    }
+}
+
+#[derive(Archive, Serialize)]
+pub(crate) struct StepV1 {
+    path: String,
+    constraint: Vec<u8>,
+    action: ActionV1,
+}
+
+#[derive(Archive, Serialize)]
+pub(crate) enum ActionV1 {
+    Check,
+    Set(Option<SpecificationV1>, ValueV1),
+    Remove,
+}
+
+impl StepV1 {
+    pub(crate) fn of(Step { path, constraint, action }: &Step) -> Self {
+        let action = match action {
+            StepAction::Check => ActionV1::Check,
+            StepAction::Set { specification, value } => {
+                ActionV1::Set(specification.as_ref().map(SpecificationV1::of), ValueV1::of(value))
+            }
+            StepAction::Remove => ActionV1::Remove,
+        };
+        Self { path: path.to_string(), constraint: constraint.encode().to_vec(), action }
+    }
+}
+
+impl ArchivedStepV1 {
+    /// The step, whose value is a slice of the archive's bytes.
+    pub(crate) fn read(&self, bytes: &Bytes) -> Result<Step, CommandError> {
+        let action = match &self.action {
+            ArchivedActionV1::Check => StepAction::Check,
+            ArchivedActionV1::Set(specification, value) => StepAction::Set {
+                specification: specification.as_ref().map(|it| it.read()).transpose()?,
+                value: value.read(bytes)?,
+            },
+            ArchivedActionV1::Remove => StepAction::Remove,
+        };
+        let constraint = Constraint::decode(&bytes.slice_ref(&self.constraint))?;
+        Ok(Step { path: TopicPath::parse(&self.path)?, constraint, action })
+    }
+}

@@ -1,0 +1,71 @@
+//! Parses the transactions of clients, and names the step that is refused.
+
+use bytes::Bytes;
+
+use crate::session::request::constraint::constraint;
+use crate::session::request::translate::{self, InvalidRequest};
+use quorate_domain::command::step::{Step, StepAction, numbered};
+use quorate_domain::command::{Command, Transact, TransactionError};
+use quorate_domain::machine::cost::{check_compiling, policies_work};
+use quorate_domain::topic::path::TopicPath;
+use quorate_protocol::ErrorCode;
+use quorate_protocol::transaction::{WireAction, WireStep};
+
+/// Parses the steps that a client has sent.
+///
+/// # Errors
+/// [`InvalidRequest`] names the reason, and the step if the reason is in one.
+pub(super) fn parse(steps: &[WireStep]) -> Result<Transact, InvalidRequest> {
+    // Parsing a specification compiles its policy.
+    check_compiling(policies_work(steps.iter().filter_map(policy_of))).map_err(|_| {
+        let text = "the removal policies take too long to compile; add fewer such topics at once";
+        InvalidRequest::new(ErrorCode::TooExpensive, text)
+    })?;
+    let steps = numbered(steps).map(|(number, wire)| {
+        parse_step(wire).map_err(|invalid| invalid.at_step(number, &wire.path))
+    });
+    Transact::new(steps.collect::<Result<_, _>>()?).map_err(|error| {
+        let invalid = InvalidRequest::new(ErrorCode::InvalidTransaction, &error);
+        match error {
+            TransactionError::Length { .. } => invalid,
+            TransactionError::Repeated { step, path, .. } => invalid.at_step(step, path.as_str()),
+        }
+    })
+}
+
+fn policy_of(step: &WireStep) -> Option<&str> {
+    let WireAction::Set { specification, .. } = &step.action else { return None };
+    specification.as_ref()?.properties.get("REMOVAL").map(String::as_str)
+}
+
+fn parse_step(wire: &WireStep) -> Result<Step, InvalidRequest> {
+    let (path, constraint) = (translate::path(&wire.path)?, constraint(&wire.constraint)?);
+    let action = match &wire.action {
+        WireAction::Check => StepAction::Check,
+        WireAction::Set { specification, value } => StepAction::Set {
+            specification: specification.as_ref().map(translate::specification).transpose()?,
+            value: translate::typed_value(value.clone())?,
+        },
+        WireAction::Remove => StepAction::Remove,
+    };
+    Ok(Step { path, constraint, action })
+}
+
+/// Applies a check to each step.
+///
+/// # Errors
+/// The first refusal, with its step.
+pub(crate) fn check_each(
+    steps: &[Step],
+    check: impl Fn(&Step) -> Result<(), InvalidRequest>,
+) -> Result<(), InvalidRequest> {
+    numbered(steps).try_for_each(|(number, step)| {
+        check(step).map_err(|invalid| invalid.at_step(number, step.path.as_str()))
+    })
+}
+
+/// The path of a step of an encoded transaction. Outcomes have no paths, since every node keeps them in memory.
+pub(crate) fn path_of_step(command: Bytes, step: u16) -> Option<TopicPath> {
+    let Ok(Command::Transact(transaction)) = Command::decode(command) else { return None };
+    Some(transaction.steps().get(usize::from(step).checked_sub(1)?)?.path.clone())
+}

@@ -1,0 +1,48 @@
+//! The steps of a transaction. The node checks their paths, specifications and values.
+
+use minicbor::{Decode, Encode};
+
+use super::codec::cbor;
+use super::topic::{ConstraintNode, WireSpecification, WireValue};
+use quorate_model::limits;
+
+/// One step of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize), serde(deny_unknown_fields))]
+#[cbor(map)]
+pub struct WireStep {
+    /// The path of the topic. A path may occur only once in a transaction.
+    #[n(0)]
+    pub path: String,
+    /// The condition on the state before the transaction, in prefix order. An empty list is always satisfied.
+    #[cbor(n(1), default, decode_with = "cbor::list::<_, _, { limits::CONSTRAINT_NODES_MAX }>")]
+    #[cfg_attr(feature = "server", serde(default))]
+    pub constraint: Vec<ConstraintNode>,
+    /// What the step does with the topic.
+    #[n(2)]
+    pub action: WireAction,
+}
+
+/// What a step does with its topic.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
+pub enum WireAction {
+    /// Checks the constraint, and changes nothing.
+    #[n(0)]
+    Check,
+    /// Publishes a value, even if the topic has it already.
+    #[n(1)]
+    #[cbor(map)]
+    Set {
+        /// The specification with which the topic is added if it is missing. If it has properties, an existing topic
+        /// must have the same.
+        #[n(0)]
+        specification: Option<WireSpecification>,
+        /// The new value.
+        #[n(1)]
+        value: WireValue,
+    },
+    /// Removes the topic if it exists. The topics below it stay.
+    #[n(2)]
+    Remove,
+}
