@@ -38,6 +38,11 @@ pub(super) enum Subject {
     Existing,
     OtherSpecification,
     EarlierEvent,
+    /// A removal policy with a selector.
+    Policy,
+    SkippedPolicy,
+    /// A removal policy that waits for the loader's session.
+    SessionPolicy,
 }
 
 impl Subject {
@@ -119,6 +124,21 @@ impl Subject {
                 "other_specification",
                 "topics exist with a different type or different properties",
                 "to change these, remove the topics first",
+            ),
+            Self::Policy => (
+                "removal_policy",
+                "policies that remove other topics were loaded with your roles",
+                "check them now: they can remove any topic that you may remove",
+            ),
+            Self::SkippedPolicy => (
+                "skipped_policy",
+                "topics whose policy removes other topics were skipped",
+                "the policies would act with your roles; to load them anyway, pass --trust-policies",
+            ),
+            Self::SessionPolicy => (
+                "session_policy",
+                "topics have the removal condition `this session closes`",
+                "it becomes true when this command exits",
             ),
             Self::EarlierEvent => (
                 "earlier_event",

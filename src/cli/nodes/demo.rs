@@ -126,6 +126,7 @@ async fn stream(
         specification,
         patience: Duration::from_secs(60),
         keeps_existing: false,
+        trusts_policies: false,
         findings: Findings::default(),
     };
     let progress = output::progress(Some(updates.len() as u64), "updates");

@@ -71,6 +71,10 @@ struct LineArguments {
     /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
     #[arg(long, conflicts_with = "topic")]
     removals: bool,
+    /// Accept removal policies that remove other topics. They act with your roles, so by default they cause a warning,
+    /// and --keep-existing skips their topics.
+    #[arg(long, conflicts_with = "topic")]
+    trust_policies: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -129,6 +133,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
         specification,
         patience: profile.patience(),
         keeps_existing: load.keep_existing,
+        trusts_policies: load.lines.trust_policies,
         findings: findings.clone(),
     };
     let mut feeder = Feeder::new(client.clone(), options, acknowledged);

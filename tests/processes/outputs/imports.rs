@@ -190,6 +190,25 @@ fn existing_topics_are_kept_on_request() {
 }
 
 #[test]
+fn a_policy_does_not_silently_get_the_roles_of_the_loader() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    let line = |path: &str, policy: &str| json!({"path": path, "value": 1, "properties": {"REMOVAL": policy}});
+    let wide = line("wide", "when no updates for 1d remove \"?.*//\"");
+    let own = line("own", "when this session closes and no updates for 1d");
+    fs::write(cluster.dir.join("saved"), format!("{wide}\n{wide}\n{own}")).unwrap();
+    for (flags, expected, wide_topics) in [
+        ("--keep-existing", "1, skipped_policy 1, session_policy 1", 0),
+        ("--keep-existing --trust-policies", "3, session_policy 1", 1),
+        ("", "3, removal_policy 1, session_policy 1", 1),
+    ] {
+        assert_eq!(load(&cluster, &format!("$DIR/saved {flags}")), expected);
+        assert_eq!(topics(&cluster, "wide").len(), wide_topics);
+        run(&cluster, "quorate topics remove '?.*//'");
+    }
+}
+
+#[test]
 fn the_events_of_a_time_series_are_loaded_once() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(dir.path(), &[]);

@@ -14,10 +14,11 @@ use quorate_client::{
     Answered, ConstraintNode, Detail, ErrorCode, ReadLevel, RequestError, SeriesAnchor,
     SeriesQuery, SeriesRange, SeriesSpan, SetTopic, Target, TimeSeriesRead, Value,
 };
+use quorate_domain::removal::RemovalPolicy;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::Specification;
 
-/// A topic for which an addition has been sent.
+/// A topic for which an addition has been sent, or skipped.
 pub(super) struct Known {
     /// The path until the topic's identifier is known.
     pub(super) target: Target,
@@ -60,6 +61,18 @@ impl Feeder {
             }
             return Ok(update.change != Change::Add);
         }
+        // In one session the addition is applied before the update that follows it.
+        let target = Target::Path(topic.clone());
+        if let Some(subject) = self.policy_finding(update) {
+            self.options.findings.add(subject.clone(), update.line, topic.as_str());
+            if subject == Subject::SkippedPolicy {
+                // Its later lines are skipped like those of an existing topic.
+                self.known
+                    .insert(topic.clone(), Known { target, is_new: Some(false), fingerprint });
+                self.backlog.acknowledge(ordinal);
+                return Ok(false);
+            }
+        }
         let usual = &self.options.specification;
         let specification = match &update.specification {
             Some(own) => &**own,
@@ -88,10 +101,19 @@ impl Feeder {
             pending.with_context(|| format!("line {}: cannot add {topic}", update.line))?;
         self.sent += u64::from(command == Command::Create);
         self.commands.push_back((command, self.sent_now(update, ordinal), pending));
-        // In one session the addition is applied before the update that follows it.
-        let target = Target::Path(topic.clone());
         self.known.insert(topic.clone(), Known { target, is_new: None, fingerprint });
         Ok(command == Command::Prepare)
+    }
+
+    /// A removal policy refers to the session that adds its topic, and has that session's roles. Loaded by an
+    /// administrator, a user's policy could remove topics that the user may not remove.
+    fn policy_finding(&self, update: &Update) -> Option<Subject> {
+        let policy = RemovalPolicy::parse(update.specification.as_ref()?.removal()?).ok()?;
+        match policy.target().is_some() && !self.options.trusts_policies {
+            true if self.options.keeps_existing => Some(Subject::SkippedPolicy),
+            true => Some(Subject::Policy),
+            false => policy.depends_on_own_sessions().then_some(Subject::SessionPolicy),
+        }
     }
 
     /// Whether the lines of a topic are skipped because it existed before the load.

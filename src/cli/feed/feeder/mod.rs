@@ -45,6 +45,8 @@ pub(crate) struct FeedOptions {
     pub(crate) patience: Duration,
     /// Whether the lines of topics that exist already are skipped.
     pub(crate) keeps_existing: bool,
+    /// Whether removal policies may act on other topics with the roles of this session.
+    pub(crate) trusts_policies: bool,
     /// Collects the lines that are skipped, or applied in part.
     pub(crate) findings: Findings,
 }

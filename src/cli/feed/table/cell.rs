@@ -159,10 +159,10 @@ mod tests {
                 "007|+49|12E3|1,5|1,234|100,200,300|.5|5.|1234567890123456|123 456",
                 Inferred::LikeNumber,
             ),
-            ("12%|$5.00|5,50 €|(5)|5-|USD 5|5 kg|-inf|12,34,567.5|'5", Inferred::LikeNumber),
+            ("12%|$5.00|5,50 €|(5)|5-|USD 5|5 kg|-inf|12,34,567.5|'5|٣|１２", Inferred::LikeNumber),
             ("True|FALSE", Inferred::LikeBoolean),
             ("NaN|#N/A|-", Inferred::LikeNull),
-            ("2024-01-02|01.02.2024|12:30|1.2.3|x y|A 1|٣|e|.|1e+999", Inferred::Text),
+            ("2024-01-02|01.02.2024|12:30|1.2.3|x y|A 1|e|.|1e+999", Inferred::Text),
         ] {
             for cell in cells.split('|') {
                 assert_eq!(

@@ -90,6 +90,11 @@ pub(super) fn resembles_number(text: &str) -> bool {
     if ["inf", "infinity"].iter().any(|word| split_sign(text).1.eq_ignore_ascii_case(word)) {
         return true;
     }
+    // Full-width digits, and those of other scripts.
+    let is_foreign = |found: char| found.is_numeric() && !found.is_ascii();
+    if text.contains(is_foreign) && !text.contains(char::is_alphabetic) {
+        return true;
+    }
     let is_digit = |found: char| found.is_ascii_digit();
     let (Some(first), Some(last)) = (text.find(is_digit), text.rfind(is_digit)) else {
         return false;
