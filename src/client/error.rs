@@ -289,6 +289,19 @@ pub enum RequestError {
     /// The node sent a kind of reply that does not match the request.
     #[error("the node's answer does not match the request")]
     Mismatched,
+    /// A transaction was refused because of one of its steps. No step was applied.
+    #[error("{}", code.explained(text))]
+    #[non_exhaustive]
+    StepRefused {
+        /// The reason, as listed in `docs/errors.md`.
+        code: ErrorCode,
+        /// The node's explanation, which names the step and its path.
+        text: Box<str>,
+        /// The number of the step, counted from 1.
+        step: usize,
+        /// The path of the step.
+        path: Box<str>,
+    },
 }
 
 impl RequestError {
@@ -300,7 +313,16 @@ impl RequestError {
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused { code, .. } => Some(*code),
+            Self::Refused { code, .. } | Self::StepRefused { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+
+    /// Returns the number of the step that caused the refusal of a transaction, counted from 1.
+    #[must_use]
+    pub fn step(&self) -> Option<usize> {
+        match self {
+            Self::StepRefused { step, .. } => Some(*step),
             _ => None,
         }
     }

@@ -82,6 +82,7 @@ pub use connection::search_progress::Search;
 pub use connection::sessionless_read::{SessionlessReadError, SessionlessReader};
 pub use connection::socket::ClientEndpoint;
 pub use connection::state::{ConnectionState, Statistics};
+pub use deliveries::batches::Batches;
 pub use deliveries::event::{Event, EventStream, Topic};
 pub use error::{AttemptFailed, ConnectFailed, Failures, RequestError, SessionEnded};
 pub use reading::history::{HistoricValue, HistoryPage};
@@ -100,6 +101,7 @@ pub use value::Value;
 #[cfg(feature = "json")]
 pub use value::json::{JsonError, JsonValue, JsonValues};
 pub use writing::publisher::{Acknowledgements, Publisher};
+pub use writing::transaction::{Step, Transaction};
 pub use writing::update_stream::UpdateStream;
 pub use writing::{AddedTopic, SetTopic};
 
@@ -114,6 +116,9 @@ pub use quorate_protocol::ErrorCode;
 pub use quorate_protocol::command::{LockScope, SessionChange, SessionControl};
 pub use quorate_protocol::delivery::UnsubscribeReason;
 pub use quorate_protocol::handshake::{Credentials, NodeAddress, ResetReason, StartFrom};
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use quorate_protocol::json::TransactionDocument;
 pub use quorate_protocol::read::authentication::Allowance;
 pub use quorate_protocol::read::metrics::{
     Counted, ListedCollector, MetricCollector, MetricsQuestion, MissingMetrics, NodeDetail,
@@ -131,7 +136,9 @@ pub use quorate_protocol::read::security::{
 };
 pub use quorate_protocol::read::series::{TimeSeriesEvent, TimeSeriesPage, TimeSeriesRead};
 pub use quorate_protocol::read::session_trees::{ListedMapping, MappingRow};
-pub use quorate_protocol::read::snapshots::{MemberSnapshot, SnapshotFailure, SnapshotSummary};
+pub use quorate_protocol::read::snapshots::{
+    BackupSummary, MemberSnapshot, SnapshotFailure, SnapshotSummary,
+};
 pub use quorate_protocol::read::views::{
     ListedView, PreviewedTopic, TopicExplanation, ViewClaim, ViewPreview, ViewResult, ViewState,
     ViewTopic,
@@ -149,8 +156,8 @@ pub use quorate_transport::{BindError, TlsError};
 use connection::attempts::{Accepted, Backoff, Purpose, RoundFailed, round};
 use connection::dial::Dialer;
 use connection::driver;
-use deliveries::StreamKind;
 use deliveries::event::Guard;
+use deliveries::{Chunk, StreamKind};
 use shared::{Shared, scope_of};
 
 use quorate_model::selector::Selector;
@@ -312,7 +319,7 @@ impl Client {
     /// [`RequestError::OutcomeUnknown`] and cancels the subscription.
     pub async fn subscribe(&self, selector: &str) -> Result<EventStream, RequestError> {
         let parsed = Arc::new(Selector::parse(selector)?);
-        let stream = self.local_stream(StreamKind::Topics(parsed));
+        let stream = self.local_stream(StreamKind::Topics(parsed), true);
         let number = stream.guard.subscription;
         let command = ClientCommand::Select {
             scope: scope_of(number),
@@ -332,7 +339,7 @@ impl Client {
     /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn selected_by_others(&self, selector: &str) -> Result<EventStream, RequestError> {
         let parsed = Arc::new(Selector::parse(selector)?);
-        let stream = self.local_stream(StreamKind::Topics(parsed));
+        let stream = self.local_stream(StreamKind::Topics(parsed), false);
         if self.shared().config.from.is_some() {
             // Events from the past begin with the client's own first change of selections.
             let scope = scope_of(stream.guard.subscription);
@@ -351,7 +358,7 @@ impl Client {
     /// Fails for the same reasons as [`subscribe`](Self::subscribe).
     pub async fn listen(&self, selector: &str) -> Result<EventStream, RequestError> {
         Selector::parse(selector)?;
-        let stream = self.local_stream(StreamKind::Listener);
+        let stream = self.local_stream(StreamKind::Listener, false);
         let command = ClientCommand::Listen {
             // Streams are counted from 1; a session does not create 2^32 of them.
             listener: stream.guard.subscription as u32,
@@ -371,17 +378,23 @@ impl Client {
         self.shared().deliveries().past_end()
     }
 
-    fn local_stream(&self, kind: StreamKind) -> EventStream {
+    /// `selects`: a selection of topics follows, whose initial values end with [`Event::Current`].
+    fn local_stream(&self, kind: StreamKind, selects: bool) -> EventStream {
         let shared = Arc::clone(self.shared());
-        let (sender, batches) = mpsc::channel(shared.config.event_batches.max(1));
-        let subscription = shared.deliveries().subscribe(kind, sender);
+        let (sender, chunks) = mpsc::channel(shared.config.event_batches.max(1));
+        let mut deliveries = shared.deliveries();
+        let subscription = deliveries.subscribe(kind, sender);
+        if selects {
+            deliveries.await_current(subscription);
+        }
+        drop(deliveries);
         shared.to_deliver.notify_one();
         // The node must send heartbeats from now on.
         shared.to_send.notify_one();
         let states = shared.state.subscribe();
         let unsubscribe = Box::new(move || shared.unsubscribe(subscription));
         let guard = Guard { subscription, unsubscribe };
-        EventStream { batches, batch: Vec::new().into_iter(), states, guard }
+        EventStream { chunks, chunk: Chunk::default(), states, guard }
     }
 
     /// Closes the session. The client still sends the commands that it has already accepted, and waits up to two

@@ -15,6 +15,7 @@ use super::codec::fixed::{FixedReader, put_text};
 pub use quorate_model::constraint::Operator;
 use quorate_model::id::Index;
 use quorate_model::limits;
+use quorate_model::topic::specification::TopicType;
 
 /// Limit of properties of a specification in a message.
 pub const SPECIFICATION_PROPERTIES_MAX: usize = 32;
@@ -118,6 +119,21 @@ pub enum ConstraintNode {
         #[n(0)]
         version: Index,
     },
+}
+
+impl ConstraintNode {
+    /// Requires that the topic has this value. White space between the tokens of a JSON value is ignored.
+    #[must_use]
+    pub fn has_value(value: WireValue) -> Self {
+        match value.bytes {
+            None => Self::NoValue,
+            Some(text) if value.value_type == TopicType::Json.code() => {
+                let (pointer, operator) = (String::new(), Some(Operator::Is));
+                Self::Json { conditions: vec![JsonCondition { pointer, operator, value: text }] }
+            }
+            Some(_) => Self::Value { operator: Operator::Is, value },
+        }
+    }
 }
 
 /// One condition on a part of a JSON value.

@@ -3,7 +3,7 @@
 //! | path | file |
 //! |---|---|
 //! | `/v1/ws`: a session, in the [JSON protocol](quorate_protocol::json) or the native one | `socket/` |
-//! | `/v1/topics`, `/v1/updates`, `/v1/tickets`, `/v1/login`, `/v1/logout`, `/openapi.json` | `rest/` |
+//! | `/v1/topics`, `/v1/updates`, `/v1/transactions`, `/v1/tickets`, `/v1/login`, `/v1/logout`, `/openapi.json` | `rest/` |
 //! | `/v1/events`: a selection as server-sent events | `events/` |
 //! | `/mqtt`, and `/` with its subprotocol: MQTT over WebSocket | `socket/mqtt.rs` |
 //! | `/v1/nodes`: where the nodes are, for everybody | here |

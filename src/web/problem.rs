@@ -22,6 +22,8 @@ pub(crate) struct Problem {
     pub(super) detail: String,
     /// When the same request may succeed, in milliseconds; none: not without a change.
     pub(super) retry_ms: Option<u32>,
+    /// The failing step of a transaction, counted from 1.
+    pub(super) step: Option<u16>,
 }
 
 /// Among the extensions of an answer: it is sent after a delay.
@@ -35,6 +37,8 @@ struct Body<'a> {
     status: u16,
     code: u16,
     detail: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<u16>,
 }
 
 impl Problem {
@@ -63,6 +67,7 @@ impl Problem {
             status: self.status.as_u16(),
             code: self.code.number(),
             detail: &self.detail,
+            step: self.step,
         };
         serde_json::to_string(&body).unwrap_or_default()
     }
@@ -71,7 +76,7 @@ impl Problem {
 impl From<OpenRefused> for Problem {
     fn from(refusal: OpenRefused) -> Self {
         let OpenRefused { code, text, retry_ms, .. } = refusal;
-        Self { status: status_of(code), code, detail: code.explained(&text), retry_ms }
+        Self { status: status_of(code), code, detail: code.explained(&text), retry_ms, step: None }
     }
 }
 

@@ -1,4 +1,4 @@
-//! `quorate topics`: add, set, patch, get, list, history, append, edit, series, remove, watch, missing, load.
+//! `quorate topics`: add, set, patch, transact, get, list, history, append, edit, series, remove, watch, missing, load.
 
 pub mod fields;
 mod history;
@@ -6,6 +6,7 @@ mod load;
 mod manage;
 mod missing;
 mod series;
+mod transact;
 pub mod views;
 mod watch;
 pub(crate) mod wildcards;
@@ -41,6 +42,8 @@ enum Subcommands {
     Set(manage::Set),
     /// Apply a JSON Patch (RFC 6902) atomically to a topic's JSON value.
     Patch(manage::PatchTopic),
+    /// Check, set and remove several topics in one atomic transaction.
+    Transact(transact::Transact),
     /// Print a topic's value. Binary values are printed as base64, and control characters are escaped on a terminal.
     Get(manage::Get),
     /// List the topics that match a selector.
@@ -70,6 +73,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Add(add) => manage::add(&profile, add).await,
             Subcommands::Set(set) => manage::set(&profile, set).await,
             Subcommands::Patch(patch) => manage::patch(&profile, patch).await,
+            Subcommands::Transact(transact) => transact::run(&profile, transact).await,
             Subcommands::Get(get) => manage::get(&profile, get).await,
             Subcommands::List(list) => manage::list(&profile, list).await,
             Subcommands::History(history) => history::run(&profile, history).await,

@@ -1,6 +1,7 @@
 //! `quorate topics watch`: events as they happen, one a line.
 
 use anyhow::Context as _;
+use futures::future::Either;
 use serde_json::{Value, json};
 use tokio::sync::watch::Receiver;
 
@@ -8,7 +9,7 @@ use crate::failure::Failure;
 use crate::profile::{ProfileArguments, watched};
 use crate::{output, runtime};
 use quorate_client::{
-    ConnectionState, Event, EventStream, ResetReason, StartFrom, UnsubscribeReason,
+    Batches, ConnectionState, Event, EventStream, ResetReason, StartFrom, UnsubscribeReason,
 };
 use quorate_domain::id::{Lineage, Position};
 use quorate_domain::topic::specification::TopicType;
@@ -16,6 +17,7 @@ use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, printed_type, value_in_line};
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "With --json, each line is {\"position\", \"index\", \"ordinal\", \"topic\", \"kind\", \"value\"}; kind is \
@@ -41,7 +43,11 @@ pub(super) struct Watch {
     /// Print the addition and removal of topics instead of their values.
     #[arg(long, conflicts_with = "from")]
     topics: bool,
-    /// Exit after this many events.
+    /// Print only whole transactions. A line of the kind `end` follows each transaction or other change, and the
+    /// initial values.
+    #[arg(long)]
+    batches: bool,
+    /// Exit after this many events, or with --batches after this many `end` lines.
     #[arg(long)]
     count: Option<u64>,
     /// Print one JSON object per event.
@@ -73,9 +79,15 @@ pub(super) async fn run(profile: &ProfileArguments, watch: Watch) -> anyhow::Res
     };
     // Scripts can wait for this line before they make a change that must be seen.
     output::note(format!("watching {} on {}", watch.selector, client.node()));
+    // Dropping a stream sends a deselection, which is not needed if the session is closed first.
+    let mut batches = None;
+    let printing = match watch.batches {
+        true => Either::Left(print_batches(batches.insert(events.batches()), &watch)),
+        false => Either::Right(print(&mut events, &watch)),
+    };
     let ended = tokio::select! {
         () = runtime::stop_signal() => None,
-        ended = print(&mut events, &watch) => ended,
+        ended = printing => ended,
         () = tell_moves(client.states()) => None,
     };
     client.close().await;
@@ -150,6 +162,36 @@ async fn print(events: &mut EventStream, watch: &Watch) -> Option<String> {
     None
 }
 
+/// Prints whole batches until the requested number; returns why the session ended, if it did before.
+async fn print_batches(batches: &mut Batches, watch: &Watch) -> Option<String> {
+    let mut left = watch.count.unwrap_or(u64::MAX);
+    while left > 0 {
+        let Some(batch) = batches.next().await else {
+            let reason = batches.ended().map(|ended| ended.to_string());
+            return Some(reason.unwrap_or_else(|| "the session has ended".to_owned()));
+        };
+        let (mut lines, mut end) = (Vec::new(), None);
+        for event in &batch {
+            if let Event::Lagged { skipped, .. } = event {
+                output::note(skipped_text(*skipped));
+            }
+            let line = if watch.json { json_line(event) } else { text_line(event, watch.text) };
+            if line.is_some() || matches!(event, Event::Current { .. }) {
+                end = Some(event.position());
+            }
+            lines.extend(line);
+        }
+        let Some(end) = end else { continue };
+        lines.push(match watch.json {
+            true => format!("{},\"value\":null}}", json_head(end, None, "end")),
+            false => format!("{end}  end"),
+        });
+        output::lines(&(lines.join("\n") + "\n"));
+        left -= 1;
+    }
+    None
+}
+
 /// The notice of values that conflation has left out.
 fn skipped_text(count: u64) -> String {
     let values = if count == 1 { "value" } else { "values" };
@@ -202,18 +244,23 @@ fn reason(event: &Event) -> Option<&'static str> {
     })
 }
 
-fn json_line(event: &Event) -> Option<String> {
-    let position = event.position();
-    let topic = event.topic();
-    let head = json!({
+/// The fields that every line has, as a JSON object without its closing brace.
+fn json_head(position: Position, topic: Option<&str>, kind: &str) -> String {
+    let mut head = json!({
         "position": position.to_string(),
         "index": position.index.0.to_string(),
         "ordinal": position.ordinal,
-        "topic": topic.map(|topic| topic.path.as_str()),
-        "kind": kind(event)?,
+        "topic": topic,
+        "kind": kind,
     })
     .to_string();
-    let head = head.strip_suffix('}').unwrap_or(&head);
+    head.pop();
+    head
+}
+
+fn json_line(event: &Event) -> Option<String> {
+    let topic = event.topic().map(|topic| topic.path.as_str());
+    let head = json_head(event.position(), topic, kind(event)?);
     let rest = match event {
         Event::Value { topic, value, headers, transient, .. } => {
             let topic_type = topic.topic_type.unwrap_or(TopicType::Binary);
@@ -223,7 +270,9 @@ fn json_line(event: &Event) -> Option<String> {
             format!("\"type\":{name},{value}{}{transient}", json_headers(headers))
         }
         Event::Reset { lineage, .. } => format!("\"value\":null,\"lineage\":\"{lineage}\""),
-        Event::Subscribed { topic, .. } | Event::Added { topic, .. } => format!(
+        Event::Subscribed { topic, .. }
+        | Event::Added { topic, .. }
+        | Event::Selected { topic, .. } => format!(
             "\"value\":null,\"type\":{}",
             Value::from(topic.topic_type.map(TopicType::name))
         ),

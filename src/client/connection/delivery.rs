@@ -11,8 +11,7 @@ use tokio::sync::mpsc;
 
 use super::end::End;
 use super::failure_detector::LastSeen;
-use crate::deliveries::event::Event;
-use crate::deliveries::{Flushed, SubscriptionState, Taken, Violation};
+use crate::deliveries::{Chunk, Flushed, SubscriptionState, Taken, Violation};
 use crate::shared::Shared;
 use quorate_model::id::Position;
 use quorate_protocol::delivery::{BulkMessage, BulkPurpose, EventMessage};
@@ -96,7 +95,7 @@ pub(crate) async fn deliver(shared: &Shared, last_seen: &LastSeen, connection: &
 }
 
 /// Waits until one of these local streams has room, or was dropped.
-async fn room(stalled: &[mpsc::Sender<Vec<Event>>]) {
+async fn room(stalled: &[mpsc::Sender<Chunk>]) {
     let rooms = stalled.iter().map(|sender| Box::pin(sender.reserve()));
     // The permit is returned here and taken by the next flush.
     drop(select_all(rooms).await);

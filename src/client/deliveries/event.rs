@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio::sync::{mpsc, watch};
 
+use super::Chunk;
 use crate::connection::state::ConnectionState;
 use crate::error::SessionEnded;
 use crate::value::Value;
@@ -227,8 +228,8 @@ impl Event {
 /// cancels the subscription.
 #[derive(Debug)]
 pub struct EventStream {
-    pub(crate) batches: mpsc::Receiver<Vec<Event>>,
-    pub(crate) batch: std::vec::IntoIter<Event>,
+    pub(crate) chunks: mpsc::Receiver<Chunk>,
+    pub(crate) chunk: Chunk,
     pub(crate) states: watch::Receiver<ConnectionState>,
     pub(crate) guard: Guard,
 }
@@ -255,20 +256,20 @@ impl EventStream {
     /// Waits for the next event. Returns `None` when the session has ended. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
-            if let Some(event) = self.batch.next() {
+            if let Some(event) = self.chunk.next() {
                 return Some(event);
             }
-            self.batch = self.batches.recv().await?.into_iter();
+            self.chunk = self.chunks.recv().await?;
         }
     }
 
     /// Returns the next event if it has already arrived, without waiting.
     pub fn try_next(&mut self) -> Option<Event> {
         loop {
-            if let Some(event) = self.batch.next() {
+            if let Some(event) = self.chunk.next() {
                 return Some(event);
             }
-            self.batch = self.batches.try_recv().ok()?.into_iter();
+            self.chunk = self.chunks.try_recv().ok()?;
         }
     }
 
@@ -276,8 +277,8 @@ impl EventStream {
     #[cfg(feature = "server")]
     #[doc(hidden)]
     pub fn continues_with_initial_value(&self) -> bool {
-        // No batch ends between the two.
-        matches!(self.batch.as_slice().first(), Some(Event::Value { initial: true, .. }))
+        // No chunk ends between the two.
+        matches!(self.chunk.peek(), Some(Event::Value { initial: true, .. }))
     }
 
     /// Returns the reason why the session ended. Call this after the stream has closed.
@@ -292,11 +293,11 @@ impl Stream for EventStream {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
         loop {
-            if let Some(event) = self.batch.next() {
+            if let Some(event) = self.chunk.next() {
                 return Poll::Ready(Some(event));
             }
-            match ready!(self.batches.poll_recv(context)) {
-                Some(batch) => self.batch = batch.into_iter(),
+            match ready!(self.chunks.poll_recv(context)) {
+                Some(chunk) => self.chunk = chunk,
                 None => return Poll::Ready(None),
             }
         }

@@ -26,17 +26,30 @@ pub(super) enum Stream {
     /// Unfinished changes are sent again: until their initial values are announced, events of unknown
     /// topics are ignored.
     CatchingUp,
+    /// A reset has arrived, and its initial values have not been announced.
+    Resetting,
     Flowing,
 }
 
 impl SubscriptionState {
     pub(super) fn event_of_log(&mut self, message: EventMessage) -> Result<Taken, Violation> {
+        self.end_batch_before(match &message {
+            // These may take the place of the rest of a command.
+            EventMessage::Begin { .. }
+            | EventMessage::Event {
+                event: delivery::Event::Reset { .. } | delivery::Event::Lagged { .. },
+                ..
+            } => None,
+            EventMessage::Event { position, .. } => Some(*position),
+        });
         match message {
             EventMessage::Begin { lineage, after } => {
                 self.log.stream = match self.log.stream {
                     Stream::Headless { changes_owed: true } => Stream::CatchingUp,
                     Stream::Headless { changes_owed: false } => Stream::Flowing,
-                    Stream::CatchingUp | Stream::Flowing => return Err(Violation::SecondHead),
+                    Stream::CatchingUp | Stream::Resetting | Stream::Flowing => {
+                        return Err(Violation::SecondHead);
+                    }
                 };
                 if self.log.complete.is_none() {
                     self.log.lineage = lineage;
@@ -224,7 +237,7 @@ impl SubscriptionState {
         self.log.lineage = lineage;
         self.log.first = Some(position);
         self.log.replay = Replay::Over;
-        self.log.stream = Stream::Flowing;
+        self.log.stream = Stream::Resetting;
         // Every stream gets the refused start as its first event.
         let is_first = reason == ResetReason::Asked || self.refused_start.is_some();
         if is_first && !self.log.has_events {

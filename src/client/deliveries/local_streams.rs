@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::event_queue::Waiting;
+use super::event_queue::{Chunk, Waiting};
 use crate::deliveries::event::Event;
 use quorate_model::id::{Position, TopicId};
 use quorate_model::selector::Selector;
@@ -26,7 +26,7 @@ pub(crate) enum StreamKind {
 #[derive(Debug, Default)]
 pub(crate) struct Flushed {
     /// The channels of local streams that are full and have more events queued.
-    pub(crate) stalled: Vec<mpsc::Sender<Vec<Event>>>,
+    pub(crate) stalled: Vec<mpsc::Sender<Chunk>>,
     /// One of them has so much queued that the client must stop reading from the node.
     pub(crate) blocked: bool,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Flushed {
 #[derive(Debug)]
 struct LocalStream {
     sort: StreamKind,
-    sender: mpsc::Sender<Vec<Event>>,
+    sender: mpsc::Sender<Chunk>,
     waiting: Waiting,
     /// Topics that a listener was notified of during an unfinished change, as another node would repeat
     /// them.
@@ -58,6 +58,8 @@ pub(super) struct LocalStreams {
     last: u64,
     /// Scratch space for the routes of one topic.
     routes: Vec<u64>,
+    /// The count of batch ends. A queue compares it when it is used, so an end costs nothing for idle streams.
+    ends: u64,
 }
 
 impl LocalStreams {
@@ -65,14 +67,19 @@ impl LocalStreams {
     pub(super) fn add(
         &mut self,
         sort: StreamKind,
-        sender: mpsc::Sender<Vec<Event>>,
+        sender: mpsc::Sender<Chunk>,
     ) -> (u64, &mut Waiting) {
         self.last += 1;
         let listed = matches!(sort, StreamKind::Listener).then(BTreeSet::new);
         let (waiting, listed_locally) = (Waiting::default(), listed.clone());
         let stream = LocalStream { sort, sender, waiting, listed, listed_locally };
         let stream = self.streams.entry(self.last).or_insert(stream);
-        (self.last, &mut stream.waiting)
+        (self.last, stream.waiting.after(self.ends))
+    }
+
+    /// Ends the open batch of every stream.
+    pub(super) fn end_batch(&mut self) {
+        self.ends += 1;
     }
 
     /// Removes a local stream; returns its kind if it existed.
@@ -98,7 +105,7 @@ impl LocalStreams {
 
     /// The queue of a local stream, if it exists.
     pub(super) fn waiting(&mut self, number: u64) -> Option<&mut Waiting> {
-        self.streams.get_mut(&number).map(|stream| &mut stream.waiting)
+        self.streams.get_mut(&number).map(|stream| stream.waiting.after(self.ends))
     }
 
     /// Queues an event for these local streams; the last one gets it without a copy.
@@ -117,7 +124,7 @@ impl LocalStreams {
     /// Queues an event for every local stream.
     pub(super) fn push_all(&mut self, event: &Event) {
         for stream in self.streams.values_mut() {
-            stream.waiting.push(event.clone());
+            stream.waiting.after(self.ends).push(event.clone());
         }
     }
 
@@ -125,7 +132,7 @@ impl LocalStreams {
     pub(super) fn push_to_listeners_and(&mut self, numbers: &BTreeSet<u64>, event: &Event) {
         for (number, stream) in &mut self.streams {
             if matches!(stream.sort, StreamKind::Listener) || numbers.contains(number) {
-                stream.waiting.push(event.clone());
+                stream.waiting.after(self.ends).push(event.clone());
             }
         }
     }
@@ -136,7 +143,8 @@ impl LocalStreams {
             if let Some(LocalStream { sort: StreamKind::Topics(_), waiting, .. }) =
                 self.streams.get_mut(number)
             {
-                waiting.push(Event::Current { position });
+                waiting.after(self.ends).push(Event::Current { position });
+                waiting.awaits_current = false;
             }
         }
     }
@@ -175,9 +183,9 @@ impl LocalStreams {
         let mut flushed = Flushed::default();
         for stream in self.streams.values_mut() {
             let LocalStream { sender, waiting, .. } = stream;
-            while !waiting.events.is_empty() {
+            while waiting.after(self.ends).has_chunk() {
                 match sender.try_reserve() {
-                    Ok(room) => room.send(waiting.take_batch()),
+                    Ok(room) => room.send(waiting.take_chunk()),
                     Err(TrySendError::Full(())) => {
                         flushed.stalled.push(sender.clone());
                         flushed.blocked |= waiting.is_full();

@@ -2,8 +2,9 @@
 //! the routing of events to local streams.
 //!
 //! Plain state without I/O. It takes decoded frames of the event stream and of bulk streams, drops
-//! duplicates, and queues batches of events for each local stream.
+//! duplicates, and queues chunks of events for each local stream.
 
+pub(super) mod batches;
 pub(super) mod event;
 mod event_queue;
 mod event_stream;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use event::{Event, Topic};
+pub(super) use event_queue::Chunk;
 use event_stream::Stream;
 use local_streams::LocalStreams;
 pub(super) use local_streams::{Flushed, StreamKind};
@@ -144,6 +146,18 @@ impl LogEvents {
         }
     }
 
+    /// Whether no part of a command, and no initial value, is outstanding. `next`: the position of the event that
+    /// follows, which shows the end of a command whose last event is not for this session.
+    fn is_whole(&self, next: Option<Position>) -> bool {
+        let has_ended = self.complete.is_none_or(|complete| complete >= self.newest)
+            || next.is_some_and(|next| next.index > self.newest.index);
+        let is_steady =
+            matches!(self.stream, Stream::Flowing | Stream::Headless { changes_owed: false });
+        // The bulk stream that begins a replay has no values.
+        let without_values = usize::from(self.replay == Replay::Started);
+        has_ended && is_steady && self.announced.len() <= without_values
+    }
+
     /// The next event stream begins anew, mostly on another node.
     fn begin_again(&mut self) {
         let (topics, has_events) = (std::mem::take(&mut self.topics), self.has_events);
@@ -245,7 +259,7 @@ impl SubscriptionState {
 
     /// Adds a local stream of events. It starts with the matching topics that the session is subscribed
     /// to already.
-    pub(super) fn subscribe(&mut self, sort: StreamKind, sender: mpsc::Sender<Vec<Event>>) -> u64 {
+    pub(super) fn subscribe(&mut self, sort: StreamKind, sender: mpsc::Sender<Chunk>) -> u64 {
         let selector = match &sort {
             StreamKind::Topics(selector) => Some(Arc::clone(selector)),
             StreamKind::Listener => None,
@@ -262,6 +276,20 @@ impl SubscriptionState {
             }
         }
         number
+    }
+
+    /// The first batch of this local stream lasts until its [`Event::Current`], unless the stream replays the past.
+    pub(super) fn await_current(&mut self, number: u64) {
+        if let Some(waiting) = self.streams.waiting(number) {
+            waiting.awaits_current = self.log.replay != Replay::Started;
+        }
+    }
+
+    /// Ends the batches of the local streams, unless that would split a command or initial values.
+    fn end_batch_before(&mut self, next: Option<Position>) {
+        if self.log.is_whole(next) && self.local.is_whole(None) {
+            self.streams.end_batch();
+        }
     }
 
     /// Removes a local stream of events; returns its kind if it existed.
@@ -288,6 +316,7 @@ impl SubscriptionState {
         changes_owed: bool,
         local: Option<Lineage>,
     ) {
+        self.end_batch_before(None);
         self.log.stream = Stream::Headless { changes_owed };
         self.forget_bulks();
         match local == Some(self.local.lineage) {
@@ -424,11 +453,13 @@ impl SubscriptionState {
 
     /// Passes queued events to the local streams, as far as they have room.
     pub(super) fn flush(&mut self) -> Flushed {
+        self.end_batch_before(None);
         self.streams.flush()
     }
 
     /// The session is over: every local stream ends after its queued events.
     pub(super) fn end(&mut self) {
+        self.end_batch_before(None);
         self.streams.end();
         self.log.topics.clear();
         self.local.topics.clear();

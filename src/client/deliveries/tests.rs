@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::event_queue::{BATCH_EVENTS_MAX, WAITING_EVENTS_MAX};
+use super::event_queue::{CHUNK_EVENTS_MAX, WAITING_EVENTS_MAX};
 use super::*;
 use quorate_model::selector::Selector;
 use quorate_model::topic::path::TopicPath;
@@ -71,23 +71,25 @@ fn event(deliveries: &mut SubscriptionState, entry: u64, event: Wire) -> Taken {
     deliveries.event(message).unwrap()
 }
 
-fn stream(deliveries: &mut SubscriptionState, selector: &str) -> (u64, mpsc::Receiver<Vec<Event>>) {
+fn stream(deliveries: &mut SubscriptionState, selector: &str) -> (u64, mpsc::Receiver<Chunk>) {
     let (sender, receiver) = mpsc::channel(100);
     let sort = StreamKind::Topics(Arc::new(Selector::parse(selector).unwrap()));
     (deliveries.subscribe(sort, sender), receiver)
 }
 
 /// The events that a stream has received, abbreviated.
-fn received(
-    deliveries: &mut SubscriptionState,
-    receiver: &mut mpsc::Receiver<Vec<Event>>,
-) -> String {
+fn received(deliveries: &mut SubscriptionState, receiver: &mut mpsc::Receiver<Chunk>) -> String {
     assert!(deliveries.flush().stalled.is_empty());
     let mut events = Vec::new();
-    while let Ok(batch) = receiver.try_recv() {
-        assert!(batch.len() <= BATCH_EVENTS_MAX);
-        events.extend(batch);
+    while let Ok(chunk) = receiver.try_recv() {
+        let chunk: Vec<Event> = chunk.collect();
+        assert!(chunk.len() <= CHUNK_EVENTS_MAX);
+        events.extend(chunk);
     }
+    abbreviated(events)
+}
+
+fn abbreviated(events: Vec<Event>) -> String {
     let short = |event: Event| match event {
         Event::Subscribed { topic, .. } => format!("+{}", topic.path),
         Event::Unsubscribed { topic, .. } => format!("-{}", topic.path),
@@ -474,15 +476,15 @@ fn a_topic_and_its_initial_value_are_in_one_batch() {
     let mut deliveries = begun();
     let (_, mut all) = stream(&mut deliveries, "?.*//");
     event(&mut deliveries, 2, subscribed(1, "a"));
-    for entry in 0..BATCH_EVENTS_MAX as u64 - 2 {
+    for entry in 0..CHUNK_EVENTS_MAX as u64 - 2 {
         event(&mut deliveries, 3 + entry, value(1, "x"));
     }
     event(&mut deliveries, 1_000, Wire::Initial { request: 7, bulk: 1 });
     deliveries.bulk(1, at(1_000), item(999, 2, "b", "y")).unwrap();
     event(&mut deliveries, 1_001, value(1, "x"));
     assert!(deliveries.flush().stalled.is_empty());
-    let sizes = [all.try_recv().unwrap().len(), all.try_recv().unwrap().len()];
-    assert_eq!(sizes, [BATCH_EVENTS_MAX + 1, 1]);
+    let sizes = [all.try_recv().unwrap().count(), all.try_recv().unwrap().count()];
+    assert_eq!(sizes, [CHUNK_EVENTS_MAX + 1, 1]);
 }
 
 #[test]
@@ -504,7 +506,7 @@ fn a_full_stream_holds_the_others_back_only_past_its_bound() {
     assert!(deliveries.flush().blocked);
     let mut count = 0;
     while let Ok(batch) = receiver.try_recv() {
-        count += batch.len();
+        count += batch.count();
         deliveries.flush();
     }
     assert_eq!(count, WAITING_EVENTS_MAX + 1);
@@ -522,5 +524,104 @@ fn a_full_stream_holds_the_others_back_only_past_its_bound() {
     }
     deliveries.event(large(20_004)).unwrap();
     assert!(deliveries.flush().blocked);
-    assert_eq!(receiver.try_recv().unwrap().len(), 1);
+    assert_eq!(receiver.try_recv().unwrap().count(), 1);
+}
+
+/// A subscriber that reads batches.
+struct Batched {
+    receiver: mpsc::Receiver<Chunk>,
+    open: Vec<Event>,
+}
+
+impl Batched {
+    /// Subscribes in a session that has the topics `a`, `b` and `c`.
+    fn start(selector: &str) -> (SubscriptionState, Self) {
+        let mut deliveries = begun();
+        let mut batched = Self { receiver: stream(&mut deliveries, selector).1, open: Vec::new() };
+        for (topic, path) in (1..).zip(["a", "b", "c"]) {
+            event(&mut deliveries, 1 + topic, subscribed(topic, path));
+        }
+        batched.take(&mut deliveries);
+        (deliveries, batched)
+    }
+
+    /// The complete batches, abbreviated.
+    fn take(&mut self, deliveries: &mut SubscriptionState) -> String {
+        deliveries.flush();
+        let mut batches = Vec::new();
+        while let Ok(mut chunk) = self.receiver.try_recv() {
+            batches.extend(std::iter::from_fn(|| chunk.complete(&mut self.open)).map(abbreviated));
+        }
+        batches.join(" | ")
+    }
+}
+
+fn part(deliveries: &mut SubscriptionState, entry: u64, ordinal: u32, last: bool, event: Wire) {
+    let position = Position { ordinal, ..at(entry) };
+    deliveries.event(EventMessage::Event { position, last, event }).unwrap();
+}
+
+#[test]
+fn a_batch_ends_with_the_last_event_a_later_command_or_progress() {
+    let (mut deliveries, mut batched) = Batched::start("?[ab]");
+    part(&mut deliveries, 5, 0, false, value(1, "x"));
+    part(&mut deliveries, 5, 1, false, value(2, "x"));
+    assert_eq!(batched.take(&mut deliveries), "");
+    // The last event is for another stream of the session.
+    part(&mut deliveries, 5, 2, true, value(3, "x"));
+    assert_eq!(batched.take(&mut deliveries), "a=x@5 b=x@5");
+    for entry in 6..=8 {
+        part(&mut deliveries, entry, 0, false, value(1, "y"));
+    }
+    assert_eq!(batched.take(&mut deliveries), "a=y@6 | a=y@7");
+    part(&mut deliveries, 8, u32::MAX, false, Wire::Progress);
+    assert_eq!(batched.take(&mut deliveries), "a=y@8");
+    part(&mut deliveries, 9, 0, false, value(1, "z"));
+    deliveries.end();
+    assert_eq!(batched.take(&mut deliveries), "");
+}
+
+#[test]
+fn a_batch_continues_after_a_reconnect_and_includes_a_whole_reset() {
+    let (mut deliveries, mut batched) = Batched::start("?.*");
+    let reconnect = |deliveries: &mut SubscriptionState, after| {
+        deliveries.reconnected(&"n2".into(), false, None);
+        deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(after) }).unwrap();
+    };
+    part(&mut deliveries, 5, 0, false, value(1, "x"));
+    reconnect(&mut deliveries, 4);
+    part(&mut deliveries, 5, 0, false, value(1, "x"));
+    assert_eq!(batched.take(&mut deliveries), "");
+    part(&mut deliveries, 5, 1, true, value(2, "x"));
+    assert_eq!(batched.take(&mut deliveries), "a=x@5 moved to n2 b=x@5");
+
+    part(&mut deliveries, 6, 0, false, value(1, "y"));
+    reconnect(&mut deliveries, 9);
+    event(&mut deliveries, 9, Wire::Reset { reason: ResetReason::Purged, lineage: LINEAGE });
+    assert_eq!(batched.take(&mut deliveries), "");
+    event(&mut deliveries, 9, Wire::Initial { request: 0, bulk: 1 });
+    deliveries.bulk(1, at(9), item(6, 2, "b", "y")).unwrap();
+    assert_eq!(batched.take(&mut deliveries), "");
+    deliveries.bulk(1, at(9), END).unwrap();
+    assert_eq!(batched.take(&mut deliveries), "a=y@6 moved to n2 reset +b b:y@6");
+}
+
+#[test]
+fn initial_values_are_one_batch_but_replayed_commands_are_not() {
+    for (from, expected) in
+        [(None, "+a a=x@2 a=y@3 current"), (Some(at(1)), "+a a=x@2 | a=y@3 | current")]
+    {
+        let mut deliveries = SubscriptionState::new(true, LINEAGE, from);
+        let (number, receiver) = stream(&mut deliveries, ">a");
+        deliveries.await_current(number);
+        deliveries.event(EventMessage::Begin { lineage: LINEAGE, after: at(1) }).unwrap();
+        event(&mut deliveries, 1, Wire::Initial { request: 1, bulk: 1 });
+        part(&mut deliveries, 2, 0, false, subscribed(1, "a"));
+        part(&mut deliveries, 2, 1, true, value(1, "x"));
+        event(&mut deliveries, 3, value(1, "y"));
+        deliveries.flush();
+        deliveries.bulk(1, at(3), END).unwrap();
+        deliveries.mark_current(&[number], true, false);
+        assert_eq!(Batched { receiver, open: Vec::new() }.take(&mut deliveries), expected);
+    }
 }

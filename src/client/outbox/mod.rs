@@ -236,6 +236,11 @@ impl Outbox {
             Reply::Sessions { count } => Detail::Sessions { count },
             Reply::Lock { sequence } => Detail::Lock { sequence },
             Reply::Event { sequence, timestamp_ms } => Detail::Event { sequence, timestamp_ms },
+            Reply::StepRefused { code, text, step, path } => {
+                let (code, text, step, path) = (code.into(), text.into(), step.into(), path.into());
+                let refused = RequestError::StepRefused { code, text, step, path };
+                return self.answer(request, Err(refused), completions);
+            }
             Reply::Refused { code, text } => {
                 let refused = RequestError::Refused { code: code.into(), text: text.into() };
                 return self.answer(request, Err(refused), completions);

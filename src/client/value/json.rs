@@ -15,7 +15,7 @@ use crate::deliveries::event::{Event, EventStream, Topic};
 use crate::error::RequestError;
 use crate::reading::FetchedTopic;
 use crate::value::{Value, arguments};
-use crate::{Client, Response, TopicPath};
+use crate::{Client, Response, Step, TopicPath};
 use quorate_model::id::Position;
 
 /// The error returned when a value does not match the application's type, or a type cannot be represented as JSON.
@@ -92,6 +92,21 @@ impl Client {
     ) -> Result<Option<T>, RequestError> {
         let topic = self.get(path).await?;
         Ok(topic.and_then(|topic| topic.as_json()).transpose()?)
+    }
+}
+
+impl Step {
+    /// Like [`set`](Self::set), but serializes `value` for a topic of type `json`.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if `path` is not a valid topic path, or `value` cannot be serialized as JSON.
+    pub fn set_json<T: Serialize + ?Sized>(
+        path: impl ToString,
+        value: &T,
+    ) -> Result<Self, RequestError> {
+        let path = TopicPath::parse(&path.to_string())?;
+        let json = serde_json::to_vec(value).map_err(|error| error_at(&path, &error))?;
+        Ok(Self::set(path, Value::Json(&json)))
     }
 }
 

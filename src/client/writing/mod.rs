@@ -2,6 +2,7 @@
 
 mod placement;
 pub(crate) mod publisher;
+pub(crate) mod transaction;
 pub(crate) mod update_stream;
 
 use bytes::{BufMut, BytesMut};

@@ -16,9 +16,10 @@ pub(super) fn belongs_locally(command: &ClientCommand, replicated: &ReplicatedTo
         }
         // A selector may match topics of both logs, so the sender of a removal names the log.
         ClientCommand::RemoveTopics { .. } => false,
-        // Only replicated topics can be time series or have wills.
+        // Only replicated topics can be time series, have wills, or be part of transactions.
         ClientCommand::AppendEvent { .. }
         | ClientCommand::EditEvent { .. }
+        | ClientCommand::Transact { .. }
         | ClientCommand::SetWill { .. } => false,
         // Sessions and the configuration are in the cluster's log.
         ClientCommand::Select { .. }

@@ -24,6 +24,7 @@ mod rows;
 #[doc(hidden)]
 pub mod samples;
 mod server_line;
+mod transaction;
 pub(super) mod values;
 
 use bytes::{BufMut, BytesMut};
@@ -31,6 +32,7 @@ use serde::Serialize;
 
 pub use client_line::{ClientLine, HelloLine, JsonError, decode};
 pub use server_line::put_message;
+pub use transaction::{DocumentError, TransactionDocument};
 pub use values::put_value;
 
 /// Appends a string with its quotes.

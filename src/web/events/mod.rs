@@ -62,8 +62,9 @@ async fn listen(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let parameters =
-        Parameters::read(uri.query(), &["select", "after", LAST_EVENT_ID_PARAMETER, "ticket"])?;
+    let names = &["select", "after", LAST_EVENT_ID_PARAMETER, "ticket", "batches"];
+    let parameters = Parameters::read(uri.query(), names)?;
+    let batches = parameters.one::<bool>("batches")?.unwrap_or_default();
     let selector = parameters.selector()?;
     // The address of a page's stream may still have where it began.
     let last = headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok());
@@ -84,7 +85,8 @@ async fn listen(
         }
     };
     let user = user.map(Box::new);
-    let asked = Asked { client: context.client(remote), credentials, user, ticket, selector, from };
+    let client = context.client(remote);
+    let asked = Asked { client, credentials, user, ticket, selector, from, batches };
     let (begun, begins) = oneshot::channel();
     let (sender, parts) = mpsc::channel(PARTS_MAX);
     let run = stream::run(Arc::clone(&context), asked, begun, sender);

@@ -53,6 +53,8 @@ pub(super) struct Asked {
     /// Events after this position; none: the current values first. With a lineage it is the `id` of an event, after
     /// which a page continues.
     pub(super) from: Option<StartFrom>,
+    /// Whether the event `end` follows each command.
+    pub(super) batches: bool,
 }
 
 /// Whether the stream begins.
@@ -165,7 +167,7 @@ async fn serve(
         session,
         responses: Vec::new(),
         begun: Some(begun),
-        text: Some(EventText::new(continues, request, room)),
+        text: Some(EventText::new(continues, request, room).with_batches(asked.batches)),
         writer: None,
         parts,
         _permit: permit,

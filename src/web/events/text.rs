@@ -7,17 +7,19 @@
 //! event: initial    {}: everything that is selected has been sent
 //! event: reset      {"reason"}: nothing that was sent before is valid
 //! event: lagged     {"skipped"}
+//! event: end        {}: a command or the initial values are complete; only with `batches=true`
 //! ```
 //!
 //! An `id` says that everything up to a position has been sent. So only the last event of a command has one. Until
-//! `initial` it is [`NOWHERE`]: a browser that loses the connection earlier begins anew.
+//! `initial` it is [`NOWHERE`]: a browser that loses the connection earlier begins anew. With batches, `end`
+//! has the `id` instead, so that a stream never continues between a command and its `end`.
 
 use std::fmt::Write as _;
 
 use bytes::{BufMut, BytesMut};
 
 use crate::events::NOWHERE;
-use crate::events::record::Record;
+use crate::events::record::{Place, Record};
 use crate::pool::TopicRoom;
 use quorate_domain::id::{Lineage, Position, TopicId};
 use quorate_protocol::json::put_text;
@@ -51,6 +53,18 @@ pub(super) struct EventText {
     initial: Initial,
     /// A break of the connection could not be continued after what is sent from here on.
     without_ids: bool,
+    batch: Batch,
+}
+
+/// Whether the client waits for the event `end`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Batch {
+    /// The client has not asked for batches.
+    Unwanted,
+    /// No event of a command has been sent since the last `end`.
+    Ended,
+    /// The events of a command have been sent up to this position.
+    Open(Position),
 }
 
 /// Where the stream is with initial values.
@@ -78,7 +92,14 @@ impl EventText {
             selection: Some(selection),
             initial: Initial::Due(Position::START),
             without_ids: false,
+            batch: Batch::Unwanted,
         }
+    }
+
+    /// Chooses whether the event `end` follows each command.
+    #[must_use]
+    pub(super) fn with_batches(self, is_wanted: bool) -> Self {
+        Self { batch: if is_wanted { Batch::Ended } else { Batch::Unwanted }, ..self }
     }
 
     /// The topic whose removal a record reports, if it was not announced: it was removed while the client was
@@ -113,6 +134,30 @@ impl EventText {
         out: &mut BytesMut,
         record: Record<'_>,
     ) -> Result<(), TooManyTopics> {
+        let (Record::Added { place, .. }
+        | Record::Value { place, .. }
+        | Record::Removed { place, .. }) = record
+        else {
+            return self.put_record(out, record);
+        };
+        // The last event of the previous command may not have been selected.
+        if let Batch::Open(previous) = self.batch
+            && previous.index < place.position.index
+        {
+            self.end_batch(out, previous);
+        }
+        let before = out.len();
+        self.put_record(out, record)?;
+        if self.batch != Batch::Unwanted && out.len() > before {
+            self.batch = Batch::Open(place.position);
+        }
+        if let (Batch::Open(_), Some(end)) = (self.batch, place.id()) {
+            self.end_batch(out, end);
+        }
+        Ok(())
+    }
+
+    fn put_record(&mut self, out: &mut BytesMut, record: Record<'_>) -> Result<(), TooManyTopics> {
         match record {
             Record::Begin { lineage } => {
                 self.lineage = lineage;
@@ -123,19 +168,19 @@ impl EventText {
             }
             Record::Added { place, topic, path, json } => {
                 if self.introduce(topic, path)? {
-                    self.put_event(out, "added", Some(path), json, place.id());
+                    self.put_event(out, "added", Some(path), json, self.id_of(place));
                 }
             }
             Record::Value { place, topic, json } => {
                 if let Some(path) = self.topics.get(&topic) {
-                    self.put_event(out, "value", Some(path), json, place.id());
+                    self.put_event(out, "value", Some(path), json, self.id_of(place));
                 }
             }
             Record::Removed { place, topic, is_too_slow, json } => {
                 if let Some(path) = self.topics.remove(&topic) {
                     // The client would have to receive the topic again from its current value.
                     self.without_ids |= is_too_slow;
-                    self.put_event(out, "removed", Some(&path), json, place.id());
+                    self.put_event(out, "removed", Some(&path), json, self.id_of(place));
                 }
             }
             Record::Reset { position, lineage, json } => {
@@ -145,6 +190,9 @@ impl EventText {
             }
             Record::Initial { position, request, bulk } => {
                 self.announce_initial(out, request, bulk, position);
+            }
+            Record::Progress { position } if matches!(self.batch, Batch::Open(_)) => {
+                self.end_batch(out, position);
             }
             // Without data no event comes of it: the browser only remembers the position.
             Record::Progress { position } => self.put_id(out, Some(position)),
@@ -199,9 +247,27 @@ impl EventText {
             return;
         }
         self.initial = Initial::Complete;
-        if !std::mem::take(&mut self.knows_initial) {
-            self.put_event(out, "initial", None, b"{}", Some(position));
+        if std::mem::take(&mut self.knows_initial) {
+            return;
         }
+        let has_batches = self.batch != Batch::Unwanted;
+        self.put_event(out, "initial", None, b"{}", (!has_batches).then_some(position));
+        if has_batches {
+            self.end_batch(out, position);
+        }
+    }
+
+    /// Appends the event `end`, unless initial values are still missing.
+    fn end_batch(&mut self, out: &mut BytesMut, position: Position) {
+        if matches!(self.initial, Initial::Complete) {
+            self.batch = Batch::Ended;
+            self.put_event(out, "end", None, b"{}", Some(position));
+        }
+    }
+
+    /// The `id` of a command's event.
+    fn id_of(&self, place: Place) -> Option<Position> {
+        place.id().filter(|_| self.batch == Batch::Unwanted)
     }
 
     /// Appends an event. With a `path`, `json` is the rest of the object that begins with the path.

@@ -331,6 +331,10 @@ impl Driver {
                         Reply::Refused { code, text } => {
                             Err(Failure::Refused(Problem::new(code.into(), text)))
                         }
+                        Reply::StepRefused { code, text, step, .. } => {
+                            let problem = Problem::new(code.into(), text);
+                            Err(Failure::Refused(Problem { step: Some(step), ..problem }))
+                        }
                         reply => Ok(CommandAnswer { index, reply: Some(reply) }),
                     };
                     self.answer(request, outcome);

@@ -5,6 +5,7 @@
 //! | `GET`, `PUT`, `DELETE /v1/topics/{path}` | one topic |
 //! | `GET`, `DELETE /v1/topics?select=…` | many |
 //! | `POST /v1/updates` | many values, a line for each |
+//! | `POST /v1/transactions` | several changes, all or none |
 //! | `POST /v1/tickets`, `/v1/login`, `/v1/logout` | credentials for browsers |
 //! | `GET /openapi.json` | the description of all this |
 
@@ -18,6 +19,7 @@ mod other_formats;
 pub(crate) mod target;
 mod topic;
 mod topics;
+mod transactions;
 mod updates;
 mod value;
 
@@ -54,6 +56,7 @@ pub(crate) fn routes() -> Router<Arc<WebContext>> {
         .route("/v1/topics", get(topics::fetch).delete(topics::remove))
         .route("/v1/topics/{*path}", get(topic::fetch).put(topic::set).delete(topic::remove))
         .route("/v1/updates", post(updates::apply))
+        .route("/v1/transactions", post(transactions::apply))
         .route("/v1/tickets", post(log_in::ticket))
         .route("/v1/login", post(log_in::log_in))
         .route("/v1/logout", post(log_in::log_out))

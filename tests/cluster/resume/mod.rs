@@ -3,6 +3,7 @@
 //! program receives every event once.
 
 pub(crate) mod line;
+mod transactions;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};

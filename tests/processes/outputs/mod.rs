@@ -7,6 +7,7 @@ mod mosquitto;
 mod origins;
 mod signals;
 mod topics;
+mod transactions;
 mod variables;
 
 use std::fs::File;

@@ -1,6 +1,8 @@
 //! Topics as server-sent events.
 #![expect(clippy::indexing_slicing, reason = "a field that an answer lacks fails the test")]
 
+mod transactions;
+
 use std::time::Duration;
 
 use quorate::client::{ScriptOptions, Value};
