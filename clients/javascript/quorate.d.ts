@@ -121,6 +121,42 @@ export interface Topic {
   version?: Position;
 }
 
+/** The conditions of a step. All of them must be satisfied by the state before the transaction. */
+export interface StepConditions {
+  /** The topic has this version. With `undefined` or `null`, the topic must exist and have no value. */
+  ifVersion?: Position | null;
+  /** The topic does not exist. */
+  ifMissing?: boolean;
+  /** The topic has this value. */
+  ifValue?: Value;
+  /** This lock is still held. */
+  lock?: Pick<Lock, 'name' | 'sequence'>;
+  /** The type of `value` and `ifValue`, with the same default as in `set`. */
+  type?: TopicType;
+}
+
+/** Changes nothing, but makes the transaction depend on its conditions. */
+export interface CheckStep extends StepConditions {
+  check: string;
+}
+
+/** Sets a topic. */
+export interface SetStep extends StepConditions {
+  set: string;
+  value: Value;
+  /** Whether to add the topic if it is missing. Default: true. */
+  create?: boolean;
+  /** The properties of a topic that is added. An existing topic must have the same properties. */
+  properties?: Properties;
+}
+
+/** Removes one topic if it exists, but not the topics below it. */
+export interface RemoveStep extends StepConditions {
+  remove: string;
+}
+
+export type Step = CheckStep | SetStep | RemoveStep;
+
 export interface RequestOptions {
   /** The type of the value, with the same default as in `set`. */
   type?: TopicType;
@@ -241,6 +277,10 @@ export class QuorateError extends Error {
   name: string;
   /** A number of `docs/errors.md`. 0: no node has refused. */
   code: number;
+  /** The failing step of a transaction, counted from 1. */
+  step?: number;
+  /** The path of that step. */
+  path?: string;
 }
 
 /** Opens a session. `urls` are those of one or more nodes, by default the server of the page. */
@@ -274,7 +314,13 @@ export class Session extends EventTarget {
   /** All events of the session, after the current values of selected topics. Read them, or the node waits. */
   events(): AsyncGenerator<ValueEvent | SubscribedEvent | UnsubscribedEvent | SessionEvent, void, void>;
 
-  /** Selects topics for `events`. Scopes are independent of each other. */
+  /**
+   * Like `events`, but yields the events of each transaction or other change together, even across a reconnection.
+   * The current values of a selection are one batch, and a `reset` comes with the values that replace the state.
+   */
+  batches(): AsyncGenerator<(ValueEvent | SubscribedEvent | UnsubscribedEvent | SessionEvent)[], void, void>;
+
+  /** Selects topics for `events` and `batches`. Scopes are independent of each other. */
   select(selector: string, options?: { scope?: string }): Promise<void>;
   deselect(selector: string, options?: { scope?: string }): Promise<void>;
 
@@ -297,6 +343,12 @@ export class Session extends EventTarget {
       lock?: Pick<Lock, 'name' | 'sequence'>;
     },
   ): Promise<{ version?: Position; created: boolean }>;
+
+  /**
+   * Applies up to 256 steps atomically: all of them or none. Each path may occur only once. `version` is the new version
+   * of every topic that is set. If a step fails, the error has its number in `step`.
+   */
+  transact(steps: Step[]): Promise<{ version: Position }>;
 
   /** Adds a topic without a value, by default of type `json`; false if it exists. */
   add(path: string, options?: { type?: TopicType; properties?: Properties }): Promise<boolean>;

@@ -78,8 +78,32 @@ const withRefusedUpdate = (code, change, answer, run) =>
 
 describe('client', { concurrency: true }, () => {
   test('it is small', () => {
-    assert.ok(gzipSync(readFileSync(CLIENT), { level: 9 }).length <= 18.5 * 1024);
+    assert.ok(gzipSync(readFileSync(CLIENT), { level: 9 }).length <= 19.5 * 1024);
   });
+
+  test('a batch is whole across a reconnection, a reset and the end of the session', () =>
+    withSession(async (session, first, { node }) => {
+      const batches = session.batches();
+      const next = async () => (await batches.next()).value.filter(({ type }) => type !== 'subscribed').map((event) => event.value ?? event.type);
+      await Promise.all([session.select('?.*'), select(first, item('1', 'a', 1), item('2', 'b', 1))]);
+      assert.deepEqual(await next(), [1, 1, 'initial']);
+      first.send({ p: '2.0', t: '1', v: 2 });
+      while ((await first.seen.next('a confirmation')) !== '2.0');
+      first.cut();
+      const link = await node.connections.next('another connection');
+      await link.welcome({ last_request: 1, verdict: { continuous: { position: '1.0' } } });
+      link.send({ p: '1.0', events: { lineage: '9' } }, { p: '2.0', t: '1', v: 2 }, { p: '2.0.1', t: '2', v: 2, last: true });
+      assert.deepEqual(await next(), [2, 'disconnected', 'reconnected', 'continuous', 2]);
+      // The last events of these commands are not selected.
+      link.send({ p: '3.0', t: '1', v: 3 }, { p: '3.0.1', t: '2', v: 3 }, { p: '3.1', t: '1', v: 4 }, { p: '3.9', progress: true });
+      assert.deepEqual([await next(), await next()], [[3, 3], [4]]);
+      link.send({ p: '5.0', t: '1', v: 5 }, { p: '9.0', reset: { reason: 'purged', lineage: '9' } });
+      link.send({ p: '9.0', initial: { request: 0, bulk: 2 } }, item('1', 'a', 9), { bulk_end: { count: 1 } });
+      assert.deepEqual(await next(), [5, 'reset', 9, 'initial']);
+      link.send({ p: '10.0', t: '1', v: 10 }, { close: { code: 221 } });
+      assert.deepEqual(await next(), ['closed']);
+      assert.ok((await batches.next()).done);
+    }));
 
   test('a socket that reports its close as an error is closed once', async () => {
     let [sockets, closes] = [0, 0];

@@ -10,7 +10,8 @@ const NAMES = {
   201: 'NoSuchSession', 213: 'InvalidSessionChange', 214: 'InvalidFilter', 221: 'ClosedByController', 222: 'Expired',
   225: 'CredentialsExpired', 301: 'NoSuchTopic', 302: 'ExistsMismatch', 303: 'InvalidPath', 305: 'IncompatibleValue',
   306: 'UnsatisfiedConstraint', 308: 'ValueTooLarge', 309: 'InvalidSelector', 312: 'HistoryPurged',
-  313: 'ExclusiveWriter', 314: 'OverlappingWriter', 324: 'QuotaExceeded', 401: 'PermissionDenied',
+  313: 'ExclusiveWriter', 314: 'OverlappingWriter', 324: 'QuotaExceeded', 325: 'InvalidTransaction',
+  401: 'PermissionDenied',
   402: 'BadCredentials', 403: 'AnonymousRefused', 408: 'TokenExpired', 409: 'CredentialsRevoked', 506: 'Deadline',
   601: 'HandlerExists', 602: 'NoHandler', 603: 'RequestLost', 604: 'RequestTimeout', 605: 'RequestRejected',
   606: 'NoRequestStream', 607: 'HandlerBusy', 608: 'IncompatibleType', 609: 'NotConnected',
@@ -25,6 +26,9 @@ export class QuorateError extends Error {
     this.code = code;
   }
 }
+
+/** @param {Wire.Refusal} refusal */
+export const errorOf = ({ code, text, step, path }) => Object.assign(new QuorateError(code, text), step && { step, path });
 
 export const closed = () => new QuorateError(0, 'the session is closed', 'Closed');
 

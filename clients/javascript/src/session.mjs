@@ -67,7 +67,12 @@ export class Session extends EventTarget {
 
   /** @type {Api.Session['events']} */
   events() {
-    return this.#channel.subscriptions.events();
+    return /** @type {Own.Result<'events'>} */ (this.#channel.subscriptions.loop());
+  }
+
+  /** @type {Api.Session['batches']} */
+  batches() {
+    return /** @type {Own.Result<'batches'>} */ (this.#channel.subscriptions.loop([]));
   }
 
   /** @type {Api.Session['on']} */
@@ -83,6 +88,11 @@ export class Session extends EventTarget {
   /** @type {Api.Session['set']} */
   set(path, value, options) {
     return this.#writer.set(path, value, options);
+  }
+
+  /** @type {Api.Session['transact']} */
+  transact(steps) {
+    return this.#writer.transact(steps);
   }
 
   /** @type {Api.Session['add']} */

@@ -15,6 +15,7 @@ declare global {
     type SessionChange = Declared.SessionChange;
     type SessionInfo = Declared.SessionInfo;
     type Sessions = Declared.Sessions;
+    type Step = Declared.Step;
     type TokenSource = Declared.TokenSource;
     type Verdict = Declared.Verdict;
     type Below = typeof Declared.below;
@@ -34,6 +35,8 @@ declare global {
       code: number;
       text?: string;
       retry_ms?: number;
+      step?: number;
+      path?: string;
     }
 
     /** The refusal of a hello. */
@@ -215,6 +218,7 @@ declare global {
 
     type Handler = (event: Api.TopicEvent & { value?: unknown }) => void;
     type Selects = (path: string) => boolean;
+    type Step = Partial<Declared.CheckStep & Declared.SetStep & Declared.RemoveStep>;
     type Emit = (event: Api.Event, topic?: Topic) => void;
     type Failure = Api.Error & Wire.Rejection & { isFinal?: boolean };
     type Options = Api.Options & { WebSocket: SocketClass };
@@ -256,7 +260,9 @@ declare global {
 
     /** A reader of `events()`. */
     interface Loop {
-      events: [Api.Event, Position | undefined][];
+      events: [Api.Event | Api.Event[], Position | undefined][];
+      /** In a loop over batches, the events of the batch that has not ended. */
+      open?: Api.Event[];
       left: number;
       taken?: Position;
       wake(value?: unknown): void;

@@ -1,6 +1,6 @@
 // Commands: their numbers, their order, and sending them again.
 
-import { QuorateError } from '../errors.mjs';
+import { errorOf } from '../errors.mjs';
 import { later } from '../positions.mjs';
 import { lineOf } from '../values.mjs';
 
@@ -129,7 +129,7 @@ export class Commands {
   #overtake() {
     this.#again = this.#again.filter((entry) => {
       if (!entry.refused || isSelection(entry)) return true;
-      entry.reject(new QuorateError(entry.refused.code, entry.refused.text));
+      entry.reject(errorOf(entry.refused));
       return false;
     });
   }
@@ -184,14 +184,14 @@ export class Commands {
     const follows = refused ? entry.instead?.(refused.code) : entry.next?.(reply);
     // 203: the roles have changed, and the command is void under this number.
     if (follows || refused?.code === 203) this.#repeat(entry, follows);
-    else if (refused) entry.reject(new QuorateError(refused.code, refused.text));
+    else if (refused) entry.reject(errorOf(refused));
     else entry.resolve({ index, unchanged, reply });
     // What is sent instead is refused for good.
     if (refused && follows) entry.instead = undefined;
     this.#release();
   }
 
-  /** @param {QuorateError} error */
+  /** @param {Api.Error} error */
   end(error) {
     clearTimeout(this.#pause);
     for (const { reject } of this.unfinished) reject(error);

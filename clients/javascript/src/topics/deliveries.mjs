@@ -32,8 +32,6 @@ export class Deliveries {
   /** Requests whose initial values are arriving: several may have them in common. @type {(number | bigint)[]} */
   #announced = [];
   #hasEvents = false;
-  /** Whether the newest line was the last one of its position. */
-  #isBetween = true;
   #emit;
 
   /** @param {Own.Emit} emit */
@@ -80,9 +78,17 @@ export class Deliveries {
     else done();
   }
 
-  /** Whether the topics are as they were at one position of the log. */
-  get isConsistent() {
-    return this.#isBetween && !this.isResetting && this.#announced.length === 0;
+  /**
+   * Whether the topics are as they were after one command. An event of a later command shows the end of a command whose
+   * last event is not for this session. @param {Wire.Event} [next]
+   */
+  isConsistent(next) {
+    if (this.isResetting || this.#announced.length > 0) return false;
+    // Initial values that a lost connection has cut off are sent again.
+    for (const change of this.#changes.values()) if (change.isCovered && !change.isDelivered) return false;
+    if (rank(this.#complete) >= rank(this.newest)) return true;
+    if (!next?.p || next.events || next.reset || next.lagged) return false;
+    return rank(indexOf(next.p)) > rank(this.newest);
   }
 
   /** Without an index the command was refused. @param {number | undefined} request @param {Position} [index] */
@@ -98,8 +104,6 @@ export class Deliveries {
   /** @param {Wire.Event} line */
   take(line) {
     const position = line.p;
-    // Initial values come between the lines of the event stream.
-    if (position && !line.events) this.#isBetween = Boolean(line.last || line.progress || line.initial);
     if (line.item) {
       this.#introduce(line.item, this.#now, line);
     } else if (line.bulk_end) {

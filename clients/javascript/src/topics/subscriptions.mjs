@@ -9,7 +9,7 @@ const SEEN_MS = 100;
 const SEEN_BYTES = 256 * 1024;
 
 export class Subscriptions {
-  deliveries = new Deliveries((event, topic) => this.emit(event, topic));
+  deliveries = new Deliveries((event, topic) => this.#dispatch(event, topic));
   /** @type {Set<Own.Loop>} */
   #loops = new Set();
   /** @type {Map<Own.Handler, Own.Selects>} */
@@ -35,6 +35,7 @@ export class Subscriptions {
   take(line, link) {
     this.#unseen += link.bytes;
     link.bytes = 0;
+    this.#settle(line);
     this.deliveries.take(line);
     this.#settle();
     this.#report();
@@ -50,8 +51,12 @@ export class Subscriptions {
     if (this.#waiting.push(callback) === 1) queueMicrotask(() => this.#settle());
   }
 
-  #settle() {
-    if (this.#waiting.length === 0 || !this.deliveries.isConsistent) return;
+  /** Ends batches and calls back, unless that would split a command. @param {Wire.Event} [next] */
+  #settle(next) {
+    for (const loop of this.#loops) {
+      if (loop.open?.length && this.deliveries.isConsistent(next)) this.#offer(loop, loop.open.splice(0));
+    }
+    if (this.#waiting.length === 0 || !this.deliveries.isConsistent(next)) return;
     for (const callback of this.#waiting.splice(0)) {
       try {
         callback();
@@ -61,19 +66,20 @@ export class Subscriptions {
     }
   }
 
-  /** @type {Api.Session['events']} */
-  events() {
+  /** Yields events, or batches of them if there is an array to collect them in. @param {Api.Event[]} [open] */
+  loop(open) {
     /** @type {Own.Loop} */
-    const loop = { events: [], left: 0, wake() {} };
+    const loop = { events: [], open, left: 0, wake() {} };
     for (const topic of this.deliveries.topics.values()) {
       this.#queue(loop, topic.introduction);
       if (topic.newest) this.#queue(loop, { ...topic.newest, initial: true });
     }
     this.#loops.add(loop);
+    queueMicrotask(() => this.#settle());
     const events = this.#deliver(loop);
     // Only what has begun notices its end.
     events.next();
-    return /** @type {AsyncGenerator<Api.Event, void, void>} */ (events);
+    return events;
   }
 
   /** @param {Own.Loop} loop */
@@ -97,7 +103,15 @@ export class Subscriptions {
 
   /** @param {Own.Loop} loop @param {Api.Event} event */
   #queue(loop, event) {
-    loop.events.push([event, this.deliveries.newest]);
+    if (!loop.open) this.#offer(loop, event);
+    // The rest of an open batch will never arrive.
+    else if (event.type === 'closed') this.#offer(loop, [event]);
+    else loop.open.push(event);
+  }
+
+  /** @param {Own.Loop} loop @param {Api.Event | Api.Event[]} item */
+  #offer(loop, item) {
+    loop.events.push([item, this.deliveries.newest]);
     loop.left += 1;
     loop.wake();
   }
@@ -140,8 +154,15 @@ export class Subscriptions {
     };
   }
 
+  /** Reports an event of the session as a whole. @param {Api.Event} event */
+  emit(event) {
+    this.#settle();
+    this.#dispatch(event);
+    this.#settle();
+  }
+
   /** @type {Own.Emit} */
-  emit(event, topic) {
+  #dispatch(event, topic) {
     for (const loop of this.#loops) this.#queue(loop, event);
     if (!topic) {
       const { type, ...facts } = event;

@@ -1,6 +1,7 @@
 // Adds, sets and removes topics.
 
 import { encode, typeOf } from '../values.mjs';
+import { transactionOf } from './transactions.mjs';
 
 const KNOWN_PATHS_MAX = 10_000;
 
@@ -67,6 +68,13 @@ export class Writer {
     const created = [await adding, { reply }].some((answer) => answer?.reply?.topic?.created);
     if (created) note(wanted);
     return { version: unchanged ? undefined : index, created };
+  }
+
+  /** @type {Api.Session['transact']} */
+  async transact(steps) {
+    const command = transactionOf(steps);
+    if (steps.some((step) => 'remove' in step)) this.#known.clear();
+    return { version: (await this.#commands.send(command)).index };
   }
 
   /** @type {Api.Session['add']} */
