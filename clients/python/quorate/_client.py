@@ -9,6 +9,7 @@ from ._api.base import open_session
 from ._api.reading import Reading
 from ._api.requests import Requests
 from ._api.sessions import Sessions
+from ._api.transactions import Transactions
 from ._api.writing import Writing
 from ._protocol.credentials import Credentials, Token
 from ._protocol.encoding import Json
@@ -18,7 +19,7 @@ from ._resources import Opening, Resource
 FEATURES = 8 + 32 + 64  # Calls, later values, and idle heartbeats.
 
 
-class Client(Writing, Reading, Requests, Authentication, Sessions, Resource):
+class Client(Writing, Transactions, Reading, Requests, Authentication, Sessions, Resource):
     """Made by `connect`, for any number of tasks of one event loop. Changes are applied once and in order."""
 
     async def close(self) -> None:

@@ -4,7 +4,8 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from typing import Any, Generic, Self, TypeVar
 
-from ._protocol.inbox import Inbox
+from ._protocol.inbox import EventInbox, Inbox
+from ._values import Event
 
 Item = TypeVar("Item")
 
@@ -58,3 +59,19 @@ class Stream(Resource, AsyncIterator[Item]):
                 await close()
         finally:
             self._inbox.end()
+
+
+class Subscription(Stream[Event]):
+    """The events of a subscription, for `async for`."""
+
+    _inbox: EventInbox
+
+    async def __anext__(self) -> Event:
+        if self._inbox.is_grouped:
+            raise RuntimeError("this subscription is read in batches: iterate over the result of batches()")
+        return await super().__anext__()
+
+    def batches(self) -> Stream[list[Event]]:
+        """The remaining events, with a list for the initial values and for each transaction or other change."""
+        self._inbox.group()
+        return Stream(self._inbox, self.close)

@@ -8,11 +8,14 @@ TopicType = Literal["json", "string", "binary", "int64", "double"]
 
 
 class QuorateError(Exception):
-    """`code` is a number of `docs/errors.md`, or 0 for a failure that has none."""
+    """`code` is a number of `docs/errors.md`, or 0 for a failure that has none.
 
-    def __init__(self, text: str, code: int = 0) -> None:
+    If a step of a transaction has failed, `step` is its number, counted from 1, and `path` is its topic.
+    """
+
+    def __init__(self, text: str, code: int = 0, step: int | None = None, path: str | None = None) -> None:
         super().__init__(text)
-        self.code = code
+        self.code, self.step, self.path = code, step, path
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from .._protocol.encoding import Json, decode
-from .._resources import Opening, Stream
-from .._values import Event, QuorateError, Revision, Topic
+from .._resources import Opening, Subscription
+from .._values import QuorateError, Revision, Topic
 from .base import Base, open_session
 
 BUFFER_BYTES = 256 << 20
@@ -56,12 +56,12 @@ class Reading(Base):
                 break
         return found
 
-    def subscribe(self, *selectors: str, buffer_bytes: int = BUFFER_BYTES) -> Opening[Stream[Event]]:
+    def subscribe(self, *selectors: str, buffer_bytes: int = BUFFER_BYTES) -> Opening[Subscription]:
         """The current values, then every later change."""
         union = "#" + "////".join(f">{part}" if part.startswith("/") else part for part in selectors)
         return Opening(lambda: self._subscribe(selectors[0] if len(selectors) == 1 else union, buffer_bytes))
 
-    async def _subscribe(self, selector: str, buffer_bytes: int) -> Stream[Event]:
+    async def _subscribe(self, selector: str, buffer_bytes: int) -> Subscription:
         await self._session.open(self._timeout)  # Fails if the client is closed.
         # A node slows a session down as a whole, so each subscription has one. With `$ClientId` it would replace ours.
         search, hello = self._session.search, self._session.hello
@@ -78,4 +78,4 @@ class Reading(Base):
         except BaseException:
             await session.aclose()
             raise
-        return Stream(session.events, session.aclose)
+        return Subscription(session.events, session.aclose)

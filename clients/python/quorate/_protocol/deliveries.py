@@ -46,6 +46,19 @@ class Deliveries:
     def answered(self, index: Position) -> None:
         self._answered, self._selected = max(self._answered, index), self._selected or index
 
+    def is_whole(self, following: Json | None = None) -> bool:
+        """Whether no part of a command, and no initial value, is outstanding.
+
+        The `following` line shows the end of a command whose last event is not for this session.
+        """
+        if self._owes_initial or self._announced or self.is_resetting:
+            return False
+        if self._complete >= self.newest:
+            return True
+        if not following or "p" not in following or following.keys() & {"events", "reset", "lagged"}:
+            return False
+        return position_of(following["p"])[:2] > self.newest
+
     def take(self, line: Json) -> Iterator[Event]:
         position = position_of(line["p"]) if "p" in line else ()
         if "item" in line:

@@ -68,4 +68,5 @@ def text_of(position: Position) -> str:
 
 
 def error_of(refusal: Json) -> QuorateError:
-    return QuorateError(refusal.get("text") or f"refused ({refusal['code']})", refusal["code"])
+    text = refusal.get("text") or f"refused ({refusal['code']})"
+    return QuorateError(text, refusal["code"], refusal.get("step"), refusal.get("path"))

@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from .._values import QuorateError
 from .encoding import Position
@@ -47,6 +47,48 @@ class Inbox(AsyncIterator[Item]):
 
     def _ask_for_more(self) -> None:
         """The node sends items unasked."""
+
+
+class EventInbox(Inbox[Any]):
+    """Its items are events, or lists of events after `group`."""
+
+    def __init__(self, on_take: Callable[[], None]) -> None:
+        super().__init__(on_take)
+        self.is_grouped = False
+        # Before `group`: the number of events so far, and that number at the end of each unread batch.
+        self._count = 0
+        self._ends: deque[int] = deque()
+        self._open: list[tuple[Any, int, Position]] = []
+
+    def put(self, item: Any, size: int = 1, position: Position = ()) -> None:
+        if self.is_grouped:
+            self._open.append((item, size, position))
+            self.size += size
+        else:
+            self._count += 1
+            super().put(item, size, position)
+
+    def end_batch(self) -> None:
+        if self._open:
+            events, sizes, positions = zip(*self._open, strict=True)
+            self._open.clear()
+            self.items.append((list(events), sum(sizes), positions[-1]))
+            self._changed.set()
+        elif not self.is_grouped and (not self._ends or self._ends[-1] < self._count):
+            while self._ends and self._ends[0] <= self._count - len(self.items):
+                self._ends.popleft()
+            self._ends.append(self._count)
+
+    def group(self) -> None:
+        """Turns the unread events, and all later ones, into batches."""
+        if self.is_grouped:
+            return
+        unread, ends = self.items, set(self._ends)
+        self.is_grouped, self.items, self._ends = True, deque(), deque()
+        for number, entry in enumerate(unread, self._count - len(unread) + 1):
+            self._open.append(entry)
+            if number in ends:
+                self.end_batch()
 
 
 class PolledInbox(Inbox[Item]):

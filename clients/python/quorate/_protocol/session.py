@@ -16,7 +16,7 @@ from .._values import Event, QuorateError
 from .calls import Handlers, dispatch
 from .deliveries import Deliveries
 from .encoding import Json, dump, error_of, load, position_of, text_of
-from .inbox import Inbox
+from .inbox import EventInbox, Inbox
 from .link import ATTEMPT_S, Link
 from .outbox import Outbox
 from .search import TRANSIENT, Search
@@ -39,7 +39,7 @@ class Session:
         self.search = Search(urls, tls, self._greet)
         self.outbox = Outbox()
         self.opened_at = 0.0  # The time of this machine just before the cluster opened the session.
-        self.events: Inbox[Event] = Inbox(self._report_soon)
+        self.events = EventInbox(self._report_soon)
         self.handlers: Handlers = {}
         self.polled: WeakSet[Inbox[Any]] = WeakSet()  # They end with the session, as the handlers do.
         self.ended: asyncio.Future[None] = asyncio.Future()
@@ -217,8 +217,12 @@ class Session:
     def _take(self, link: Link, text: bytes) -> None:
         match line := load(text):
             case {"p": _} | {"item": _} | {"bulk_end": _}:
+                if self._deliveries.is_whole(line):
+                    self.events.end_batch()
                 for event in self._deliveries.take(line):
                     self._deliver(event, len(text) if event.kind == "value" else len(event.path) + 64)
+                if self._deliveries.is_whole():
+                    self.events.end_batch()
                 self._report_soon()
             case {"ok": [first, count, index]}:
                 entry, place = position_of(index)
@@ -261,7 +265,7 @@ class Session:
     def _report_seen(self) -> None:
         """A node sends 1 MiB of events beyond this. Before the initial values are complete, nobody takes any."""
         self._report = None
-        seen = self.events.taken if self.events.size and self._has_initial.is_set() else self._deliveries.newest
+        seen = self.events.taken if self.events.items and self._has_initial.is_set() else self._deliveries.newest
         if self.outbox.link and seen and not self._searcher.cancelling():
             self.outbox.link.send(dump({"seen": text_of(seen)}))
 

@@ -1,6 +1,6 @@
 """The client with blocking calls, for scripts and threaded servers. The manual is `docs/python.md`."""
 
 from ._client import Client, connect
-from ._wrappers import Lock, LoginRequest, Request, Stream
+from ._wrappers import Lock, LoginRequest, Request, Stream, Subscription
 
-__all__ = ["Client", "Lock", "LoginRequest", "Request", "Stream", "connect"]
+__all__ = ["Client", "Lock", "LoginRequest", "Request", "Stream", "Subscription", "connect"]

@@ -8,10 +8,11 @@ from typing import Any, Concatenate, Literal, TypeVar
 from .. import _client, _resources
 from .._api import locks
 from .._api.locks import LockScope
+from .._api.reading import BUFFER_BYTES
 from .._api.writing import ANY
 from .._values import TopicType
 from ._runner import Runner, runner
-from ._wrappers import Item, Lock, LoginRequest, Parameters, Request, Resource, Stream, blocking
+from ._wrappers import Item, Lock, LoginRequest, Parameters, Request, Resource, Stream, Subscription, blocking
 
 Async = _client.Client
 Given = TypeVar("Given")
@@ -44,10 +45,10 @@ class Client(Resource[Async]):
 
     add = blocking(Async.add)
     remove = blocking(Async.remove)
+    transact = blocking(Async.transact)
     get = blocking(Async.get)
     fetch = blocking(Async.fetch)
     history = blocking(Async.history)
-    subscribe = _records(Async.subscribe)
 
     request = blocking(Async.request)
     request_sessions = blocking(Async.request_sessions)
@@ -64,6 +65,11 @@ class Client(Resource[Async]):
     change_sessions = blocking(Async.change_sessions)
     select_for = blocking(Async.select_for)
     deselect_for = blocking(Async.deselect_for)
+
+    def subscribe(self, *selectors: str, buffer_bytes: int = BUFFER_BYTES) -> Subscription:
+        """The current values, then every later change."""
+        inner = self._runner.open(lambda: self._inner.subscribe(*selectors, buffer_bytes=buffer_bytes), self._inner)
+        return Subscription(self._runner, inner, lambda _, event: event)
 
     def set(
         self,

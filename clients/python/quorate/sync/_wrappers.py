@@ -9,7 +9,8 @@ from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 from .. import _resources
 from .._api import authentication, locks
 from .._protocol import calls
-from .._values import TopicType
+from .._protocol.encoding import Json
+from .._values import Event, TopicType
 from ._runner import Runner
 
 Parameters = ParamSpec("Parameters")
@@ -74,6 +75,30 @@ class Stream(Resource[_resources.Stream[Any]], Iterator[Item]):
         return self.next()
 
 
+class Subscription(Stream[Event]):
+    """The events of a subscription, for `for`."""
+
+    _inner: _resources.Subscription
+
+    def batches(self) -> Stream[list[Event]]:
+        """The remaining events, with a list for the initial values and for each transaction or other change."""
+
+        async def group() -> _resources.Stream[list[Event]]:
+            return self._inner.batches()
+
+        return Batches(self, self._runner.run(group))
+
+
+class Batches(Stream[list[Event]]):
+    def __init__(self, subscription: Subscription, inner: _resources.Stream[list[Event]]) -> None:
+        super().__init__(subscription._runner, inner, lambda _, batch: batch)
+        self._subscription = subscription
+
+    def close(self) -> None:
+        """Closes the subscription."""
+        self._subscription.close()
+
+
 class Lock(Resource[locks.Lock]):
     """A lock that the session has acquired. It can be lost unnoticed, so pass it to `set` as `lock`."""
 
@@ -87,6 +112,9 @@ class Lock(Resource[locks.Lock]):
         """Waits until the cluster has released the lock. False if the lock had already been lost."""
         with self:
             return self._runner.run(self._inner.release)
+
+    def _constraint(self) -> Json:
+        return self._inner._constraint()
 
 
 class Request(Wrapper[calls.Request]):
