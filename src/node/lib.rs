@@ -6,6 +6,7 @@
 //! | gateway | listeners, fan-out, orphan reaper, one task per client and its writers | `gateway/lib.rs` |
 //! | probes | HTTP server, metrics tidier | `web/probes/mod.rs` |
 //! | links | remote servers, and a link for each while this node leads | `remotes/mod.rs` |
+//! | continuous backup | `backup upload`, a thread that works while this node leads; `backup lag` | `archive/service.rs` |
 //! | node | `certificate`: reloads it, warns of its expiry; `addresses`: sends the gateway the members' addresses for clients and for browsers; `health`: the result of probes; `quorum duty`: `on_quorum_loss = "shutdown"`; `notes`: `pid` and `ports.json` while there is no space for them; `password requests`: those of `quorate node password`; `metric collectors`: counts when somebody reads metrics | `start.rs`, `addresses.rs`, `shutdown.rs`, `health.rs`, `directory/`, `gateway/metrics/figures.rs` |
 //!
 //! The gateway runs on the node's workers (`supervisor/workers.rs`), all else on the runtime that starts the node.
@@ -16,9 +17,10 @@
 //! transferred, the log is flushed and closed, the probes stop last. All waits for clients and other
 //! nodes together are limited to 0.9 s: `CLIENT_PATIENCE`, `COMMAND_PATIENCE`, and those for a
 //! successor (`replication/stop.rs`) and for the peers' farewell (`peer/mesh.rs`). What is on its way to
-//! this node's own disk is waited for longer.
+//! this node's own disk is waited for longer, and a leader's final backup upload for up to 1 s.
 
 mod addresses;
+mod archive;
 mod certificate;
 pub mod commands;
 mod directory;
@@ -47,8 +49,7 @@ use self::error::file_error;
 pub use self::files::check;
 pub use self::offline::{
     AcceptedLoss, Backup, BackupError, BackupFileError, Explained, LogDifference, OfflineError,
-    Subject, accept_loss, backup, clear_doubts, compare_logs, explain, members, restore,
-    state_after,
+    Subject, accept_loss, clear_doubts, compare_logs, explain, members, restore, state_after,
 };
 pub(crate) use self::part_settings::workers;
 pub use self::remotes::spawn_remote_links;
@@ -74,6 +75,8 @@ pub struct Node {
     /// `None` if all topics are replicated.
     local: Option<LocalLog>,
     gateway: Gateway,
+    /// `None` without `backup.url`.
+    backup: Option<archive::ContinuousBackup>,
     supervisor: Supervisor,
     /// `None` on a simulated machine.
     directory: Option<LockedDirectory>,

@@ -62,6 +62,9 @@ impl Node {
         if let Some(local) = &self.local {
             local.stop(TASK_PATIENCE).await;
         }
+        if let Some(backup) = self.backup {
+            backup.finish().await;
+        }
         self.replication.stop(COMMAND_PATIENCE).await;
         self.supervisor.stop(TASK_PATIENCE).await;
         if let Some(directory) = &self.directory {

@@ -10,8 +10,10 @@ use tokio::sync::watch;
 use super::addresses::{
     await_addresses, client_addresses, listen_settings, spawn_addresses, web_addresses,
 };
+use super::archive::{self, ContinuousBackup};
 use super::certificate::Certificate;
 use super::directory::LockedDirectory;
+use super::directory::commit_request::spawn_commit_requests;
 use super::directory::password_request::spawn_password_requests;
 use super::error::NodeError;
 use super::health::{
@@ -112,6 +114,7 @@ pub(super) async fn build(
     };
     let (setup, http) = match network {
         Network::System { recorder } => {
+            archive::check(&settings.backup)?;
             let setup = Setup::from_files(&settings, supervisor, clock)?;
             let collected = Arc::clone(&figures);
             let sources = sources(&health, recorder, collected, slot.subscribe(), &waiting, clock);
@@ -137,6 +140,7 @@ pub(super) async fn build(
     replication.calls().use_workers(&workers);
     slot.send_replace(Some(replication.clone()));
     let local = open_local_log(&settings, &disks, &replication, &health, supervisor, clock).await?;
+    let backup = ContinuousBackup::start(&settings.backup, &replication, supervisor, clock)?;
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);
@@ -152,6 +156,7 @@ pub(super) async fn build(
     if directory.is_some() {
         spawn_remote_links(&replication, &settings.dir, supervisor, clock);
         spawn_password_requests(&replication, &settings.dir, supervisor, clock);
+        spawn_commit_requests(&replication, &settings.dir, supervisor);
     }
     let logs = Logs { replication: replication.clone(), local: local.clone() };
     let limits = GatewayLimits {
@@ -183,6 +188,7 @@ pub(super) async fn build(
         replication,
         local,
         gateway,
+        backup,
         supervisor: supervisor.clone(),
         directory,
         listen_addresses,

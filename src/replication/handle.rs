@@ -63,6 +63,12 @@ impl Replication {
         self.core.log_state.state.shared_view()
     }
 
+    /// The state hash after an applied entry. It is remembered for the newest few thousand, and for some older ones.
+    #[must_use]
+    pub fn hash_at(&self, entry: u64) -> Option<u64> {
+        self.core.log_state.state.hash_at(entry)
+    }
+
     /// The events that the applied entries caused.
     #[must_use]
     pub fn journal(&self) -> &Journal {
@@ -371,8 +377,7 @@ impl Replication {
         self.core.publish_figures();
     }
 
-    /// This node's log, for reading; tests compare the logs of many nodes.
-    #[doc(hidden)]
+    /// This node's log, for reading. Entries that are not applied yet may not be committed.
     #[must_use]
     pub fn log(&self) -> &quorate_storage::Log {
         &self.core.log_state.log

@@ -93,6 +93,16 @@ groups:
           summary: 'The cluster {{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its state limit.'
           runbook_url: docs/monitoring.md#quoratestatenearlimit
 
+      # The lag is 0 while nothing waits for an upload, so an idle cluster does not raise this alert. Each new leader
+      # counts the lag from 0, so failures count too.
+      - alert: QuorateBackupBehind
+        expr: max by (cluster) (quorate_backup_lag_seconds) > 300 or sum by (cluster) (rate(quorate_backup_failures_total[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup of the cluster {{ $labels.cluster }} keeps failing, or is 10 minutes behind.'
+          runbook_url: docs/monitoring.md#quoratebackupbehind
+
       - alert: QuorateOverloaded
         expr: sum by (cluster, instance) (rate(quorate_requests_refused_total{code="502"}[2m])) > 0
         for: 5m

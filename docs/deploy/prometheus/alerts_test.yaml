@@ -216,6 +216,38 @@ tests:
               summary: 'n1 has refused requests for 5 minutes, as it is overloaded.'
               runbook_url: docs/monitoring.md#quorateoverloaded
 
+  - name: a cluster is idle for an hour, then busy, and then its backup store fails for 15 minutes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_backup_lag_seconds{cluster="prod", instance="n1"}', values: '0x59 9x19 0+60x15 3x10'}
+      - {series: 'quorate_backup_lag_seconds{cluster="prod", instance="n2"}', values: '0x110'}
+    alert_rule_test:
+      - {alertname: QuorateBackupBehind, eval_time: 59m}
+      - {alertname: QuorateBackupBehind, eval_time: 89m}
+      - alertname: QuorateBackupBehind
+        eval_time: 92m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+      - {alertname: QuorateBackupBehind, eval_time: 97m}
+
+  - name: one upload fails, and later all uploads of two leaders in turn
+    interval: 1m
+    input_series:
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}', values: '0 1x18 1+6x4 25x10'}
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n2"}', values: '0x23 0+6x10'}
+    alert_rule_test:
+      - {alertname: QuorateBackupBehind, eval_time: 7m}
+      - alertname: QuorateBackupBehind
+        eval_time: 28m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+
   - name: sessions fall behind again and again
     interval: 1m
     input_series:

@@ -104,6 +104,9 @@ retain_bytes = "1TiB"
 retain_age = "7d"
 segment_bytes = "16MiB"
 snapshot_bytes = "1GiB"
+[backup]
+url = "s3://bucket/prod"
+credentials_file = "aws"
 [security]
 admin_password_file = "admin.password"
 anonymous = true
@@ -200,6 +203,12 @@ fn every_key_is_understood() {
     // This file has every key that can be printed, so the test covers all of them.
     let printed = settings.to_toml();
     assert!(!printed.contains("is not set\n"), "{printed}");
+}
+
+#[test]
+fn an_empty_directory_name_draws_a_warning() {
+    assert!(parse("dir = ''").unwrap().warnings[0].starts_with("dir is empty"));
+    assert!(parse("dir = '.'").unwrap().warnings.is_empty());
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::quantity::{
     short_duration_text,
 };
 use super::settings::{
-    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, PollLimit, StartWhen, TlsVersion,
+    LogFormat, MissingTopic, NodeRole, OnQuorumLoss, PollLimit, StartWhen, StoreUrl, TlsVersion,
 };
 use quorate_model::node::address::{NodeAddress, WebAddress};
 use quorate_model::node::name::NodeName;
@@ -220,6 +220,28 @@ impl SettingValue for PathBuf {
 
     fn show(&self) -> Option<Value> {
         Some(self.display().to_string().into())
+    }
+}
+
+impl SettingValue for StoreUrl {
+    fn of_variable(text: &str) -> Value {
+        match text.parse() {
+            Ok(Self::Directory(path)) if path.is_relative() => PathBuf::of_variable(text),
+            _ => text.into(),
+        }
+    }
+
+    fn read(value: &Value, base: &Path) -> Result<Self, Invalid> {
+        let legal = "a directory, file:///PATH or s3://BUCKET/PREFIX";
+        let fix = "put the credentials and the endpoint into backup.credentials_file or the AWS variables";
+        match value.as_str().and_then(|text| text.parse().ok()) {
+            Some(Self::Directory(path)) => Ok(Self::Directory(base.join(path))),
+            url => url.ok_or_else(|| invalid(value, legal, fix)),
+        }
+    }
+
+    fn show(&self) -> Option<Value> {
+        Some(self.to_string().into())
     }
 }
 

@@ -108,6 +108,18 @@ events! {
     LOG_KEPT = "Q-125";
     /// The node's record of its peers cannot be read or written.
     PEERS_FORGOTTEN = "Q-130";
+    /// The leader has brought the continuous backup up to date, after an election or after a failure.
+    BACKUP_RUNS = "Q-150";
+    /// The continuous backup cannot upload. While the problem lasts, the line is repeated every five minutes.
+    BACKUP_FAILS = "Q-151";
+    /// A snapshot was uploaded to the backup store.
+    BACKUP_SNAPSHOT = "Q-152";
+    /// The continuous backup has a gap, because the store lacks entries that the log has already purged. It continues from a new snapshot.
+    BACKUP_GAP = "Q-153";
+    /// Objects that are no longer needed for `backup.retain` were deleted from the backup store.
+    BACKUP_EXPIRED = "Q-154";
+    /// A periodic snapshot cannot be uploaded to the backup store, or expired objects cannot be deleted.
+    BACKUP_MAINTENANCE_FAILS = "Q-155";
 
     /// The cluster was bootstrapped.
     CLUSTER_FOUNDED = "Q-200";

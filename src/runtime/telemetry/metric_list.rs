@@ -312,6 +312,35 @@ pub const ALL: &[Metric] = &[
         Unit::Seconds,
         "Unix time at which the node last finished checking its log and snapshots for corruption; 0 before the first check.",
     ),
+    // Continuous backup
+    gauge(
+        "quorate_backup_lag_seconds",
+        Unit::Seconds,
+        "How long committed entries have waited for their upload on this leader; 0 if none is waiting, and on other nodes.",
+    ),
+    gauge(
+        "quorate_backup_entry",
+        Unit::Count,
+        "The newest log entry that can be restored from the backup store; 0 on a node that is not the leader.",
+    ),
+    Metric {
+        unit: Unit::Bytes,
+        ..counter(
+            "quorate_backup_uploaded_bytes_total",
+            &[],
+            "Bytes that this node has uploaded to the backup store.",
+        )
+    },
+    counter(
+        "quorate_backup_failures_total",
+        &[],
+        "Failed attempts to upload to the backup store, or to delete expired objects.",
+    ),
+    counter(
+        "quorate_backup_gaps_total",
+        &[],
+        "Times that the backup continued from a new snapshot, because the entries that it lacked had been purged.",
+    ),
     // Sessions
     gauge("quorate_sessions_hosted", Unit::Count, "Sessions that are connected to this node now."),
     gauge(

@@ -207,6 +207,27 @@ pub fn snapshot_written(bytes: u64, time: Duration) {
     histogram!("quorate_snapshot_write_seconds").record(time.as_secs_f64());
 }
 
+/// The newest entry in the backup store, and for how long later ones have waited.
+pub fn backup_progress(entry: u64, lag: Duration) {
+    gauge!("quorate_backup_entry").set(entry as f64);
+    gauge!("quorate_backup_lag_seconds").set(lag.as_secs_f64());
+}
+
+/// The backup store has taken an object, or a part of one.
+pub fn backup_uploaded(bytes: u64) {
+    counter!("quorate_backup_uploaded_bytes_total").increment(bytes);
+}
+
+/// An upload to the backup store, or a deletion there, has failed.
+pub fn backup_failed() {
+    counter!("quorate_backup_failures_total").increment(1);
+}
+
+/// The continuous backup has skipped entries that were purged.
+pub fn backup_gap() {
+    counter!("quorate_backup_gaps_total").increment(1);
+}
+
 /// A peer's snapshot was installed.
 pub fn snapshot_installed() {
     counter!("quorate_snapshots_installed_total").increment(1);

@@ -248,6 +248,7 @@ test('the overview knows the alerts of Prometheus, and a healthy cluster has non
     WebCertificateExpires: [{}, { quorate_web_certificate_remaining_seconds: -1 }],
     StateNearLimit: [{ state_bytes: 81 }],
     IssuerKeysUnreadable: [{}, { quorate_issuers_failing: 1 }],
+    BackupBehind: [{}, { quorate_backup_lag_seconds: 301 }],
     RestartsOften: [{}, {}, [], [1, 2, 3]],
     Overloaded: [{}, { overloaded: 8 }],
     SessionsLag: [{}, { quorate_sessions_lagged_total: 4 }],

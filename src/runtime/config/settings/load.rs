@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ClientListenSettings, ClusterSettings, HttpSettings, IdentitySettings, LimitSettings,
-    LogSettings, MachineSettings, MqttSettings, NodeSettings, PeerListenSettings,
+    BackupSettings, ClientListenSettings, ClusterSettings, HttpSettings, IdentitySettings,
+    LimitSettings, LogSettings, MachineSettings, MqttSettings, NodeSettings, PeerListenSettings,
     ReplicationSwitches, SecuritySettings, TelemetrySettings, TlsSettings, WebSettings, known_keys,
 };
 use crate::config::check::{check, tls_files};
@@ -123,12 +123,18 @@ impl NodeSettings {
             replication: ReplicationSwitches::read(&written)?,
             tls: tls_files(TlsSettings::read(&written)?)?,
             log: LogSettings::read(&written)?,
+            backup: BackupSettings::read(&written)?,
             security: SecuritySettings::read(&written)?,
             limits: LimitSettings::read(&written)?,
             telemetry: TelemetrySettings::read(&written)?,
             warnings: Vec::new(),
         };
         settings.warnings = check(&settings)?;
+        if flags.dir.is_none() && written.get("dir").and_then(|dir| dir.as_str()) == Some("") {
+            let warning = "dir is empty, so the node stores its data beside the configuration file; specify a \
+                 directory, or \".\" to keep this location";
+            settings.warnings.push(warning.to_owned());
+        }
         Ok(settings)
     }
 }

@@ -5,6 +5,7 @@
 mod load;
 mod node;
 mod print;
+mod store_url;
 mod value_types;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,6 +16,7 @@ use ipnet::IpNet;
 
 pub use self::load::RunFlags;
 pub use self::node::{NodeSettings, TlsFiles};
+pub use self::store_url::{StoreUrl, StoreUrlError};
 pub use self::value_types::{
     LogFormat, MissingTopic, NodeRole, OnQuorumLoss, PollLimit, StartWhen, TlsVersion,
 };
@@ -226,8 +228,8 @@ settings! { written;
     /// What is replicated, and what stays on the node. Equal on all nodes of a cluster.
     ReplicationSwitches "replication." {
         /// Which topics are replicated: include = ["a/b"] replicates only these branches, and exclude = ["a/b"] all
-        /// others. The remaining topics are in each node's local log and may differ between nodes. This cannot be
-        /// changed for an existing cluster.
+        /// others. The remaining topics are in each node's local log and may differ between nodes. To change this, restart
+        /// all nodes together. They refuse the change if an existing topic would move into or out of replication.
         topics: ReplicatedTopics = ReplicatedTopics::default(), shown "all";
         /// Whether sessions can move to other nodes. If not, they end with the node that serves them.
         sessions: bool = true;
@@ -257,6 +259,25 @@ settings! { written;
         /// How often the log and the snapshots are checked for corruption and repaired.
         scrub_interval: Duration = Duration::from_secs(24 * 3600),
             from Duration::from_secs(60) => Duration::from_secs(365 * 24 * 3600);
+    }
+
+    /// Where and how often the leader uploads the continuous backup.
+    BackupSettings "backup." {
+        /// The store for the continuous backup: a directory, `file:///PATH` or `s3://BUCKET/PREFIX`. Use the same store on
+        /// all voters.
+        url: Option<StoreUrl> = None, shown "off";
+        /// How often the leader uploads the newly committed log entries.
+        interval: Duration = Duration::from_secs(10), from Duration::from_millis(100) => Duration::from_secs(300);
+        /// How often the leader uploads a snapshot, if the state has changed.
+        snapshot_interval: Duration = Duration::from_secs(24 * 3600),
+            from Duration::from_secs(1) => Duration::from_secs(365 * 24 * 3600);
+        /// How far back a restore must be possible. Objects that no such restore needs are deleted.
+        retain: Duration = Duration::from_secs(7 * 24 * 3600),
+            from Duration::from_secs(1) => Duration::from_secs(36_500 * 24 * 3600);
+        /// A file with the credentials for S3, in the format of ~/.aws/credentials.
+        credentials_file: Option<PathBuf> = None, shown "the AWS variables";
+        /// Whether a node without an access key may ask the cloud for the credentials of its IAM role.
+        iam_role: bool = false;
     }
 
     /// Who may connect.

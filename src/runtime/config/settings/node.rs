@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use quorate_model::node::name::NodeName;
 
 use super::{
-    ClientListenSettings, ClusterSettings, HttpSettings, LimitSettings, LogSettings,
-    MachineSettings, MqttSettings, PeerListenSettings, ReplicationSwitches, SecuritySettings,
-    TelemetrySettings, WebSettings,
+    BackupSettings, ClientListenSettings, ClusterSettings, HttpSettings, LimitSettings,
+    LogSettings, MachineSettings, MqttSettings, PeerListenSettings, ReplicationSwitches,
+    SecuritySettings, TelemetrySettings, WebSettings,
 };
 
 /// The settings of a node.
@@ -40,6 +40,8 @@ pub struct NodeSettings {
     pub tls: Option<TlsFiles>,
     /// How much of the log is kept.
     pub log: LogSettings,
+    /// Where and how often the leader uploads the continuous backup.
+    pub backup: BackupSettings,
     /// Who may connect.
     pub security: SecuritySettings,
     /// Bounds of one node.

@@ -77,6 +77,7 @@ impl NodeSettings {
             self.replication.rows(&defaults.replication),
             tls(self).rows(&tls(&defaults)),
             self.log.rows(&defaults.log),
+            self.backup.rows(&defaults.backup),
             self.security.rows(&defaults.security),
             self.limits.rows(&defaults.limits),
             self.telemetry.rows(&defaults.telemetry),

@@ -4,6 +4,7 @@ import { bytes, count, span } from './dom.mjs';
 import { ms, slowest } from './samples.mjs';
 
 const CERTIFICATE_SECONDS_MIN = 14 * 86400;
+const BACKUP_LAG_SECONDS_MAX = 300;
 const DISK_SECONDS_MIN = 4 * 3600;
 /** A shorter trend of the free disk space means little. */
 const TREND_MS_MIN = 15 * 60000;
@@ -42,6 +43,7 @@ export function alerts(status, samples) {
       raise('warning', alert, seconds < CERTIFICATE_SECONDS_MIN && `The ${what} of ${name} ${seconds > 0 ? `expires in ${span(1000 * seconds)}` : 'has expired'}.`);
     }
     raise('warning', 'IssuerKeysUnreadable', now.quorate_issuers_failing > 0 && `${name} cannot read the keys of a token issuer.`);
+    raise('warning', 'BackupBehind', now.quorate_backup_lag_seconds > BACKUP_LAG_SECONDS_MAX && `The backup is ${span(1000 * now.quorate_backup_lag_seconds)} behind.`);
     raise('warning', 'RestartsOften', restarts.length > 2 && `${name} has restarted ${restarts.length} times within an hour.`);
     raise('warning', 'Overloaded', rose('overloaded') > 0 && `${name} has refused requests because it is overloaded.`);
     raise('warning', 'SessionsLag', rose('quorate_sessions_lagged_total') > 0 && `Clients of ${name} read more slowly than their topics change.`);

@@ -39,7 +39,8 @@ export const FIGURES = [
   ['quorate_requests_refused_total', 'Requests refused per second', count],
 ];
 const OTHERS = ['quorate_log_committed_index', 'quorate_log_bytes', 'quorate_build_info', 'quorate_peer_.*_seconds', 'quorate_quarantine_bytes',
-  'quorate_.*certificate_remaining_seconds', 'quorate_sessions_lagged_total', 'quorate_issuers_failing', 'process_start_time_seconds'];
+  'quorate_.*certificate_remaining_seconds', 'quorate_sessions_lagged_total', 'quorate_issuers_failing', 'quorate_backup_lag_seconds',
+  'process_start_time_seconds'];
 const FILTER = [...FIGURES.map(([metric]) => metric), ...OTHERS].join('|');
 
 /** @param {string} metric @param {Reading} now @param {Reading} before */

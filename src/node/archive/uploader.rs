@@ -1,0 +1,318 @@
+//! Continues one history in the store from this node's log and state. It holds one object and one snapshot part at a time.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_storage::snapshot::{self, SnapshotHead};
+use tokio::time::Instant;
+
+use super::entries::Encoder;
+use super::error::UploadError;
+use super::listing::History;
+use super::name::{HistoryId, ObjectName};
+use super::retention;
+use super::service::Context;
+use super::store::Store;
+use quorate_domain::machine::Machine;
+use quorate_runtime::clock::milliseconds;
+use quorate_runtime::telemetry::{event, metrics};
+
+/// How much of the log is read at once.
+const READ_BYTES: usize = 1 << 20;
+/// S3 requires at least 5 MiB for each part but the last.
+const PART_BYTES_MIN: u64 = 8 << 20;
+/// S3 allows 10,000 parts. The rest is a margin for a file that is larger than the state in memory.
+const PARTS_PLANNED_MAX: u64 = 2_500;
+/// The longest time between two listings of the store, which find expired and lost objects.
+const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// The longest pause after a failed periodic snapshot.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+pub(super) struct Uploader<'a> {
+    context: &'a Context,
+    store: &'a Store,
+    /// The object that the next one continues.
+    end: ObjectName,
+    /// The newest complete snapshot of this period. Without one, the uploaded entries cannot be restored yet.
+    snapshot: Option<ObjectName>,
+    entries_due: Instant,
+    review_due: Instant,
+    snapshot_allowed: Instant,
+}
+
+impl<'a> Uploader<'a> {
+    /// Lists the store and brings it up to date. If the log does not continue the store, a snapshot begins a new period.
+    pub(super) fn resume(context: &'a Context, store: &'a Store) -> Result<Self, UploadError> {
+        let id = history_of(&sound_state(context)?)?;
+        let history = store.history(id)?;
+        let resumed = Self::catch_up(context, store, &history);
+        // A full store takes nothing until its expired objects are gone.
+        if matches!(resumed, Err(UploadError::Store(_))) && context.may_reclaim() {
+            let (now_ms, retain) = (context.clock.wall_ms(), context.settings.retain);
+            tolerate(retention::apply(store, &history, now_ms, retain, || {
+                sound_state(context).map(drop)
+            }))?;
+        }
+        resumed
+    }
+
+    fn catch_up(
+        context: &'a Context,
+        store: &'a Store,
+        history: &History,
+    ) -> Result<Self, UploadError> {
+        let (log, now) = (context.replication.log(), context.clock.now());
+        let at = |end, snapshot| Self {
+            context,
+            store,
+            end,
+            snapshot,
+            entries_due: now,
+            review_due: now,
+            snapshot_allowed: now,
+        };
+        let mut uploader = match end_of(history) {
+            Some((snapshot, end)) if end.last + 1 >= log.first_index() => {
+                if end.last >= log.next_index() || log.chain_at(end.last)? != end.chain {
+                    return Err(UploadError::OtherHistory { name: end });
+                }
+                at(end, Some(snapshot))
+            }
+            stored => {
+                let machine = sound_state(context)?;
+                let (name, head) = describe(context, &machine)?;
+                let name = ObjectName { begins_period: true, ..name };
+                let mut uploader = at(name, None);
+                uploader.upload_snapshot(name, &head, &machine)?;
+                if let Some((_, end)) = stored {
+                    metrics::backup_gap();
+                    tracing::warn!(
+                        event = event::BACKUP_GAP,
+                        after = end.last,
+                        before = name.last,
+                        "the continuous backup has a gap"
+                    );
+                }
+                uploader
+            }
+        };
+        uploader.upload_entries()?;
+        Ok(uploader)
+    }
+
+    /// Does whatever is due. A failed snapshot or deletion does not stop the upload of entries.
+    pub(super) fn step(&mut self) -> Result<(), UploadError> {
+        let Context { clock, settings, .. } = self.context;
+        self.upload_entries_if_due()?;
+        if self.is_snapshot_due() {
+            let machine = sound_state(self.context)?;
+            let (name, head) = describe(self.context, &machine)?;
+            // The entries first, so that the snapshot never appears behind a gap.
+            self.upload_entries()?;
+            tolerate(self.upload_snapshot(name, &head, &machine))?;
+            self.snapshot_allowed =
+                clock.now() + settings.snapshot_interval.min(SNAPSHOT_PAUSE_MAX);
+        }
+        if clock.now() >= self.review_due {
+            let history = self.store.history(self.end.history)?;
+            if end_of(&history).is_none_or(|(_, end)| end.last < self.end.last) {
+                return Err(UploadError::Lost { entry: self.end.last });
+            }
+            let store = self.store;
+            tolerate(retention::apply(store, &history, clock.wall_ms(), settings.retain, || {
+                self.keep_up()
+            }))?;
+            let interval = settings.retain.min(settings.snapshot_interval).min(REVIEW_INTERVAL_MAX);
+            self.review_due = clock.now() + interval;
+        }
+        Ok(())
+    }
+
+    /// Uploads all entries that this node has applied.
+    pub(super) fn upload_entries(&mut self) -> Result<(), UploadError> {
+        let began = self.context.clock.now();
+        self.entries_due = began + self.context.settings.interval;
+        let (newest, hash) = self.state().map(|machine| (machine.applied(), machine.hash()))?;
+        while let Some((name, bytes)) = self.encode_entries(newest, hash)? {
+            self.put(&name, bytes)?;
+            self.end = name;
+        }
+        if self.snapshot.is_some() {
+            self.context.record_stored(self.end.last, began);
+        }
+        Ok(())
+    }
+
+    fn upload_entries_if_due(&mut self) -> Result<(), UploadError> {
+        // A small log may be purged within one interval, so an upload is also due when half of a purged log is waiting.
+        let first = self.context.replication.log().first_index();
+        let waiting = self.context.applied().saturating_sub(self.end.last);
+        let is_urgent = first > 0 && waiting > self.end.last.saturating_sub(first);
+        if is_urgent || self.context.clock.now() >= self.entries_due {
+            self.upload_entries()?;
+        }
+        Ok(())
+    }
+
+    /// The next object, which ends at or before the entry `newest` with the state hash `hash`.
+    fn encode_entries(
+        &self,
+        newest: u64,
+        hash: u64,
+    ) -> Result<Option<(ObjectName, Bytes)>, UploadError> {
+        let replication = &self.context.replication;
+        let mut encoder = Encoder::new(self.end.history, self.end.chain, self.end.latest_ms);
+        let mut next = self.end.last + 1;
+        while next <= newest && !encoder.is_full() {
+            for record in replication.log().read(next..newest + 1, READ_BYTES)? {
+                encoder.push(
+                    &record,
+                    if next == newest { Some(hash) } else { replication.hash_at(next) },
+                );
+                next += 1;
+                if encoder.is_full() {
+                    break;
+                }
+            }
+        }
+        let Some((name, bytes)) = encoder.finish() else { return Ok(None) };
+        if replication.log().chain_at(name.last)? != name.chain {
+            return Err(UploadError::OtherHistory { name: self.end });
+        }
+        Ok(Some((name, bytes)))
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let Context { clock, settings, .. } = self.context;
+        let is_old = |snapshot: ObjectName| {
+            let age_ms = clock.wall_ms().abs_diff(snapshot.latest_ms);
+            snapshot.last < self.end.last && age_ms >= milliseconds(settings.snapshot_interval)
+        };
+        clock.now() >= self.snapshot_allowed && self.snapshot.is_some_and(is_old)
+    }
+
+    fn upload_snapshot(
+        &mut self,
+        name: ObjectName,
+        head: &SnapshotHead,
+        machine: &Machine,
+    ) -> Result<(), UploadError> {
+        let part_bytes = PART_BYTES_MIN.max(machine.state_bytes() / PARTS_PLANNED_MAX) as usize;
+        let mut pieces = snapshot::encode(head, machine.to_records());
+        let (mut piece, mut bytes) = (Bytes::new(), 0);
+        // Some stores require parts of equal size.
+        let mut next_part = || -> Result<Bytes, UploadError> {
+            let mut part = Vec::with_capacity(part_bytes);
+            while part.len() < part_bytes {
+                if piece.is_empty() {
+                    let Some(next) = pieces.next() else { break };
+                    piece = next?;
+                }
+                part.extend_from_slice(&piece.split_to(piece.len().min(part_bytes - part.len())));
+            }
+            bytes += part.len();
+            Ok(part.into())
+        };
+        let mut part = next_part()?;
+        if part.len() < part_bytes {
+            self.put(&name, part)?;
+        } else {
+            let mut upload = self.store.begin(&name)?;
+            while !part.is_empty() {
+                let length = part.len() as u64;
+                upload.put(part.into())?;
+                metrics::backup_uploaded(length);
+                self.keep_up()?;
+                part = next_part()?;
+            }
+            upload.complete()?;
+        }
+        self.snapshot = Some(name);
+        tracing::info!(
+            event = event::BACKUP_SNAPSHOT,
+            entry = name.last,
+            bytes,
+            "a snapshot was uploaded"
+        );
+        Ok(())
+    }
+
+    /// Called between the parts of a long transfer, so that new entries neither wait for it nor are purged during it.
+    fn keep_up(&mut self) -> Result<(), UploadError> {
+        self.state()?;
+        let can_wait = self.snapshot.is_some() && self.context.is_finishing();
+        if can_wait || !self.context.replication.is_leader() {
+            self.upload_entries()?;
+            return Err(UploadError::Interrupted);
+        }
+        self.upload_entries_if_due()
+    }
+
+    fn put(&self, name: &ObjectName, bytes: Bytes) -> Result<(), UploadError> {
+        self.state()?;
+        let length = bytes.len() as u64;
+        self.store.put(name, bytes)?;
+        metrics::backup_uploaded(length);
+        Ok(())
+    }
+
+    /// The newest state, as long as it may be uploaded to this history.
+    fn state(&self) -> Result<Machine, UploadError> {
+        let machine = sound_state(self.context)?;
+        (history_of(&machine)? == self.end.history)
+            .then_some(machine)
+            .ok_or(UploadError::Interrupted)
+    }
+}
+
+fn sound_state(context: &Context) -> Result<Machine, UploadError> {
+    let replication = &context.replication;
+    (!replication.is_quarantined()).then(|| replication.view()).ok_or(UploadError::Interrupted)
+}
+
+/// A cluster has no history until it has been bootstrapped.
+fn history_of(machine: &Machine) -> Result<HistoryId, UploadError> {
+    let identity = machine.configuration().identity().ok_or(UploadError::Interrupted)?;
+    Ok(HistoryId { cluster: identity.cluster, lineage: identity.lineage })
+}
+
+/// The newest snapshot, and the last object that can be restored from it.
+fn end_of(history: &History) -> Option<(ObjectName, ObjectName)> {
+    let snapshot = history.snapshots.last()?;
+    let end = history.entries_after(snapshot.name.last).last().unwrap_or(snapshot);
+    Some((snapshot.name, end.name))
+}
+
+fn describe(
+    context: &Context,
+    machine: &Machine,
+) -> Result<(ObjectName, SnapshotHead), UploadError> {
+    let (history, index, log) =
+        (history_of(machine)?, machine.applied(), context.replication.log());
+    let head = SnapshotHead {
+        cluster_id: history.cluster.0,
+        lineage: history.lineage.0,
+        index,
+        chain: log.chain_at(index)?,
+        term: log.term_at(index).ok_or(UploadError::Interrupted)?,
+        state_hash: machine.hash(),
+        meta: Bytes::new(),
+    };
+    Ok((ObjectName::snapshot(history, index, machine.wall_time_ms(), head.chain), head))
+}
+
+/// Reports the failure of work that will be repeated later.
+fn tolerate(result: Result<(), UploadError>) -> Result<(), UploadError> {
+    match result {
+        Err(error) if !error.is_interruption() => {
+            metrics::backup_failed();
+            tracing::warn!(
+                event = event::BACKUP_MAINTENANCE_FAILS,
+                %error,
+                "a backup snapshot cannot be uploaded, or expired objects cannot be deleted"
+            );
+            Ok(())
+        }
+        result => result,
+    }
+}
