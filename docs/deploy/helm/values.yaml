@@ -28,6 +28,19 @@ mqtt:
   # Also MQTT without encryption on port 1883.
   plain: false
 
+backup:
+  # Continuous backup to s3://BUCKET/PREFIX. Empty: off.
+  url: ""
+  # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Each of its keys becomes an environment variable.
+  secret: ""
+  # The URL of an S3-compatible store. Empty: Amazon S3.
+  endpoint: ""
+  # Empty: us-east-1.
+  region: ""
+  interval: 10s
+  snapshotInterval: 1d
+  retain: 7d
+
 storage:
   size: 10Gi
   # Empty: the default class.

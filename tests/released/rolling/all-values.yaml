@@ -9,6 +9,14 @@ minReadySeconds: 0
 waitSafeSeconds: 45
 terminationGracePeriodSeconds: 600
 mqtt: { enabled: true, plain: true }
+backup:
+  url: s3://backups/prod
+  secret: backup-key
+  endpoint: http://127.0.0.1:9000
+  region: eu-west-1
+  interval: 5s
+  snapshotInterval: 6h
+  retain: 30d
 storage: { size: 1Ti, className: fast }
 resources: { limits: { memory: 2Gi } }
 antiAffinity: true
@@ -16,6 +24,7 @@ nodeSelector: { disk: ssd }
 tolerations: [{ key: dedicated, operator: Exists }]
 podAnnotations: { prometheus.io/port: "7402" }
 settings:
+  backup.credentials_file: /etc/quorate/aws
   client.rebalance: false
   limits.connections: 1000000
   web.advertise: https://$(POD_NAME).example

@@ -43,6 +43,7 @@ def check_settings(program: Path, text: str) -> None:
     assert found["web"]["origins"] == ["https://a.example", "https://b.example"]
     assert (found["mqtt"]["listen"], found["mqtt"]["tls_listen"]) == ("0.0.0.0:1883", "0.0.0.0:8883")
     assert found["node"]["workers"] == 1
+    assert (found["backup"]["url"], found["backup"]["snapshot_interval"]) == ("s3://backups/prod", "6h")
 
 
 def check_stop(plain: str, changed: str) -> None:
@@ -70,6 +71,12 @@ def check_mqtt(plain: str, changed: str) -> None:
 def check_issuer_ca(plain: str, changed: str) -> None:
     assert "SSL_CERT_FILE" not in Manifests(plain).environment("quorate-0")
     assert Manifests(changed).environment("quorate-0")["SSL_CERT_FILE"] == "/etc/quorate/issuer-ca.pem"
+
+
+def check_backup(changed: str) -> None:
+    manifests = Manifests(changed)
+    assert manifests.container["envFrom"] == [{"secretRef": {"name": "backup-key"}}]
+    assert manifests.environment("quorate-0")["AWS_ENDPOINT_URL"] == "http://127.0.0.1:9000"
 
 
 def check_workers() -> None:
@@ -100,7 +107,7 @@ def check_refusals(text: str) -> None:
         except kubernetes_validate.ValidationError:
             continue
         raise AssertionError(f"the schema accepts {wrong}")
-    for value in ["replicas=2", "replica=3", "settings.log.retain_age=1d", "waitSafeSeconds=140"]:
+    for value in ["replicas=2", "replica=3", "settings.log.retain_age=1d", "waitSafeSeconds=140", "backup.url=s3://b"]:
         try:
             render("--set", value)
         except subprocess.CalledProcessError:
@@ -120,6 +127,7 @@ def main(program: Path) -> None:
     check_stop(plain, changed)
     check_mqtt(plain, changed)
     check_issuer_ca(plain, changed)
+    check_backup(changed)
     check_workers()
     check_refusals(plain)
     check_reused_values(plain)

@@ -26,6 +26,13 @@ mqtt.tls_listen: 0.0.0.0:8883
 mqtt.listen: 0.0.0.0:1883
 {{- end }}
 {{- end }}
+{{- if (.Values.backup).url }}
+{{- range $value, $key := dict "url" "url" "interval" "interval" "snapshotInterval" "snapshot_interval" "retain" "retain" }}
+{{- with get $.Values.backup $value }}
+backup.{{ $key }}: {{ quote . }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- /* A node follows a CPU limit by itself, but cannot see the request. */}}
 {{- if not ((.Values.resources).limits).cpu }}
 {{- $cpu := ((.Values.resources).requests).cpu | default 0 | toString }}

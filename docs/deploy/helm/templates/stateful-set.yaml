@@ -5,6 +5,9 @@
 {{- if lt $grace (add $wait 20) -}}
 {{- fail (printf "terminationGracePeriodSeconds is %d: set it to at least %d, or lower waitSafeSeconds" $grace (add $wait 20)) -}}
 {{- end -}}
+{{- if and (.Values.backup).url (not (or (.Values.backup).secret (get $settings "backup.credentials_file") (get $settings "backup.iam_role"))) -}}
+{{- fail "backup.url needs credentials: set backup.secret to a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY" -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -82,10 +85,22 @@ spec:
             - name: SSL_CERT_FILE
               value: /etc/quorate/{{ . }}
             {{- end }}
+            {{- with (.Values.backup).endpoint }}
+            - name: AWS_ENDPOINT_URL
+              value: {{ quote . }}
+            {{- end }}
+            {{- with (.Values.backup).region }}
+            - name: AWS_REGION
+              value: {{ quote . }}
+            {{- end }}
             {{- range $key, $value := $settings }}
             - name: QUORATE_{{ $key | replace "." "_" | upper }}
               value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
             {{- end }}
+          {{- with (.Values.backup).secret }}
+          envFrom:
+            - secretRef: { name: {{ quote . }} }
+          {{- end }}
           ports:
             - { name: client, containerPort: 7400, protocol: UDP }
             - { name: peer, containerPort: 7401, protocol: UDP }
