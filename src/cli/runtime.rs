@@ -52,10 +52,7 @@ pub(super) fn block_on_threads<F: Future>(
 
 /// Waits for a future. If that takes a while, prints to standard error what it waits for and for
 /// how long.
-pub(super) async fn with_waiting_notes<F: Future>(
-    waits_for: impl Fn() -> String,
-    future: F,
-) -> F::Output {
+pub async fn with_waiting_notes<F: Future>(waits_for: impl Fn() -> String, future: F) -> F::Output {
     let mut future = std::pin::pin!(future);
     let mut silence = SILENCE_MAX;
     let mut started = None;

@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 
 use crate::context::GatewayLimits;
 use crate::session::network_permits::NetworkPermits;
+use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
 
 /// Large fetches that are evaluated at once.
@@ -30,6 +31,7 @@ pub struct Permits {
     pub(super) expensive_fetches: Semaphore,
     pub(super) large_requests: Arc<NetworkPermits>,
     pub(super) missing_topics: Arc<Semaphore>,
+    pub(super) backups: BackupSlots,
     /// For writes, if `limits.publish_rate_max` is set.
     pub(super) publish_rates: Option<PublishRates>,
 }
@@ -44,6 +46,7 @@ impl Permits {
             expensive_fetches: Semaphore::new(EXPENSIVE_FETCHES_MAX),
             large_requests: NetworkPermits::new(LARGE_REQUESTS_MAX),
             missing_topics: Arc::new(Semaphore::new(MISSING_TOPICS_MAX)),
+            backups: BackupSlots::default(),
             publish_rates: limits.configured.publish_rate_max.map(PublishRates::new),
         }
     }

@@ -1,5 +1,6 @@
 //! `quorate cluster`: the state of the cluster, and its members.
 
+pub mod backup;
 pub mod bundle;
 pub mod collectors;
 mod feed_tree;

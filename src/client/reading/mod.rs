@@ -1,6 +1,7 @@
 //! Reads of topics, of the session and of the cluster's state; changes of members and passwords,
 //! which are sent as reads; and the commands of views and collectors, beside their reads.
 
+mod backup;
 pub(super) mod history;
 pub(super) mod metrics;
 mod remotes;

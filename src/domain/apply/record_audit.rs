@@ -89,6 +89,10 @@ impl StoredCommand for RecordAudit {
 impl InternalRules for RecordAudit {
     const LEVEL: FeatureLevel = FeatureLevel::SECURITY;
 
+    fn level_of_fields(&self) -> Option<FeatureLevel> {
+        self.notes.iter().any(|note| note.act == AuditAct::Backup).then_some(FeatureLevel::BUDGETS)
+    }
+
     fn describe(&self, _: &TopicTree) -> String {
         "change the configuration".to_owned()
     }

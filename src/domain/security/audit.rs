@@ -1,8 +1,8 @@
 //! The audit trail: who did what that concerns security, kept with the replicated state.
 //!
 //! Commands in the log are recorded when they are applied, with the session that sent them; what does not change the
-//! state, such as refused credentials, is reported by the nodes. Log-ins, refusals and changes have room of their own:
-//! however many come of one kind, the others stay.
+//! state, such as refused credentials, is reported by the nodes. Log-ins, refusals, changes and backups have separate
+//! room: however many come of one kind, the others stay.
 
 use std::sync::Arc;
 
@@ -35,11 +35,13 @@ pub enum AuditAct {
     Views = 6,
     /// Branch mappings were put or removed.
     SessionTrees = 8,
+    /// A backup was requested over the network. From feature level 7 on.
+    Backup = 9,
 }
 
 impl AuditAct {
     /// Every act.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::LogIn,
         Self::Refusal,
         Self::Rules,
@@ -47,6 +49,7 @@ impl AuditAct {
         Self::Members,
         Self::Views,
         Self::SessionTrees,
+        Self::Backup,
     ];
 
     /// The act of a number.
@@ -66,15 +69,17 @@ impl AuditAct {
             Self::Members => "members",
             Self::Views => "views",
             Self::SessionTrees => "session-trees",
+            Self::Backup => "backup",
         }
     }
 
-    /// Which of the three kinds of records it belongs to.
+    /// Which of the four kinds of records it belongs to.
     fn place(self) -> usize {
         match self {
             Self::LogIn => 0,
             Self::Refusal => 1,
             Self::Rules | Self::Sessions | Self::Members | Self::Views | Self::SessionTrees => 2,
+            Self::Backup => 3,
         }
     }
 }
@@ -117,8 +122,8 @@ pub struct AuditRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditTrail {
     next: u64,
-    records: [Vector<Arc<AuditRecord>>; 3],
-    bytes: [usize; 3],
+    records: [Vector<Arc<AuditRecord>>; 4],
+    bytes: [usize; 4],
     sum: ItemSum,
 }
 

@@ -56,7 +56,8 @@ impl SecurityStore {
     #[must_use]
     pub fn explain_global(&self, roles: &[String], permission: GlobalPermission) -> (bool, Rule) {
         let has = |role: &&str| {
-            self.role(role).and_then(|role| role.global).is_some_and(|set| set.has(permission))
+            let global = self.role(role).and_then(|role| role.global);
+            global.is_some_and(|set| set.with_implied().has(permission))
         };
         let having = names(self.closure(roles).into_iter().filter(has));
         (!having.is_empty(), Rule::Global(having))

@@ -106,6 +106,21 @@ permissions! {
     ReadTopicViews = "READ_TOPIC_VIEWS",
     /// Create and remove topic views.
     ModifyTopicViews = "MODIFY_TOPIC_VIEWS",
+    /// Download a backup, which has all topics and the hashes of all passwords. Scripts can name it from feature level 7 on.
+    CreateBackup = "CREATE_BACKUP",
+}
+
+impl GlobalPermissions {
+    /// These permissions and those that follow from them.
+    ///
+    /// `MODIFY_SECURITY` gives `CREATE_BACKUP`: its holders can read the hashes, and grant themselves everything else. The
+    /// default rules cannot name the permission instead, because stored logs are replayed on top of them.
+    #[must_use]
+    pub fn with_implied(self) -> Self {
+        let implied =
+            self.has(GlobalPermission::ModifySecurity).then_some(GlobalPermission::CreateBackup);
+        self.and(implied.into_iter().collect())
+    }
 }
 
 permissions! {

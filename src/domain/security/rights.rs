@@ -285,7 +285,7 @@ impl SecurityStore {
             }
         }
         for role in roles.iter().filter_map(|role| self.role(role)) {
-            rights.global = rights.global.and(role.global.unwrap_or_default());
+            rights.global = rights.global.and(role.global.unwrap_or_default().with_implied());
             rights.default = rights.default.and(role.paths.unwrap_or_default());
         }
         for (path, assigned) in self.paths() {

@@ -32,6 +32,8 @@ pub struct GatewayLimits {
     pub bulk_streams: usize,
     /// Fetches of all sessions whose rows wait to be sent on bulk streams, each of 1 MiB at most; 1,024.
     pub fetches_unsent: usize,
+    /// A backup ends if its client asks for no further part for so long; 5 min.
+    pub backup_timeout: Duration,
 }
 
 impl From<LimitSettings> for GatewayLimits {
@@ -53,6 +55,7 @@ impl Default for GatewayLimits {
             bulk_timeout: Duration::from_secs(30),
             bulk_streams: 64,
             fetches_unsent: 1_024,
+            backup_timeout: Duration::from_secs(300),
         }
     }
 }

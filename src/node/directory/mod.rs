@@ -1,6 +1,8 @@
 //! The lock on a node's directory, and the files in it that describe the running process.
 
+pub(super) mod commit_request;
 pub(super) mod password_request;
+mod socket;
 
 use std::fmt;
 use std::fs::{File, Metadata, Permissions, TryLockError};
@@ -99,6 +101,7 @@ impl LockedDirectory {
             Ok(target) if !dir.exists() => NodeError::LinkToNowhere { dir: dir.to_owned(), target },
             _ => file_error(dir, source),
         })?;
+        crate::offline::refuse_unfinished_restore(dir)?;
         let path = dir.join(LOCK);
         let user = rustix::process::geteuid().as_raw();
         let lock = File::create(&path).map_err(|source| lock_error(dir, user, source))?;

@@ -1,22 +1,21 @@
 //! A new password for a principal, from the user of a running node or from root.
 //!
-//! Both can read and replace all data of the node anyway, so nothing else is asked. The node listens on a Unix socket in
-//! the abstract namespace, named after its lock file; such a socket has no permissions, so each side checks the user of
-//! the other. The command sends one line of JSON with the hash, and receives one. The node begins no attempt after the
-//! command has ended.
+//! Both can read and replace all data of the node anyway, so nothing else is asked. The command sends one line of JSON
+//! with the hash to a socket of the node (`socket.rs`), and receives one. The node begins no attempt after the command has
+//! ended.
 
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use super::socket::{self, Listener, is_trusted};
 use super::{Holder, LOCK};
 use quorate_domain::command::{ChangeSecurity, Command};
 use quorate_domain::limits::PASSWORD_BYTES_MAX;
@@ -31,11 +30,11 @@ use quorate_runtime::telemetry::event;
 
 /// A longer line is no request and no answer. Linux passes a program no argument of more than 128 KiB.
 const LINE_BYTES_MAX: u64 = 1 << 20;
-const ROOT: u32 = 0;
+const PURPOSE: &str = "password";
 
 /// Time that a command has to send its request, and to take the answer. The node serves one command at a time.
 const LINE_PATIENCE: Duration = Duration::from_secs(2);
-/// Pause after a failed attempt, and after an error of the listener.
+/// Pause after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// No attempt begins later than this after the request.
 const ATTEMPTS_PATIENCE: Duration = Duration::from_secs(10);
@@ -102,9 +101,8 @@ pub async fn request_password(
     }
     let hash = hash_password(password).ok_or(NoRandomness)?;
     let request = Request { id: entropy::number()?.max(1), principal: principal.to_owned(), hash };
-    let stream = UnixStream::connect(socket_name(&lock)).await.ok();
-    let mut stream = stream
-        .filter(|stream| has_trusted_peer(stream, &lock))
+    let mut stream = socket::connect(PURPOSE, &lock)
+        .await
         .ok_or_else(|| PasswordRequestError::NotListening { dir: dir.to_owned() })?;
     let exchange = async {
         send(&mut stream, &request).await.ok()?;
@@ -122,11 +120,9 @@ pub(crate) fn spawn_password_requests(
     supervisor: &Supervisor,
     clock: Clock,
 ) {
-    let opened = std::fs::metadata(dir.join(LOCK))
-        .and_then(|lock| Ok((UnixListener::bind(socket_name(&lock))?, lock)));
-    match opened {
-        Ok((listener, lock)) => {
-            let requests = Requests { listener, lock, replication: replication.clone(), clock };
+    match Listener::bind(PURPOSE, dir) {
+        Ok(listener) => {
+            let requests = Requests { listener, replication: replication.clone(), clock };
             supervisor.spawn_until_stop("password requests", requests.run());
         }
         Err(error) => tracing::warn!(
@@ -138,8 +134,7 @@ pub(crate) fn spawn_password_requests(
 }
 
 struct Requests {
-    listener: UnixListener,
-    lock: Metadata,
+    listener: Listener,
     replication: Replication,
     clock: Clock,
 }
@@ -153,13 +148,7 @@ enum Failed {
 impl Requests {
     async fn run(self) {
         loop {
-            match self.listener.accept().await {
-                Ok((stream, _)) if has_trusted_peer(&stream, &self.lock) => {
-                    self.serve(stream).await
-                }
-                Ok(_) => {}
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
-            }
+            self.serve(self.listener.accept().await).await;
         }
     }
 
@@ -246,20 +235,6 @@ impl Requests {
     }
 }
 
-/// The same for every path to a directory. The leading zero byte selects the abstract namespace.
-fn socket_name(lock: &Metadata) -> String {
-    format!("\0quorate/password/{}/{}", lock.dev(), lock.ino())
-}
-
-/// Whether `user` is root or the user of the node, who owns its lock file.
-fn is_trusted(user: u32, lock: &Metadata) -> bool {
-    user == ROOT || user == lock.uid()
-}
-
-fn has_trusted_peer(stream: &UnixStream, lock: &Metadata) -> bool {
-    stream.peer_cred().is_ok_and(|peer| is_trusted(peer.uid(), lock))
-}
-
 async fn send(stream: &mut UnixStream, content: &(impl Serialize + Sync)) -> io::Result<()> {
     let mut line = serde_json::to_vec(content)?;
     line.push(b'\n');
@@ -275,13 +250,6 @@ async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_root_and_the_owner_of_the_lock_file_are_trusted() {
-        let lock = tempfile::tempfile().unwrap().metadata().unwrap();
-        assert!(is_trusted(ROOT, &lock) && is_trusted(lock.uid(), &lock));
-        assert!(!is_trusted(lock.uid() + 1, &lock));
-    }
 
     #[tokio::test]
     async fn a_locked_directory_without_a_node_is_refused_at_once() {

@@ -152,6 +152,11 @@ impl Serialize for BareValue<'_> {
     }
 }
 
+/// Writes a field of opaque bytes.
+pub(crate) fn as_base64<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&Base64Display::new(bytes, &BASE64))
+}
+
 /// A field that holds JSON text, which is embedded as JSON and not as a string.
 pub(crate) mod inline {
     use super::{

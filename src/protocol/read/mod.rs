@@ -46,7 +46,7 @@ use self::security::{
 use self::security::{ListedRevocation, REVOCATIONS_LISTED_MAX};
 use self::series::{TimeSeriesPage, TimeSeriesRead};
 use self::session_trees::{ListedMapping, MAPPINGS_LISTED_MAX};
-use self::snapshots::MemberSnapshot;
+use self::snapshots::{BackupOffset, BackupSummary, MemberSnapshot};
 use self::views::{ListedView, TopicExplanation, VIEWS_LISTED_MAX, ViewPreview, ViewTrial};
 use super::codec::cbor::{self, blob};
 use super::codec::later_values::{known_items, known_option};
@@ -222,6 +222,12 @@ pub enum Query {
     /// Have the member of this name, or all members, write a snapshot.
     #[n(61)]
     TakeSnapshots(#[n(0)] Option<String>),
+    /// Hold the current state for a backup of the caller's session. It is linearizable at every level.
+    #[n(70)]
+    BeginBackup,
+    /// The next part of that backup's file, or the previous part once more.
+    #[n(71)]
+    BackupPart(#[n(0)] BackupOffset),
 }
 
 /// The new password of a principal.
@@ -543,5 +549,17 @@ pub enum Answer {
         /// One for each member.
         #[cbor(n(0), default, decode_with = "cbor::list::<_, _, MEMBERS_MAX>")]
         nodes: Vec<MemberSnapshot>,
+    },
+    /// The backup that the node holds for the session.
+    #[n(70)]
+    BackupBegun(#[n(0)] BackupSummary),
+    /// A part of a backup's file.
+    #[n(71)]
+    #[cbor(map)]
+    BackupPart {
+        /// At most [`snapshots::BACKUP_PART_BYTES_MAX`]; empty at the end of the file.
+        #[cbor(n(0), with = "blob")]
+        #[cfg_attr(feature = "server", serde(serialize_with = "crate::json::values::as_base64"))]
+        bytes: Bytes,
     },
 }

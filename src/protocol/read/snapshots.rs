@@ -1,6 +1,38 @@
-//! Snapshots that members write on request.
+//! Snapshots that members write on request, and backups, which are snapshots that a client downloads.
 
 use minicbor::{Decode, Encode};
+
+/// The longest part of a backup in one answer: a full page of the file with its head.
+pub const BACKUP_PART_BYTES_MAX: usize = 257 * 1024;
+
+/// The contents of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Serialize))]
+#[cbor(map)]
+pub struct BackupSummary {
+    /// The last log entry that the backup includes.
+    #[n(0)]
+    pub entry: u64,
+    /// The leader's wall-clock time at that entry, in milliseconds since the Unix epoch.
+    #[n(1)]
+    pub wall_time_ms: u64,
+    /// The number of topics.
+    #[n(2)]
+    pub topics: u64,
+}
+
+/// A place in the file of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cfg_attr(feature = "server", derive(serde::Deserialize))]
+#[cbor(map)]
+pub struct BackupOffset {
+    /// The backup's [`entry`](BackupSummary::entry).
+    #[n(0)]
+    pub entry: u64,
+    /// The number of bytes that the client has received.
+    #[n(1)]
+    pub offset: u64,
+}
 
 /// The result of a snapshot request on one member.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]

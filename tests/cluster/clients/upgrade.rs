@@ -1,6 +1,6 @@
 //! Nodes of two versions in one cluster: what the older one cannot read waits until it is upgraded.
 
-use quorate::client::{RequestError, UpdateOptions, Value};
+use quorate::client::{ErrorCode, RequestError, ScriptOptions, UpdateOptions, Value};
 use quorate::domain::node::feature_level::FeatureLevel;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::supervisor::ExitCode;
@@ -47,4 +47,21 @@ async fn an_upgrade_node_by_node_ends_with_the_new_feature_level() {
         }
     }
     again().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_during_an_upgrade_logs_only_what_the_older_node_can_read() {
+    let mut cluster = TestCluster::new(3, &["n1", "n2", "n3"]);
+    cluster.feature_levels.insert("n1".to_owned(), FeatureLevel::MESSAGING);
+    cluster.start_all().await;
+    let level = || cluster.node("n2").view().configuration().feature_level();
+    until("the cluster has the older level", || level() == FeatureLevel::MESSAGING).await;
+    let gateways = Gateways::open(&cluster);
+    let client = gateways.client(&["n2"]).await;
+    soon(client.begin_backup()).await.unwrap();
+    let record = soon(client.audit(0, 0)).await.unwrap().pop().unwrap();
+    assert_eq!((&*record.act, &*record.what), ("members", "download a backup from n2"));
+    let script = "set \"R\" permissions [CREATE_BACKUP]";
+    let refused = soon(client.change_security(script, ScriptOptions::default())).await;
+    assert_eq!(refused.unwrap_err().code(), Some(ErrorCode::FeatureLevel));
 }

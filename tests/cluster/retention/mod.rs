@@ -16,7 +16,7 @@ use quorate::domain::id::TopicId;
 use quorate::domain::outcome::Outcome;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::domain::topic::value::TypedValue;
-use quorate::replication::backup;
+use quorate::replication::{BackupExtent, BackupSource};
 use quorate::telemetry::event;
 use quorate_storage::disk::{FaultKind, FaultyDisk, RealDisk};
 use quorate_storage::{Disk, DiskOperation};
@@ -272,17 +272,16 @@ async fn a_backup_is_tried_again_when_a_file_is_gone() {
     cluster.stop_all().await;
     let faulty = FaultyDisk::new(Arc::new(RealDisk));
     let disk: Arc<dyn Disk> = Arc::new(faulty.clone());
-    let folder = tempfile::tempdir().unwrap();
-    let back_up = |name: u64| {
-        let folder = folder.path().join(name.to_string());
-        backup(&disk, &cluster.dir_of("n1"), &folder, false).map(|(backup, _)| backup)
+    let back_up = || {
+        let source = BackupSource::read(&disk, &cluster.dir_of("n1"), BackupExtent::Recorded);
+        source.map(|source| (source.summary(), source.machine().hash()))
     };
-    let whole = back_up(0).unwrap();
+    let whole = back_up().unwrap();
     let reads = faulty.calls(DiskOperation::Read);
     // The first half of them open the log, the others read the state.
     for nth in (reads / 2..=reads).step_by(3) {
         faulty.fail(DiskOperation::Read, nth, FaultKind::Io);
-        assert_eq!(back_up(nth).unwrap(), whole, "read {nth} of {reads}");
+        assert_eq!(back_up().unwrap(), whole, "read {nth} of {reads}");
     }
 }
 

@@ -2,3 +2,4 @@
 
 mod accepted_loss;
 mod backups;
+mod network_backups;

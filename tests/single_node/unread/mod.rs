@@ -1,5 +1,6 @@
 //! Clients that ask and do not take what they asked for: what is kept for them is bounded.
 
+mod backups;
 pub(crate) mod budget;
 
 use std::time::Duration;

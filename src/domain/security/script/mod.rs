@@ -46,11 +46,11 @@ mod parse;
 mod print;
 mod warnings;
 
-use super::permission::{GlobalPermissions, PathPermissions};
+use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
 use super::store::{Authority, Issuer, Quota};
 use super::template::PathTemplate;
 use crate::topic::path::TopicPath;
-pub use lexer::quoted;
+pub use lexer::{quoted, with_line_feeds};
 
 /// The start of the cluster's own password hashes.
 pub(crate) const ARGON2ID: &str = "$argon2id$";
@@ -324,6 +324,9 @@ impl Statement {
             Self::AddPrincipal { password, .. } | Self::SetPassword { password, .. } => {
                 matches!(password, Password::Hash(hash) if !hash.starts_with(ARGON2ID))
             }
+            Self::Permissions { permissions, .. } => {
+                permissions.has(GlobalPermission::CreateBackup)
+            }
             Self::ReserveGroup { .. }
             | Self::ReleaseGroup(_)
             | Self::TicketRoles { .. }
@@ -341,7 +344,6 @@ impl Statement {
             | Self::UnmapProperty { .. } => true,
             Self::AnonymousRoles(_)
             | Self::NamedRoles(_)
-            | Self::Permissions { .. }
             | Self::DefaultPermissions { .. }
             | Self::PathPermissions { .. }
             | Self::RemovePathPermissions { .. }

@@ -132,6 +132,7 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::TransferLeadership(_)
         | Query::DrainMember(_)
         | Query::TakeSnapshots(_) => globally(GlobalPermission::ControlServer),
+        Query::BeginBackup | Query::BackupPart(_) => globally(GlobalPermission::CreateBackup),
         Query::SecurityRules(_)
         | Query::SecurityRevisions
         | Query::Revocations(_)

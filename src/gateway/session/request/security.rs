@@ -22,7 +22,7 @@ use quorate_domain::security::identity::Identity;
 use quorate_domain::security::permission::{GlobalPermission, PathPermission};
 use quorate_domain::security::revisions::{Revision, VersionedStore};
 use quorate_domain::security::script::{
-    AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement,
+    AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, with_line_feeds,
 };
 use quorate_domain::security::store::{ROLE_TOPIC_CONTROL, SecurityStore};
 use quorate_domain::topic::path::TopicPath;
@@ -168,7 +168,7 @@ fn parse(script: &str) -> Result<Script, Answer> {
             format!("a script can have at most {limit} bytes, but this one has {}", script.len());
         return Err(refused(ErrorCode::TooMany, &text, None));
     }
-    Script::parse(script).map_err(|error| invalid(&error))
+    Script::parse(&with_line_feeds(script)).map_err(|error| invalid(&error))
 }
 
 /// Checks the store that results when the principal `by` applies a script.
@@ -436,11 +436,22 @@ pub(super) async fn record(
     text: &str,
     patience: Duration,
 ) -> Result<(), Answer> {
+    record_as(context, reader, AuditAct::Members, text, patience).await
+}
+
+/// Records an act of the reader before it is carried out.
+pub(super) async fn record_as(
+    context: &Arc<GatewayContext>,
+    reader: &Reader,
+    act: AuditAct,
+    text: &str,
+    patience: Duration,
+) -> Result<(), Answer> {
     if context.replication.view().configuration().feature_level() < FeatureLevel::SECURITY {
         return Ok(());
     }
     let note = AuditNote {
-        act: AuditAct::Members,
+        act,
         principal: reader.principal.to_string(),
         address: reader.address.to_string(),
         text: text.to_owned(),

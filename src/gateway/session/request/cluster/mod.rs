@@ -1,5 +1,6 @@
 //! The cluster as operators see it and change it.
 
+pub(crate) mod backups;
 pub(super) mod membership;
 pub(crate) mod snapshots;
 mod status_json;

@@ -15,7 +15,7 @@ use crate::context::GatewayContext;
 use crate::metrics::{definitions, members};
 use crate::remotes;
 use crate::session::calls::requests;
-use crate::session::request::cluster::{membership, snapshots, status_json};
+use crate::session::request::cluster::{backups, membership, snapshots, status_json};
 use crate::session::request::{authentication, authorize, locks, security, sessions, views};
 use quorate_domain::command::{Command, SetAnonymous, SetPassword};
 use quorate_domain::machine::Machine;
@@ -112,6 +112,8 @@ fn dispatch<'a>(
         Query::TakeSnapshots(node) => {
             snapshots::take(context, session, node.as_deref(), left).boxed()
         }
+        Query::BeginBackup => backups::begin(context, reader, level, left).boxed(),
+        Query::BackupPart(at) => backups::part(context, session, *at).boxed(),
         Query::TransferLeadership(to) => {
             membership::transfer(context, reader, to.as_deref(), view, left).boxed()
         }

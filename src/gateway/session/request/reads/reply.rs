@@ -95,6 +95,7 @@ fn counted_bytes(answer: &Answer) -> usize {
         Answer::History(page) => history::page_bytes(page),
         Answer::TimeSeries(page) => series::page_bytes(page),
         Answer::Response(value) => value.bytes.as_ref().map_or(0, Bytes::len),
+        Answer::BackupPart { bytes } => bytes.len(),
         Answer::Metrics { nodes } => nodes.iter().map(|node| node.text.len()).sum(),
         _ => 0,
     }

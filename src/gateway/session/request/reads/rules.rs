@@ -38,7 +38,9 @@ impl QueryRules {
     pub(crate) fn of(query: &Query) -> Self {
         match query {
             Query::Fetch(_) | Query::TimeSeries(_) | Query::Branches(_) => TOPICS,
-            Query::History(_) => Self { is_cancelled_at_deadline: true, ..TOPICS },
+            Query::History(_) | Query::BackupPart(_) => {
+                Self { is_cancelled_at_deadline: true, ..TOPICS }
+            }
             Query::SessionEvents(_) => Self {
                 needs_sound_state: true,
                 is_cancelled_at_deadline: true,
@@ -50,7 +52,7 @@ impl QueryRules {
             | Query::NodeDetails(_)
             | Query::SessionLags => Self { needs_fetch_permit: true, ..PLAIN },
             Query::Audit(_) => Self { checks_rights_again: true, ..PLAIN },
-            Query::NextCredentials(_) => {
+            Query::NextCredentials(_) | Query::BeginBackup => {
                 Self { checks_rights_again: true, pins_session: true, ..PLAIN }
             }
             // Only the request of a client without a session is treated as a read, and it is refused.

@@ -194,7 +194,9 @@ fn for_new_cluster(line: ScriptLine) -> Vec<Statement> {
         Statement::AddPrincipal { name, mut roles, .. } if name == ADMINISTRATOR => {
             let role = || ADMIN_ROLE.to_owned();
             roles.push(role());
-            let global = GlobalPermission::ALL.iter().copied().collect();
+            // `MODIFY_SECURITY` implies the one that earlier versions cannot read.
+            let global = GlobalPermission::ALL.iter().copied();
+            let global = global.filter(|one| *one != GlobalPermission::CreateBackup).collect();
             let at_paths = PathPermission::ALL.iter().copied().collect();
             vec![
                 Statement::Permissions { role: role(), permissions: global },
