@@ -86,7 +86,7 @@ impl Facts {
 pub(super) struct Shared {
     pub(super) config: ClientConfig,
     pub(super) clock: Clock,
-    /// Equal on all nodes, for the life of the cluster.
+    /// Equal on all nodes, for the life of the session.
     pub(super) replicated: ReplicatedTopics,
     pub(super) outbox: Mutex<Outbox>,
     pub(super) deliveries: Mutex<SubscriptionState>,

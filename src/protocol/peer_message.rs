@@ -119,6 +119,21 @@ pub struct Hello {
     /// It gets the log from there now.
     #[cbor(n(23), with = "or_default", has_nil)]
     pub is_fed: bool,
+    /// How far it is with changing to `switches`; `None` if it has stored them.
+    #[n(24)]
+    pub switches_change: Option<SwitchesChange>,
+}
+
+/// The step of a member that was started with other replicated topics than before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum SwitchesChange {
+    /// It does not know yet whether a topic would change sides.
+    #[n(0)]
+    Checking,
+    /// It has found no such topic, and waits for the other members.
+    #[n(1)]
+    Agreed,
 }
 
 /// A committed entry that a member has flushed: every later run of its directory contains it.
@@ -187,6 +202,7 @@ impl Hello {
             lacks_voters: false,
             upstream: None,
             is_fed: false,
+            switches_change: None,
         }
     }
 
@@ -341,6 +357,9 @@ mod tests {
         let partial = Hello { switches: Some("no topics".to_owned()), ..full() };
         assert_eq!(Hello::decode(&partial.encode()).unwrap(), partial);
         assert_eq!(partial.encode()[1..], [&expected[1..], b"\x12\x69no topics"].concat());
+        let agreed = Hello { switches_change: Some(SwitchesChange::Agreed), ..full() };
+        assert_eq!(Hello::decode(&agreed.encode()).unwrap(), agreed);
+        assert_eq!(agreed.encode()[1..], [&expected[1..], b"\x18\x18\x01"].concat());
         let web = Hello { web_address: WebAddress::parse("http://a:7").ok(), ..full() };
         assert_eq!(Hello::decode(&web.encode()).unwrap(), web);
         assert_eq!(web.encode()[1..], [&expected[1..], b"\x13\x6ahttp://a:7"].concat());

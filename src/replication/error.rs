@@ -9,8 +9,8 @@ use quorate_storage::{DiskFault, Hole, Lack, OpenError};
 
 use super::bootstrap::rules::BootstrapFault;
 use super::members::directory_check::Dismissal;
-use crate::log_state::Outdated;
 use crate::log_state::error::StorageError;
+use crate::log_state::{OfflineError, Outdated};
 use crate::peer::MeshError;
 use quorate_domain::id::ClusterId;
 use quorate_domain::node::members::MemberRole;
@@ -169,7 +169,7 @@ pub enum StartError {
     },
     /// The nodes that this one sees do not replicate the same.
     #[error(
-        "{name} cannot join with other settings in [replication]: it has {switches}; {message}. Use the same section on all nodes, because it cannot be changed for an existing cluster"
+        "{name} cannot join with other settings in [replication]: it has {switches}; {message}. Use the same section on all nodes"
     )]
     OtherSwitches {
         /// This node.
@@ -179,15 +179,28 @@ pub enum StartError {
         /// What the other node replicates, in its words.
         message: String,
     },
-    /// The settings have changed since the node became a member.
+    /// The settings have changed, and existing topics would change sides.
     #[error(
-        "[replication] cannot be changed for an existing cluster: this node has {switches}, and joined with {joined}. Restore these settings"
+        "[replication] cannot be changed from {previous} to {switches} yet. Nothing was changed.\n{conflicts}"
     )]
     SwitchesChanged {
         /// What the settings say now.
         switches: String,
-        /// What they said then.
-        joined: String,
+        /// What they said before.
+        previous: String,
+        /// The topics, and the commands that move them.
+        conflicts: String,
+    },
+    /// The settings have changed, and the local log cannot be searched for topics that would change sides.
+    #[error(
+        "[replication] cannot be changed, because the local log cannot be read (to start without its topics, move {} away)",
+        dir.display()
+    )]
+    LocalLogUnchecked {
+        /// The folder of the local log.
+        dir: PathBuf,
+        /// Why it cannot be read.
+        source: Box<OfflineError>,
     },
     /// A restored state has topics that the settings leave out of replication: nobody would see them.
     #[error(
@@ -265,6 +278,7 @@ impl StartError {
             | Self::Snapshots(_)
             | Self::IdentityUnreadable { .. }
             | Self::IdentityMissing { .. }
+            | Self::LocalLogUnchecked { .. }
             | Self::LogMissing { .. }
             | Self::VoteUnproven { .. }
             | Self::State { .. } => ExitCode::DAMAGED,

@@ -109,6 +109,10 @@ impl JoinServer {
         let hello = self.peers.mesh().peers().get(name).map(|info| info.hello.clone());
         let hello = hello.filter(|hello| hello.cluster.is_none());
         let nonce = hello.ok_or("it belongs to a cluster, or is gone")?.directory_nonce;
+        // The others would take the new member's settings as proof that all have agreed to them.
+        if self.peers.mesh().hello().switches_change.is_some() {
+            return Err("the members have not finished changing replication.topics".to_owned());
+        }
         self.check_level(own, name, nonce).await?;
         if let Some((node, member)) = self.members()?.named(name.as_str())
             && former == Some(FormerMember { node, nonce: member.nonce })

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use quorate_storage::index::{Index, IndexLocation};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{Groups, write_or_wait};
 use crate::background::cluster_duties::{ClusterDuties, Progress};
@@ -106,6 +106,7 @@ impl Assembly {
     pub(super) async fn run(
         self,
         bootstrap: BootstrapSettings,
+        change: Option<switches::Change>,
         preloaded: Option<Preloaded>,
         mut streams: mpsc::Receiver<IncomingStream>,
     ) -> Result<Replication, StartError> {
@@ -144,8 +145,14 @@ impl Assembly {
             clock: self.clock,
             supervisor: group.clone(),
         };
-        group.spawn("cluster duties", cluster_duties.run(group.stop_signal()));
+        let (is_changing, (result, changed)) = (change.is_some(), oneshot::channel());
+        let change = change.map(|change| (change, result));
+        group.spawn("cluster duties", cluster_duties.run(change, group.stop_signal()));
         self.spawn_notes(&core, committed, voting.log_ends);
+        if is_changing && let Err(error) = changed.await.unwrap_or(Err(StartError::Stopped)) {
+            core.stop(Duration::ZERO).await;
+            return Err(error);
+        }
         Ok(Replication { core })
     }
 

@@ -56,7 +56,7 @@ use crate::peer::{Mesh, MeshError, MeshSettings, Refusal, ResetKey};
 use crate::settings::{Formation, PeerSettings, ReplicationSettings, Switches};
 use crate::status::NodeState;
 use quorate_domain::node::name::NodeName;
-use quorate_protocol::peer_message::Hello;
+use quorate_protocol::peer_message::{Hello, SwitchesChange};
 use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::Supervisor;
 use quorate_runtime::telemetry::event;
@@ -98,7 +98,7 @@ impl Groups {
 impl Replication {
     /// Starts this node's part of the cluster, after the bootstrap of the cluster if there is none
     /// yet. Waits for the other founders without a time limit; dropping the future aborts the
-    /// start.
+    /// start. After a change of the replicated topics, it waits for all members in the same way.
     ///
     /// A node that was removed from its cluster sets its files aside and joins anew. So does one whose
     /// log or newest vote is lost beyond repair, if there are other members.
@@ -158,7 +158,8 @@ impl Replication {
         let (feature_level, switches) = (settings.feature_level, settings.switches);
         let state = watch::Sender::new(NodeState::Starting);
         let mut directory = open_directory(&disk, dir, &retention, &groups.storage).await?;
-        write_or_wait(|| switches::check(&directory, &switches)).await?;
+        let check = || switches::check(&directory, &name, &switches, &groups.storage);
+        let change = when_there_is_space(StartError::is_disk_full, check).await?;
         let known = KnownPeers::open(&disk, &directory.dir);
         // A node that has known a cluster must not create another one.
         let former = FormerMember::read(&disk, &directory.dir);
@@ -172,6 +173,7 @@ impl Replication {
         let (mut store, damage) = opened?;
         let mut hello = first_hello(&name, &directory, store.as_ref(), formation, &switches);
         (hello.version_min, hello.version_max) = peer.versions;
+        hello.switches_change = change.as_ref().map(|_| SwitchesChange::Checking);
         hello.upstream.clone_from(&peer.upstream);
         let returning = roster_to_return_to(&directory, &peer, &known);
         let mesh_settings = mesh_settings(peer, &directory, &known);
@@ -213,7 +215,7 @@ impl Replication {
                 state,
                 clock,
             };
-            Box::pin(assembly.run(bootstrap, preloaded, streams)).await
+            Box::pin(assembly.run(bootstrap, change, preloaded, streams)).await
         };
         let started = started.await;
         if started.is_err() {

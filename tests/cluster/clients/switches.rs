@@ -15,7 +15,7 @@ use quorate::config::{NodeSettings, RunFlags};
 use quorate::domain::topic::replicated::ReplicatedTopics;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::protocol::read::Fetch;
-use quorate::replication::{StartError, backup, restore};
+use quorate::replication::{BackupExtent, BackupSource, restore};
 use quorate::supervisor::ExitCode;
 use quorate_storage::Disk;
 use quorate_storage::disk::RealDisk;
@@ -196,16 +196,8 @@ async fn a_node_that_replicates_other_topics_is_refused_and_names_both() {
         assert!(message.contains("Use the same section on all nodes"), "{message}");
         assert_eq!(error.exit_code(), ExitCode::WRONG_CLUSTER);
     }
-    // Nor does a member change it.
-    cluster.stop("n3").await;
-    let refused =
-        Box::pin(soon(cluster.try_start("n3", cluster.dir_of("n3")))).await.err().unwrap();
-    assert!(matches!(refused, StartError::SwitchesChanged { .. }), "{refused}");
-    let restore = r#"joined with exclude = ["weather"]. Restore these settings"#;
-    assert!(refused.to_string().ends_with(restore), "{refused}");
-    assert_eq!(refused.exit_code(), ExitCode::USAGE);
     cluster.switches.topics = all_but("weather");
-    cluster.start(&["n3", "n4"]).await;
+    cluster.start(&["n4"]).await;
     cluster.settle().await;
 }
 
@@ -221,7 +213,9 @@ async fn a_restored_node_does_not_start_with_settings_that_hide_topics() {
     cluster.stop_all().await;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let (dir, restored) = (cluster.dir_of("n1"), cluster.dir_of("restored"));
-    let (_, file) = backup(&disk, &dir, &cluster.dir_of("backup"), true).unwrap();
+    let source = BackupSource::read(&disk, &dir, BackupExtent::WholeLog).unwrap();
+    let file = dir.with_file_name("backup");
+    std::fs::write(&file, source.pieces().flat_map(Result::unwrap).collect::<Vec<u8>>()).unwrap();
     restore(&disk, &file, &restored, &name("n1")).await.unwrap();
     for (topics, branches) in [
         (all_but("weather"), "weather"),
@@ -234,11 +228,11 @@ async fn a_restored_node_does_not_start_with_settings_that_hide_topics() {
         assert!(text.starts_with(&format!("the backup has topics in {branches}, which")), "{text}");
         assert_eq!(refused.exit_code(), ExitCode::USAGE);
     }
-    for topics in [all_but("news"), all_but("news/local")] {
+    for topics in [all_but("news"), all_but("stock")] {
         let is_first = topics == all_but("news");
         cluster.switches.topics = topics;
         let started = Box::pin(soon(cluster.try_start("n1", restored.clone()))).await;
-        assert_eq!(started.is_ok(), is_first, "from the first start on the settings are final");
+        assert_eq!(started.is_ok(), is_first, "later starts check the topics too");
         if let Ok(running) = started {
             soon(running.node.started()).await;
             assert_eq!(running.node.view().topics().len(), 2);

@@ -7,3 +7,4 @@ mod leader_killed;
 mod outage;
 mod spread;
 mod stops;
+mod switches;

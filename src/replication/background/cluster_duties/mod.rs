@@ -1,5 +1,5 @@
 //! Commands that the cluster itself needs. Every node records its `start` and its `capacity`; the leader looks after `members`,
-//! `sessions`, `removals`, `spent_topics` and `views`.
+//! `sessions`, `removals`, `spent_topics` and `views`. All members together change the `switches`.
 
 mod capacity;
 mod members;
@@ -7,6 +7,7 @@ mod removals;
 mod sessions;
 mod spent_topics;
 mod start;
+mod switches;
 mod views;
 
 use std::sync::Arc;
@@ -15,6 +16,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::members::Silences;
+use self::switches::AwaitedChange;
+pub(crate) use self::switches::change_waits_for;
 use crate::cluster::Roster;
 use crate::core::Core;
 use crate::directory::marker::Marker;
@@ -67,17 +70,20 @@ pub(crate) struct ClusterDuties {
 
 impl ClusterDuties {
     /// Runs until `stop`.
-    pub(crate) async fn run(self, mut stop: StopSignal) {
+    pub(crate) async fn run(self, change: Option<AwaitedChange>, mut stop: StopSignal) {
         tokio::select! {
             () = stop.stopped() => {}
-            () = self.work() => {}
+            () = self.work(change) => {}
         }
     }
 
-    async fn work(&self) {
+    async fn work(&self, change: Option<AwaitedChange>) {
         let drawn_password = self.await_bootstrap().await;
         self.await_start().await;
         self.await_lineage().await;
+        if !self.await_switches(change).await {
+            return;
+        }
         self.report_capacity().await;
         self.progress.send_replace(Progress::Started { drawn_password });
         // Removals may take long, and the other duties cannot wait.

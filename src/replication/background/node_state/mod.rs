@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{broadcast, watch};
 
-use crate::background::cluster_duties::Progress;
+use crate::background::cluster_duties::{Progress, change_waits_for};
 use crate::background::lag::Lag;
 use crate::background::waiting::Waiting;
 use crate::consensus::pace::Pace;
@@ -325,6 +325,11 @@ impl NodeStateWatch {
 
     /// What has to happen before this node is ready, if it is not.
     fn waits_for(&self, advance: &mut Advance) -> Option<String> {
+        if !self.has_started()
+            && let Some(members) = change_waits_for(&self.core.peers)
+        {
+            return Some(members);
+        }
         match self.core.current_state() {
             NodeState::Joining | NodeState::Inquorate => {
                 let (peers, obstacle) = (&self.core.peers, self.pace.obstacle());

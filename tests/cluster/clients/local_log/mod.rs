@@ -1,5 +1,6 @@
 //! Topics outside of replication, which live in the log of one node.
 
+mod change;
 mod disk;
 mod quotas;
 mod rights;
