@@ -43,7 +43,7 @@ pub(crate) struct ContinuousBackup {
 /// What the thread shares with the node.
 #[derive(Debug)]
 pub(super) struct Context {
-    pub(super) settings: BackupSettings,
+    pub(super) backup: BackupSettings,
     pub(super) replication: Replication,
     pub(super) clock: Clock,
     is_finishing: AtomicBool,
@@ -53,9 +53,9 @@ pub(super) struct Context {
 }
 
 /// Refuses settings with which no upload could succeed. This does not contact the store.
-pub(crate) fn check(settings: &BackupSettings) -> Result<(), ConfigError> {
-    if let Some(url @ StoreUrl::S3 { .. }) = &settings.url {
-        Store::at(url, &access(settings)).map_err(|error| ConfigError::Value {
+pub(crate) fn check(backup: &BackupSettings) -> Result<(), ConfigError> {
+    if let Some(url @ StoreUrl::S3 { .. }) = &backup.url {
+        Store::at(url, &access(backup)).map_err(|error| ConfigError::Value {
             key: "backup.url",
             value: url.to_string(),
             limit: error.to_string(),
@@ -68,14 +68,14 @@ pub(crate) fn check(settings: &BackupSettings) -> Result<(), ConfigError> {
 impl ContinuousBackup {
     /// Returns `None` if no store is configured.
     pub(crate) fn start(
-        settings: &BackupSettings,
+        backup: &BackupSettings,
         replication: &Replication,
         supervisor: &Supervisor,
         clock: Clock,
     ) -> Result<Option<Self>, NodeError> {
         metrics::backup_progress(0, Duration::ZERO);
-        let Some(url) = settings.url.clone() else { return Ok(None) };
-        let context = Arc::new(Context::new(settings.clone(), replication.clone(), clock));
+        let Some(url) = backup.url.clone() else { return Ok(None) };
+        let context = Arc::new(Context::new(backup.clone(), replication.clone(), clock));
         let ((wake, woken), (running, ended)) = (mpsc::sync_channel(1), oneshot::channel());
         let (group, shared) = (supervisor.group("continuous backup"), Arc::clone(&context));
         group.spawn_thread("backup upload", move |stop| {
@@ -111,10 +111,10 @@ impl Drop for ContinuousBackup {
 }
 
 impl Context {
-    pub(super) fn new(settings: BackupSettings, replication: Replication, clock: Clock) -> Self {
+    pub(super) fn new(backup: BackupSettings, replication: Replication, clock: Clock) -> Self {
         let stored = Mutex::new((0, clock.now()));
         Self {
-            settings,
+            backup,
             replication,
             clock,
             is_finishing: AtomicBool::new(false),
@@ -200,7 +200,7 @@ fn lead(
     stop: &StopSignal,
     succeeded: impl FnOnce(),
 ) -> Result<(), UploadError> {
-    let store = open(url, &context.settings)?.until(stop.clone());
+    let store = open(url, &context.backup)?.until(stop.clone());
     let mut uploader = Uploader::resume(context, &store)?;
     let entry = context.stored().0;
     tracing::info!(event = event::BACKUP_RUNS, %url, entry, "the continuous backup is up to date");
@@ -213,15 +213,15 @@ fn lead(
     uploader.upload_entries()
 }
 
-fn open(url: &StoreUrl, settings: &BackupSettings) -> Result<Store, StoreError> {
+fn open(url: &StoreUrl, backup: &BackupSettings) -> Result<Store, StoreError> {
     if let Some(path) = url.directory() {
         folder::create(path).map_err(file_error(path))?;
     }
-    Store::at(url, &access(settings))
+    Store::at(url, &access(backup))
 }
 
-fn access(settings: &BackupSettings) -> Access {
-    Access { credentials_file: settings.credentials_file.clone(), iam_role: settings.iam_role }
+fn access(backup: &BackupSettings) -> Access {
+    Access { credentials_file: backup.credentials_file.clone(), iam_role: backup.iam_role }
 }
 
 fn log_failure(error: &UploadError) {

@@ -48,7 +48,7 @@ impl<'a> Uploader<'a> {
         let resumed = Self::catch_up(context, store, &history);
         // A full store takes nothing until its expired objects are gone.
         if matches!(resumed, Err(UploadError::Store(_))) && context.may_reclaim() {
-            let (now_ms, retain) = (context.clock.wall_ms(), context.settings.retain);
+            let (now_ms, retain) = (context.clock.wall_ms(), context.backup.retain);
             tolerate(retention::apply(store, &history, now_ms, retain, || {
                 sound_state(context).map(drop)
             }))?;
@@ -102,7 +102,7 @@ impl<'a> Uploader<'a> {
 
     /// Does whatever is due. A failed snapshot or deletion does not stop the upload of entries.
     pub(super) fn step(&mut self) -> Result<(), UploadError> {
-        let Context { clock, settings, .. } = self.context;
+        let Context { clock, backup, .. } = self.context;
         self.upload_entries_if_due()?;
         if self.is_snapshot_due() {
             let machine = sound_state(self.context)?;
@@ -110,8 +110,7 @@ impl<'a> Uploader<'a> {
             // The entries first, so that the snapshot never appears behind a gap.
             self.upload_entries()?;
             tolerate(self.upload_snapshot(name, &head, &machine))?;
-            self.snapshot_allowed =
-                clock.now() + settings.snapshot_interval.min(SNAPSHOT_PAUSE_MAX);
+            self.snapshot_allowed = clock.now() + backup.snapshot_interval.min(SNAPSHOT_PAUSE_MAX);
         }
         if clock.now() >= self.review_due {
             let history = self.store.history(self.end.history)?;
@@ -119,10 +118,10 @@ impl<'a> Uploader<'a> {
                 return Err(UploadError::Lost { entry: self.end.last });
             }
             let store = self.store;
-            tolerate(retention::apply(store, &history, clock.wall_ms(), settings.retain, || {
+            tolerate(retention::apply(store, &history, clock.wall_ms(), backup.retain, || {
                 self.keep_up()
             }))?;
-            let interval = settings.retain.min(settings.snapshot_interval).min(REVIEW_INTERVAL_MAX);
+            let interval = backup.retain.min(backup.snapshot_interval).min(REVIEW_INTERVAL_MAX);
             self.review_due = clock.now() + interval;
         }
         Ok(())
@@ -131,7 +130,7 @@ impl<'a> Uploader<'a> {
     /// Uploads all entries that this node has applied.
     pub(super) fn upload_entries(&mut self) -> Result<(), UploadError> {
         let began = self.context.clock.now();
-        self.entries_due = began + self.context.settings.interval;
+        self.entries_due = began + self.context.backup.interval;
         let (newest, hash) = self.state().map(|machine| (machine.applied(), machine.hash()))?;
         while let Some((name, bytes)) = self.encode_entries(newest, hash)? {
             self.put(&name, bytes)?;
@@ -183,10 +182,10 @@ impl<'a> Uploader<'a> {
     }
 
     fn is_snapshot_due(&self) -> bool {
-        let Context { clock, settings, .. } = self.context;
+        let Context { clock, backup, .. } = self.context;
         let is_old = |snapshot: ObjectName| {
             let age_ms = clock.wall_ms().abs_diff(snapshot.latest_ms);
-            snapshot.last < self.end.last && age_ms >= milliseconds(settings.snapshot_interval)
+            snapshot.last < self.end.last && age_ms >= milliseconds(backup.snapshot_interval)
         };
         clock.now() >= self.snapshot_allowed && self.snapshot.is_some_and(is_old)
     }

@@ -215,7 +215,7 @@ fn large_uploads_are_split_and_purged_entries_leave_a_gap() {
 fn objects_expire_while_the_store_refuses_uploads() {
     let (dir, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (mut node, store) = (Running::start(dir.path(), ""), open(target.path()));
-    node.context.settings.retain = Duration::ZERO;
+    node.context.backup.retain = Duration::ZERO;
     Uploader::resume(&node.context, &store).unwrap();
     let id = history(target.path()).unwrap().id;
     store.put(&ObjectName::snapshot(id, 0, 0, 0), "expired".into()).unwrap();
