@@ -127,9 +127,12 @@ pub(super) fn absent_after(history: &History, reached: u64) -> (u64, Option<Read
     let entries = history.entries.iter().map(|object| object.name.first.saturating_sub(1));
     let ends = entries.chain(history.snapshots.iter().map(|object| object.name.last));
     let last = ends.filter(|end| *end > reached).min().unwrap_or(reached + 1);
-    // Entries between the two periods are left from a snapshot whose upload was interrupted.
     let next = history.snapshots.iter().find(|it| it.name.last > reached);
-    let is_purged = next.is_some_and(|it| it.name.begins_period);
+    // If the upload of a period's first snapshot was interrupted, only the entries after it remain.
+    let was_begun =
+        history.entries.iter().any(|it| it.name.first == last + 1 && it.name.begins_period);
+    let is_purged =
+        next.is_some_and(|it| it.name.begins_period && (it.name.last == last || was_begun));
     let missing = ReadError::MissingEntries { history: history.id, first: reached + 1, last };
     (last, (!is_purged).then_some(missing))
 }

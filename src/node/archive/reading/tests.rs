@@ -193,11 +193,15 @@ fn entries_that_were_purged_before_their_upload_are_a_gap_and_not_damage() {
     assert!(matches!(it.problems()[..], [ReadError::MissingEntries { first: 4, last: 7, .. }]));
     std::fs::rename(it.path(name), it.path(ObjectName { begins_period: true, ..name })).unwrap();
     assert!(it.problems().is_empty());
-    it.entries(6, 6);
-    assert!(it.problems().is_empty());
     for point in [Point::Entry(5), Point::Time(35)] {
         assert!(matches!(it.at(point), Err(ReadError::Outside { .. })));
     }
+    // The gap does not hide an object that was lost before it.
+    it.entries(5, 5);
+    assert!(matches!(it.problems()[..], [ReadError::MissingEntries { first: 4, last: 4, .. }]));
+    let mut interrupted = it.history();
+    interrupted.entries[1].name.begins_period = true;
+    assert!(matches!(super::point::absent_after(&interrupted, 3), (4, None)));
 }
 
 #[test]
