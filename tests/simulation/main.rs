@@ -17,7 +17,7 @@
 //!   expected answers, states and events.
 //! - [`world`] runs machines, network, disks and faults; [`workload`] is what clients do in it;
 //!   [`runs`] combines them and has the history judged; [`runs::scarcity`] adds a small state limit, a narrow link and slow
-//!   look-ups of names.
+//!   look-ups of names; [`runs::transfers`] moves money between accounts in transactions.
 //! - [`slowness`] runs clusters whose links and disks are slow all the time; [`distances`] those with one distant member.
 //! - [`mqtt`] runs devices in the same worlds, and judges what they have received.
 //! - [`model`] and [`special_model`] generate correct histories, which every oracle must accept, and into

@@ -128,6 +128,11 @@ fn values(history: &History, replay: &Replay) -> Result<(), Violation> {
             // Views publish values again, and events of time series have an oracle of their own.
             continue;
         }
+        let command = replay.command(event.position.index).and_then(|it| it.command.as_ref());
+        if matches!(command, Some(Command::Transact(_))) {
+            // Balances are not unique. The ledger of the runs with transfers judges them.
+            continue;
+        }
         let Some(value) = number_of(value) else { continue };
         let Some(count) = counts.get_mut(&value) else {
             let text = format!("{value} of {} at {} was never sent", topic.path, event.position);
