@@ -176,6 +176,8 @@ impl Tour {
             return Err(InspectError::NotANode { dir: dir.to_owned() });
         }
         let owner = match &identity {
+            // The files of a log that belongs to no cluster carry its lineage instead.
+            Ok(Some(IdentityFacts { cluster_id: 0, lineage, .. })) => Some((*lineage, *lineage)),
             Ok(Some(identity)) => Some((identity.cluster_id, identity.lineage)),
             _ => segments.iter().rev().find_map(|segment| {
                 segment
