@@ -31,6 +31,8 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("commands in flight", &["limits.session_in_flight"]),
     ("sessions", &["limits.connections"]),
     ("memory for clients that read slowly or replay past events", &[]),
+    ("backup downloads", &["BACKUPS_MAX"]),
+    ("backup downloads per principal", &["PRINCIPAL_BACKUPS_MAX"]),
     ("HTTP event streams per principal", &["STREAMS_MAX pool"]),
     ("topics per HTTP event stream", &["TOPICS_MAX events"]),
     ("members", &["MEMBERS_MAX"]),

@@ -218,6 +218,11 @@ fn follow_beside_a_cluster(page: &str) -> usize {
 }
 
 #[test]
+fn the_examples_of_loading_print_what_the_page_shows() {
+    assert!(follow_beside_a_cluster(&page("docs/loading.md")) >= 13);
+}
+
+#[test]
 fn the_examples_of_topics_print_what_the_page_shows() {
     assert!(follow_beside_a_cluster(&page("docs/topics.md")) >= 10);
 }
@@ -291,6 +296,11 @@ fn the_examples_of_topics_over_http_print_what_the_page_shows() {
 }
 
 #[test]
+fn the_examples_of_transactions_print_what_the_page_shows() {
+    assert!(follow_over_http(&page("docs/transactions.md")) >= 15);
+}
+
+#[test]
 fn the_examples_of_mqtt_print_what_the_page_shows() {
     Command::new("mosquitto_pub")
         .arg("--help")
@@ -324,6 +334,28 @@ fn the_examples_of_remote_servers_print_what_the_page_shows() {
     let address = format!("127.0.0.1:{port}");
     let page = page("docs/remotes.md").replace("127.0.0.1:7500", &address);
     assert!(reader.follow(&page) >= 10);
+}
+
+#[test]
+fn what_is_replicated_changes_as_the_page_shows() {
+    let _turn = super::harness::take_turn();
+    // The base port ends with a zero, as on the page.
+    let ports = format!("127.0.0.1:{}", free_base_port() / 10);
+    let page = page("docs/local-topics.md").replace("127.0.0.1:760", &ports);
+    assert!(Reader::new().follow(&page) >= 15);
+}
+
+#[test]
+fn the_examples_of_several_clusters_print_what_the_page_shows() {
+    let _turn = super::harness::take_turn();
+    let mut page = page("docs/scaling.md");
+    for shown in [7500, 7600, 7700] {
+        let port = free_base_port();
+        for before in ["--base-port ", "127.0.0.1:"] {
+            page = page.replace(&format!("{before}{shown}"), &format!("{before}{port}"));
+        }
+    }
+    assert!(Reader::new().follow(&page) >= 20);
 }
 
 #[test]
