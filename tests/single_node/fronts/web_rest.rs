@@ -533,6 +533,7 @@ async fn the_description_names_every_route() {
         "/v1/tickets",
         "/v1/topics",
         "/v1/topics/{path}",
+        "/v1/transactions",
         "/v1/updates",
     ];
     assert_eq!(paths, expected);
