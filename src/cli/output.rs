@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -47,6 +48,11 @@ pub fn bytes(bytes: &[u8]) {
     let mut out = io::stdout().lock();
     let written = out.write_all(bytes);
     exit_on_closed_pipe(written.and_then(|()| out.flush()));
+}
+
+/// Standard output without a buffer, for binary data. Its writer has to report a closed pipe.
+pub(super) fn as_file() -> io::Result<std::fs::File> {
+    Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
 }
 
 /// Writes one JSON value as a line.

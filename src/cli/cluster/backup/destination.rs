@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Seek as _};
-use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -11,6 +10,7 @@ use quorate_storage::Disk as _;
 use quorate_storage::disk::RealDisk;
 
 use crate::failure::Failure;
+use crate::output;
 use quorate_runtime::entropy;
 
 /// The names of standard output. Opening the paths would fail for a socket, or for a pipe of another user.
@@ -44,7 +44,7 @@ impl Destination {
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let file_type = path.metadata().map(|found| found.file_type());
         let (file, kind) = if STANDARD_OUTPUT.iter().any(|name| path.as_os_str() == *name) {
-            (io::stdout().as_fd().try_clone_to_owned().map(File::from), Kind::StandardOutput)
+            (output::as_file(), Kind::StandardOutput)
         } else if file_type.is_ok_and(|it| it.is_fifo() || it.is_char_device()) {
             (File::options().write(true).open(path), Kind::Stream)
         } else if path.is_dir() {
