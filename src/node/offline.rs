@@ -116,7 +116,7 @@ const IDENTITY: &str = "identity";
 pub async fn restore(file: &Path, dir: &Path, name: &NodeName) -> Result<Backup, BackupFileError> {
     let state = std::fs::File::open(file).and_then(|mut file| BackupState::read(&mut file));
     let state = state.map_err(|source| BackupError::State { file: file.to_owned(), source })?;
-    restore_state(state, dir, name).await
+    Box::pin(restore_state(state, dir, name)).await
 }
 
 /// As [`restore`], with a state that has been read.

@@ -169,15 +169,15 @@ async fn survives_any_death(seeds: [&[&str]; 3]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_seed_for_all() {
-    survives_any_death([&["n1"], &["n1"], &["n1"]]).await;
+    Box::pin(survives_any_death([&["n1"], &["n1"], &["n1"]])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ring_of_seeds() {
-    survives_any_death([&["n2"], &["n3"], &["n1"]]).await;
+    Box::pin(survives_any_death([&["n2"], &["n3"], &["n1"]])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chain_of_seeds() {
-    survives_any_death([&[], &["n1"], &["n2"]]).await;
+    Box::pin(survives_any_death([&[], &["n1"], &["n2"]])).await;
 }
