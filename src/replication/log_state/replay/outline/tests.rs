@@ -7,13 +7,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
 use quorate_domain::command::entry::Payload;
+use quorate_domain::command::step::{Step, StepAction};
 use quorate_domain::command::{
-    AddTopic, Command, OpenSession, PublishMessage, RemoveTopics, SetByPath, TopicAction, Update,
+    AddMember, AddTopic, Command, NodeStarted, OpenSession, PublishMessage, RemoveTopics,
+    SetByPath, TopicAction, Transact, Update,
 };
+use quorate_domain::constraint::Constraint;
 use quorate_domain::effect::{ChangedSession, CloseReason, Effect, SessionChange};
 use quorate_domain::id::{Index, NodeId, Origin, Position, SessionId, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::machine::fuzzing::script;
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_domain::topic::update_options::UpdateOptions;
@@ -170,6 +174,36 @@ fn the_events_of_random_commands_are_those_of_apply_before_and_after_a_restart()
     }
     kinds.remove("lock");
     assert_eq!(kinds.len(), 7, "{kinds:?}");
+}
+
+#[test]
+fn the_long_values_of_a_transaction_are_taken_from_the_log() {
+    const VALUE_BYTES: usize = 10_000;
+    let steps = ["a", "b", "c"].map(|name| {
+        let value = TypedValue {
+            value_type: TopicType::String,
+            bytes: Some(name.repeat(VALUE_BYTES).into()),
+        };
+        let action =
+            StepAction::Set { specification: Some(Specification::plain(TopicType::String)), value };
+        Step { path: TopicPath::parse(name).unwrap(), constraint: Constraint::no_topic(), action }
+    });
+    let mut entries =
+        of_commands([Command::Transact(Transact::new(steps.into()).unwrap())]).entries;
+    let member = AddMember { name: "n1".to_owned(), nonce: 1, replica: false };
+    let of_cluster =
+        |command: Command| Proposal { origin: Origin::default(), command: command.encode() };
+    entries[0].proposals.push(of_cluster(Command::AddMember(member)));
+    let node =
+        Applied::of(entries.clone()).machine.configuration().members().named("n1").unwrap().0;
+    let started = NodeStarted { node, incarnation: 1, feature_level: FeatureLevel::NEWEST };
+    entries[0].proposals.push(of_cluster(Command::NodeStarted(started)));
+    let applied = Applied::of(entries);
+    assert_eq!(applied.machine.topics().len(), 3);
+    let outline = applied.open(&applied.written(100), applied.end());
+    assert_eq!(applied.lacking(&outline), [0; 0]);
+    let chunk = outline.chunk_with(applied.end() - 1).unwrap();
+    assert!(outline.read(&chunk, Section::Exceptions).unwrap().len() < VALUE_BYTES);
 }
 
 /// Random commands rarely pass a lock, deal a value to a shared subscription, or change a session.
