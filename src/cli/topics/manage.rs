@@ -21,7 +21,7 @@ use quorate_domain::topic::value;
 use quorate_runtime::supervisor::ExitCode;
 
 use super::fields::{json_headers, json_value, printed_type, value_in_line};
-use super::wildcards;
+use super::{mismatch, wildcards};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
@@ -295,6 +295,13 @@ async fn set_value(
     if set.locked && answered.as_ref().is_err_and(is_unlocked) {
         let name = std::env::var("QUORATE_LOCK").unwrap_or_default();
         anyhow::bail!("cannot set {path}: the lock {name} is no longer held (306)");
+    }
+    if let (Err(error), Some(topic), Some(wanted)) = (&answered, &found, specification)
+        && (error.code() == Some(ErrorCode::ExistsMismatch)
+            || error.code() == Some(ErrorCode::IncompatibleValue)
+                && wanted.topic_type() != topic_type)
+    {
+        anyhow::bail!("cannot set {path}: {error}{}", mismatch::explained(topic, wanted));
     }
     answered.with_context(|| format!("cannot set {path}"))
 }

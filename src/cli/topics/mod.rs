@@ -4,6 +4,7 @@ pub mod fields;
 mod history;
 mod load;
 mod manage;
+mod mismatch;
 mod missing;
 mod series;
 mod transact;

@@ -43,7 +43,7 @@ pub enum ConfigError {
         message: String,
     },
     /// An unknown key.
-    #[error("{}: there is no key {key}{}", path.display(), suggestion(.nearest.as_deref()))]
+    #[error("{}: there is no key {key}{}", path.display(), suggestion(.key, .nearest.as_deref()))]
     UnknownKey {
         /// Which file.
         path: PathBuf,
@@ -105,8 +105,14 @@ fn looks_like(letter: char) -> Option<&'static str> {
     }
 }
 
-fn suggestion(nearest: Option<&str>) -> String {
-    nearest.map(|key| format!("; did you mean {key}?")).unwrap_or_default()
+fn suggestion(key: &str, nearest: Option<&str>) -> String {
+    let Some(nearest) = nearest else { return String::new() };
+    match key.split_once('.') {
+        Some((section, name)) if name == nearest => format!(
+            "; the line that begins with `{name}` is in the section [{section}], and belongs above the first section"
+        ),
+        _ => format!("; did you mean {nearest}?"),
+    }
 }
 
 #[cfg(all(test, feature = "profile"))]

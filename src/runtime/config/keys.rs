@@ -45,6 +45,8 @@ fn nearest(key: &str, known: &[&'static str]) -> Option<&'static str> {
     let last = |key: &str| key.rsplit('.').next().map(str::to_owned).unwrap_or_default();
     let misplaced = known.iter().copied().find(|known| last(known) == last(key));
     let sections = known.iter().filter_map(|known| Some(known.split_once('.')?.0));
+    // A line such as `backup.url = …` that was appended to a file with sections.
+    let appended = sections.clone().find(|section| *section == last(key));
     let similar = known
         .iter()
         .copied()
@@ -53,7 +55,7 @@ fn nearest(key: &str, known: &[&'static str]) -> Option<&'static str> {
         .min()
         .filter(|(distance, _)| *distance <= DISTANCE_MAX)
         .map(|(_, known)| known);
-    similar.or(misplaced)
+    appended.or(similar).or(misplaced)
 }
 
 #[cfg(test)]

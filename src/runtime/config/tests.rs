@@ -329,6 +329,7 @@ fn what_is_wrong_is_refused_with_key_value_limit_and_a_way_out() {
         ("[cluster]\nexpcet = 3", "no key cluster.expcet; did you mean cluster.expect?"),
         ("[clutser]\nexpect = 3", "no key clutser; did you mean"),
         ("[cluster]\nretain_bytes = '2GiB'", "did you mean log.retain_bytes?"),
+        ("[web]\nbackup.url = 'b'", "in the section [web], and belongs above the first section"),
         ("[colour]\nred = true", "there is no key colour"),
         // Replication.
         ("[replication]\ntopic = 1", "no key replication.topic; did you mean replication.topics?"),

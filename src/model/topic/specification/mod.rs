@@ -82,11 +82,25 @@ pub struct Specification {
     properties: BTreeMap<&'static str, Arc<str>>,
 }
 
+/// Points to `REMOVAL` if the key is what other systems call a time to live.
+fn expiry_advice(key: &str) -> &'static str {
+    let key = key.to_ascii_uppercase();
+    if ["TTL", "EXPIR", "TIME_TO_LIVE"].iter().any(|word| key.contains(word)) {
+        "for a time to live, use a removal policy such as 'REMOVAL=when no updates for 1h'; "
+    } else {
+        ""
+    }
+}
+
 /// The reason why a specification is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecificationError {
     /// There is no property with this key.
-    #[error("{key:?} is not a topic property; the properties are {}", listed_keys())]
+    #[error(
+        "{key:?} is not a topic property; {}the properties are {}",
+        expiry_advice(key),
+        listed_keys()
+    )]
     UnknownKey {
         /// The key, truncated to 64 characters.
         key: String,
