@@ -9,6 +9,7 @@
 pub mod bench;
 pub mod certificate;
 pub mod cluster;
+pub mod compression;
 pub mod failure;
 mod feed;
 pub mod moment;

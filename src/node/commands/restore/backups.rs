@@ -192,10 +192,12 @@ fn print_verified(id: HistoryId, verified: &Verified, as_json: bool) {
         }));
     }
     output::line(format!(
-        "cluster {}, lineage {}: {} objects read, {entries} entries replayed, {hashes} state hashes equal",
+        "cluster {}, lineage {}: {} read, {} replayed, {} equal",
         id.cluster,
         id.lineage,
-        objects.len()
+        counted(objects.len(), "object", "objects"),
+        counted(entries, "entry", "entries"),
+        counted(hashes, "state hash", "state hashes")
     ));
     for problem in problems {
         output::line(problem.to_string());
@@ -233,7 +235,13 @@ fn state_json(Backup { entry, wall_time_ms, topics, state_hash, .. }: Backup) ->
 
 fn intact_text(Backup { entry, wall_time_ms, topics, state_hash, .. }: Backup) -> String {
     let time = output::time(wall_time_ms);
-    format!("intact: {topics} topics after entry {entry}, {time}, state hash {state_hash:016x}")
+    let topics = counted(topics, "topic", "topics");
+    format!("intact: {topics} after entry {entry}, {time}, state hash {state_hash:016x}")
+}
+
+fn counted(count: impl ToString, one: &str, several: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {}", if count == "1" { one } else { several })
 }
 
 fn removals(arguments: &Search) -> anyhow::Result<ExitCode> {
@@ -257,8 +265,8 @@ fn removals(arguments: &Search) -> anyhow::Result<ExitCode> {
     warn_of_gaps(&histories, *since);
     if removals.omitted > 0 {
         output::note(format!(
-            "{} earlier removals are not shown; specify a selector, or raise --limit",
-            removals.omitted
+            "{} not shown; specify a selector, or raise --limit",
+            counted(removals.omitted, "earlier removal is", "earlier removals are")
         ));
     }
     if removals.found.is_empty() {

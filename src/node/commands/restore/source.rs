@@ -8,6 +8,7 @@ use anyhow::Context as _;
 
 use crate::archive::reading::{Point, ReadError, Reader, choose};
 use crate::archive::{Access, History, Store};
+use quorate_cli::compression::read_decompressed;
 use quorate_cli::failure::Failure;
 use quorate_cli::moment::Moment;
 use quorate_cli::output;
@@ -174,14 +175,15 @@ pub(super) fn read(
     }
 }
 
-/// Reads a backup file; `-` is standard input.
+/// Reads a backup file, plain or gzip; `-` is standard input.
 pub(super) fn read_file(path: &Path) -> io::Result<BackupState> {
     let progress = |bytes| output::progress_in_bytes(bytes).with_message("read");
     if path != "-" {
         let file = File::open(path)?;
         let found = file.metadata()?;
-        return BackupState::read(
-            &mut progress(found.is_file().then_some(found.len())).wrap_read(file),
+        return read_decompressed(
+            progress(found.is_file().then_some(found.len())).wrap_read(file),
+            BackupState::read,
         );
     }
     if io::stdin().is_terminal() {
@@ -189,7 +191,7 @@ pub(super) fn read_file(path: &Path) -> io::Result<BackupState> {
             "standard input is a terminal; pipe a backup into the command",
         ));
     }
-    BackupState::read(&mut progress(None).wrap_read(io::stdin().lock()))
+    read_decompressed(progress(None).wrap_read(io::stdin().lock()), BackupState::read)
 }
 
 /// A reader whose progress bar disappears when it is dropped.
