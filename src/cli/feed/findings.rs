@@ -28,6 +28,7 @@ pub(super) enum Subject {
     Booleans(String),
     IndexColumn,
     MergedRows,
+    Windows1252,
     Removal,
     NotRemoved,
     /// A watcher's event after which it may have missed changes.
@@ -88,6 +89,11 @@ impl Subject {
                 "merged_rows",
                 "quotes joined lines that look like separate rows",
                 "if the quotes are part of the text, pass --no-quotes",
+            ),
+            Self::Windows1252 => (
+                "assumed_encoding",
+                "the table is not UTF-8, and was read as Windows-1252",
+                "if these cells look wrong, save it as CSV UTF-8, or convert it with iconv",
             ),
             Self::Removal => {
                 ("skipped_removal", "removals were skipped", "to apply them, pass --removals")
@@ -237,6 +243,10 @@ impl Findings {
             }
             subject => subjects.entry(subject).or_default().add(line, text),
         }
+    }
+
+    pub(super) fn has(&self, subject: &Subject) -> bool {
+        self.counts().subjects.contains_key(subject)
     }
 
     /// Counts a cell whose type was inferred.

@@ -9,13 +9,11 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
 
+use crate::compression::{GZIP, HEAD_BYTES, other_format};
 use quorate_runtime::config::text_file::{decode, is_wide, without_mark};
 
 /// Bytes that are read at once.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// As many as tell what an input is.
-const HEAD_BYTES: u64 = 8;
-const GZIP: &[u8] = b"\x1f\x8b";
 
 /// An input that is no text, or no readable one.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +29,7 @@ pub(crate) enum Refused {
     /// A directory, perhaps of a node.
     #[error(
         "{name} is a directory. To load the topics from a node's data directory, run: quorate state {name} \
-         --json | quorate topics load -"
+         --json | quorate topics load - --skip-policies"
     )]
     Directory {
         /// Which.
@@ -40,7 +38,7 @@ pub(crate) enum Refused {
     /// A file of `quorate backup`.
     #[error(
         "{name} is a backup of a whole cluster. `quorate restore {name} DIR --name n1` creates a node from \
-         it, and `quorate state DIR --json | quorate topics load -` loads its topics"
+         it, and `quorate state {name} --json | quorate topics load - --skip-policies` loads its topics"
     )]
     Backup {
         /// Which input.
@@ -131,17 +129,13 @@ fn begin(mut bytes: Box<dyn Read + Send>) -> io::Result<(Vec<u8>, Box<dyn BufRea
 /// What an input is that begins like this, if it is no text.
 fn refused(name: &str, head: &[u8]) -> Option<Refused> {
     let name = name.to_owned();
-    let compressed = |name, command| Some(Refused::Compressed { name, command });
     if head.starts_with(&quorate_storage::snapshot::format::MAGIC) {
         return Some(Refused::Backup { name });
     }
     match head {
         // An older kind of spreadsheet is no archive.
         [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => Some(Refused::Archive { name }),
-        [b'B', b'Z', b'h', b'1'..=b'9', ..] => compressed(name, "bzcat"),
-        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => compressed(name, "xzcat"),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => compressed(name, "zstdcat"),
-        _ => None,
+        _ => other_format(head).map(|(_, command)| Refused::Compressed { name, command }),
     }
 }
 

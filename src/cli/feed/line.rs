@@ -247,7 +247,7 @@ fn of_export(text: &[u8], line: u64, findings: &Findings) -> Result<Update, Line
 /// Headers without those that the cluster adds to the events of time series.
 fn written_headers(headers: &Headers, findings: &Findings) -> Headers {
     if headers.iter().any(|(name, _)| name.starts_with('$')) {
-        findings.add_metadata("headers.$*");
+        findings.add_metadata("time series headers");
     }
     let written = headers.iter().filter(|(name, _)| !name.starts_with('$'));
     // They were legal with the others.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
-use crate::feed::feeder::{FeedOptions, Feeder};
+use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::{InputError, Updates};
 use crate::feed::{Change, Findings, ReadOptions, Update};
 use crate::output;
@@ -126,7 +126,7 @@ async fn stream(
         specification,
         patience: Duration::from_secs(60),
         keeps_existing: false,
-        trusts_policies: false,
+        policies: Policies::Warn,
         findings: Findings::default(),
     };
     let progress = output::progress(Some(updates.len() as u64), "updates");

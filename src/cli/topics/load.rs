@@ -8,7 +8,7 @@ use indicatif::ProgressBar;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
-use crate::feed::feeder::{FeedOptions, Feeder};
+use crate::feed::feeder::{FeedOptions, Feeder, Policies};
 use crate::feed::updates::Updates;
 use crate::feed::{DecimalMark, Findings, ReadOptions, TableOptions, Template, TypedColumn};
 use crate::profile::ProfileArguments;
@@ -63,6 +63,7 @@ pub(super) struct Load {
     json: bool,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 #[derive(Debug, clap::Args)]
 struct LineArguments {
     /// Apply the fields type, properties and headers in all lines, not only in exports.
@@ -75,6 +76,21 @@ struct LineArguments {
     /// and --keep-existing skips their topics.
     #[arg(long, conflicts_with = "topic")]
     trust_policies: bool,
+    /// Skip and report the topics whose removal policy removes other topics. Use this to restore other users' topics.
+    #[arg(long, conflicts_with_all = ["topic", "trust_policies"])]
+    skip_policies: bool,
+}
+
+impl LineArguments {
+    fn policies(&self, keeps_existing: bool) -> Policies {
+        if self.trust_policies {
+            Policies::Trust
+        } else if self.skip_policies || keeps_existing {
+            Policies::Skip
+        } else {
+            Policies::Warn
+        }
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -95,12 +111,16 @@ struct TableArguments {
     /// Treat quotes in the table as ordinary characters, so that every line is one row.
     #[arg(long, requires = "topic")]
     no_quotes: bool,
+    /// In topic paths, replace each slash in a cell with this text. Use / to keep the slashes.
+    #[arg(long, value_name = "TEXT", requires = "topic")]
+    slash: Option<String>,
 }
 
 impl TableArguments {
     fn options(self) -> Option<TableOptions> {
-        let Self { topic, text: is_text, decimal, column: columns, no_quotes } = self;
-        Some(TableOptions { template: topic?, columns, has_quotes: !no_quotes, is_text, decimal })
+        let Self { topic, text: is_text, decimal, column: columns, no_quotes, slash } = self;
+        let template = topic?.with_slash(slash);
+        Some(TableOptions { template, columns, has_quotes: !no_quotes, is_text, decimal })
     }
 }
 
@@ -133,7 +153,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
         specification,
         patience: profile.patience(),
         keeps_existing: load.keep_existing,
-        trusts_policies: load.lines.trust_policies,
+        policies: load.lines.policies(load.keep_existing),
         findings: findings.clone(),
     };
     let mut feeder = Feeder::new(client.clone(), options, acknowledged);
@@ -165,7 +185,7 @@ pub(super) async fn run(profile: &ProfileArguments, load: Load) -> anyhow::Resul
     client.close().await;
     if load.json {
         output::json(&report);
-    } else {
+    } else if outcome.is_ok() || feeder.tally().count() > 0 {
         output::line(summary(&feeder, &metadata, now));
     }
     for warning in warnings {
@@ -195,7 +215,8 @@ fn summary(feeder: &Feeder, metadata: &[&str], now: Instant) -> String {
         summary += &format!("; removed: {}", feeder.removed());
     }
     if !metadata.is_empty() {
-        summary += &format!("; metadata not imported: {}", metadata.join(", "));
+        summary +=
+            &format!("; not imported, because the cluster assigns them: {}", metadata.join(", "));
     }
     summary
 }

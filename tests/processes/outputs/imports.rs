@@ -114,6 +114,7 @@ fn pipes_and_tables_are_loaded() {
         "load array.json",
         "load page.json",
         "load tabs-utf16.txt --topic 'prices/{city}/{article no}'",
+        "load code-page.csv --topic 'prices/{city}/{article no}'",
         "load <(iconv -f WINDOWS-1252 -t UTF-8 code-page.csv) --topic 'prices/{city}/{article no}'",
     ] {
         let report: Value =
@@ -200,12 +201,48 @@ fn a_policy_does_not_silently_get_the_roles_of_the_loader() {
     for (flags, expected, wide_topics) in [
         ("--keep-existing", "1, skipped_policy 1, session_policy 1", 0),
         ("--keep-existing --trust-policies", "3, session_policy 1", 1),
+        ("--skip-policies", "1, skipped_policy 1, session_policy 1", 0),
         ("", "3, removal_policy 1, session_policy 1", 1),
     ] {
         assert_eq!(load(&cluster, &format!("$DIR/saved {flags}")), expected);
         assert_eq!(topics(&cluster, "wide").len(), wide_topics);
         run(&cluster, "quorate topics remove '?.*//'");
     }
+    // The input stays open until the warning has appeared.
+    run(&cluster, "(cat $DIR/saved; echo; timeout 20 sh -c 'until grep -qs skip-policies $DIR/notes; do sleep 0.1; done') |
+        quorate topics load - 2>$DIR/notes");
+}
+
+#[test]
+fn refusals_name_their_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), &[]);
+    run(&cluster, "quorate topics set a 1 --add json --property PRIORITY=high");
+    let load = r"load <(printf 'id\nA/2\n') --topic 'b/{id}'";
+    for (command, expected) in [
+        (
+            "set a 2 --add json --property CONFLATION=off",
+            "CONFLATION: the topic has the default, and you specified \"off\"",
+        ),
+        ("set a 2 --add json --always", "omit --add and --property"),
+        ("set a 2 --add int64", "type: the topic has json, and you specified int64"),
+        ("set b 2 --add json --property TTL=3s", "'REMOVAL=when no updates for"),
+        (load, "--slash _"),
+    ] {
+        let printed = run(&cluster, &format!("! quorate topics {command} 2>&1"));
+        assert!(printed.contains(expected) && !printed.contains("sent 0"), "{printed}");
+    }
+    run(&cluster, &format!("quorate topics {load} --slash _; quorate topics {load} --slash /"));
+    assert_eq!(
+        run(&cluster, "quorate topics get b/A_2; quorate topics get b/A/2"),
+        "{\"id\":\"A/2\"}\n".repeat(2)
+    );
+    let summary = run(
+        &cluster,
+        "quorate topics add s int64 --property TIME_SERIES=true; quorate topics append s 1
+        quorate topics get s --json | quorate topics load -",
+    );
+    assert!(summary.contains("the cluster assigns them: id, time series headers"), "{summary}");
 }
 
 #[test]

@@ -5,10 +5,11 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Context as _;
 
-use super::{Feeder, Sent, value_of};
+use super::{Feeder, Policies, Sent, value_of};
 use crate::feed::backlog::Ordinal;
 use crate::feed::findings::Subject;
 use crate::feed::{Change, Update};
+use crate::output;
 use crate::profile::attended;
 use quorate_client::{
     Answered, ConstraintNode, Detail, ErrorCode, ReadLevel, RequestError, SeriesAnchor,
@@ -24,6 +25,8 @@ pub(super) struct Known {
     pub(super) target: Target,
     /// Whether the addition has created the topic; none until it is answered.
     is_new: Option<bool>,
+    /// Whether all its lines are skipped because of its removal policy.
+    is_skipped: bool,
     /// Of the properties in its first line.
     fingerprint: Option<u64>,
 }
@@ -64,11 +67,21 @@ impl Feeder {
         // In one session the addition is applied before the update that follows it.
         let target = Target::Path(topic.clone());
         if let Some(subject) = self.policy_finding(update) {
+            // The policy can act long before the load ends.
+            if subject == Subject::Policy && !self.options.findings.has(&subject) {
+                output::note(format!(
+                    "warning: line {}: {topic} has a policy that removes other topics, and it will act with your roles; \
+                     if you do not trust it, remove that topic now, and load with --skip-policies",
+                    update.line
+                ));
+            }
             self.options.findings.add(subject.clone(), update.line, topic.as_str());
             if subject == Subject::SkippedPolicy {
                 // Its later lines are skipped like those of an existing topic.
-                self.known
-                    .insert(topic.clone(), Known { target, is_new: Some(false), fingerprint });
+                self.known.insert(
+                    topic.clone(),
+                    Known { target, is_new: Some(false), is_skipped: true, fingerprint },
+                );
                 self.backlog.acknowledge(ordinal);
                 return Ok(false);
             }
@@ -101,7 +114,8 @@ impl Feeder {
             pending.with_context(|| format!("line {}: cannot add {topic}", update.line))?;
         self.sent += u64::from(command == Command::Create);
         self.commands.push_back((command, self.sent_now(update, ordinal), pending));
-        self.known.insert(topic.clone(), Known { target, is_new: None, fingerprint });
+        self.known
+            .insert(topic.clone(), Known { target, is_new: None, is_skipped: false, fingerprint });
         Ok(command == Command::Prepare)
     }
 
@@ -109,17 +123,17 @@ impl Feeder {
     /// administrator, a user's policy could remove topics that the user may not remove.
     fn policy_finding(&self, update: &Update) -> Option<Subject> {
         let policy = RemovalPolicy::parse(update.specification.as_ref()?.removal()?).ok()?;
-        match policy.target().is_some() && !self.options.trusts_policies {
-            true if self.options.keeps_existing => Some(Subject::SkippedPolicy),
+        match policy.target().is_some() && self.options.policies != Policies::Trust {
+            true if self.options.policies == Policies::Skip => Some(Subject::SkippedPolicy),
             true => Some(Subject::Policy),
             false => policy.depends_on_own_sessions().then_some(Subject::SessionPolicy),
         }
     }
 
-    /// Whether the lines of a topic are skipped because it existed before the load.
+    /// Whether the lines of a topic are skipped because it existed before the load, or because of its policy.
     pub(super) async fn is_kept(&mut self, topic: &TopicPath) -> anyhow::Result<bool> {
         if !self.options.keeps_existing {
-            return Ok(false);
+            return Ok(self.known.get(topic).is_some_and(|known| known.is_skipped));
         }
         if self.known.get(topic).is_some_and(|known| known.is_new.is_none()) {
             self.settle().await?;

@@ -32,6 +32,14 @@ use super::{Change, Findings, Update};
 /// Updates that are read before they are sent.
 const READ_AHEAD: usize = 1_024;
 
+/// What happens to a topic whose removal policy would act on other topics with the roles of this session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Policies {
+    Warn,
+    Skip,
+    Trust,
+}
+
 /// How updates are sent.
 #[derive(Debug, Clone)]
 pub(crate) struct FeedOptions {
@@ -45,8 +53,7 @@ pub(crate) struct FeedOptions {
     pub(crate) patience: Duration,
     /// Whether the lines of topics that exist already are skipped.
     pub(crate) keeps_existing: bool,
-    /// Whether removal policies may act on other topics with the roles of this session.
-    pub(crate) trusts_policies: bool,
+    pub(crate) policies: Policies,
     /// Collects the lines that are skipped, or applied in part.
     pub(crate) findings: Findings,
 }

@@ -58,6 +58,10 @@ pub(crate) enum CellProblem {
     )]
     Ambiguous,
     #[error(
+        "has a decimal comma: add --decimal comma to load it as a number, or --text to keep it as a string"
+    )]
+    DecimalComma,
+    #[error(
         "is not a finite number: remove any unit, currency or percent sign, check --decimal, or give the column \
          the type string"
     )]
@@ -92,7 +96,7 @@ pub(super) fn typed(
 /// A cell of any other column, trimmed and not empty.
 ///
 /// # Errors
-/// [`CellProblem::Ambiguous`].
+/// [`CellProblem::Ambiguous`] or [`CellProblem::DecimalComma`].
 pub(super) fn inferred(cell: &str, decimal: Decimal) -> Result<(String, Inferred), CellProblem> {
     let inferred = match number(cell, decimal, |number| number.is_certain) {
         Ok(Some(number)) => return Ok((number.json, Inferred::Number)),
@@ -119,14 +123,18 @@ fn number(
         return Ok(read(mark));
     }
     let with_point = read(DecimalMark::Point);
-    let is_ambiguous = match (cell.contains(','), cell.contains('.')) {
+    let needs_mark = match (cell.contains(','), cell.contains('.')) {
         (false, false) => false,
         // A number with an exponent has no thousands separators.
         (false, true) if decimal == Decimal::ProbablyPoint || cell.contains(['e', 'E']) => false,
         (true, false) if with_point.is_some() => true,
         _ => read(DecimalMark::Comma).is_some(),
     };
-    if is_ambiguous { Err(CellProblem::Ambiguous) } else { Ok(with_point) }
+    match with_point {
+        _ if !needs_mark => Ok(with_point),
+        None if cell.contains(',') => Err(CellProblem::DecimalComma),
+        _ => Err(CellProblem::Ambiguous),
+    }
 }
 
 fn is_one_of(cell: &str, words: &[&str]) -> bool {
@@ -188,7 +196,10 @@ mod tests {
         ] {
             assert_eq!(inferred(cell, decimal).unwrap().0, expected, "{cell}");
         }
-        for cell in ["1,5", "1.234", "1,234", "-1.234,5", "1,5e-05"] {
+        for cell in ["1,5", "-1.234,5", "1,5e-05"] {
+            assert_eq!(inferred(cell, Decimal::Unknown), Err(CellProblem::DecimalComma), "{cell}");
+        }
+        for cell in ["1.234", "1,234"] {
             assert_eq!(inferred(cell, Decimal::Unknown), Err(CellProblem::Ambiguous), "{cell}");
         }
     }

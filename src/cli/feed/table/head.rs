@@ -11,7 +11,7 @@ const INDEX: &str = "index";
 /// Rows in which the head is looked for.
 const HEAD_ROWS_MAX: usize = 20;
 /// What divides cells, the most usual first.
-const DELIMITERS: [u8; 3] = *b",;\t";
+pub(super) const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// The names of the columns.
 #[derive(Debug, Clone)]

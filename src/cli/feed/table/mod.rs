@@ -3,18 +3,20 @@
 mod cell;
 mod csv;
 mod head;
+mod legacy;
 mod number;
 mod template;
 #[cfg(test)]
 mod tests;
 
-use std::io::BufRead;
+use std::io::{BufRead, BufReader};
 
 use serde_json::Value;
 
 use self::cell::{CellProblem, CellType, Decimal};
 use self::csv::{Row, Rows};
 use self::head::{Head, place};
+use self::legacy::Converted;
 use self::template::PathProblem;
 use super::findings::{Findings, Subject};
 use super::{LINE_BYTES_MAX, ReadOptions};
@@ -61,8 +63,8 @@ pub(crate) enum TableProblem {
         /// Which.
         column: String,
     },
-    /// Lines end as on very old systems, so that all of the table is one line.
-    #[error("the lines end with a carriage return alone; convert them: tr '\\r' '\\n'")]
+    /// The first line has a different line end than the header.
+    #[error("only some lines end with a carriage return alone; convert them: tr '\\r' '\\n'")]
     LineEnds,
     /// There is nothing.
     #[error("the table has no rows")]
@@ -141,11 +143,12 @@ impl Table {
     /// # Errors
     /// [`TableProblem`], and the line.
     pub(super) fn open(
-        mut text: Box<dyn BufRead + Send>,
+        text: Box<dyn BufRead + Send>,
         options: TableOptions,
         ReadOptions { ignored, findings, .. }: &ReadOptions,
     ) -> Result<Self, (u64, TableProblem)> {
         let TableOptions { template, columns, has_quotes, is_text, decimal } = options;
+        let mut text = Box::new(BufReader::new(Converted::new(text, has_quotes, findings.clone())));
         let head = Head::find(&mut text, &template, has_quotes)?;
         let mut names: Vec<&String> = head.names().collect();
         names.sort_unstable();

@@ -6,6 +6,8 @@ use quorate_domain::topic::path::{PathError, TopicPath};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Template {
     parts: Vec<Part>,
+    /// What replaces a slash in a cell.
+    slash: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +28,8 @@ pub(crate) enum PathProblem {
     },
     /// The topic would be on another level than those of other rows.
     #[error(
-        "{cell:?} in the column {column:?} contains a slash, which would split it into two path segments"
+        "{cell:?} in the column {column:?} contains a slash, which would split it into two path segments: pass \
+         `--slash _` to replace it in the path, or `--slash /` to keep it"
     )]
     Slash {
         /// Which.
@@ -58,10 +61,15 @@ impl Template {
             rest = after;
         }
         parts.extend((!rest.is_empty()).then(|| Part::Text(rest.to_owned())));
-        let template = Self { parts };
+        let template = Self { parts, slash: None };
         // With any cells: the other parts of the path are wrong for all rows or for none.
         template.path(|_| Some("x")).map_err(|problem| problem.to_string())?;
         Ok(template)
+    }
+
+    /// Replaces the slashes in cells with this text, instead of refusing them.
+    pub(crate) fn with_slash(self, slash: Option<String>) -> Self {
+        Self { slash, ..self }
     }
 
     /// The columns that it names.
@@ -93,6 +101,10 @@ impl Template {
             let cell = cell(&column).unwrap_or_default().trim();
             if cell.is_empty() {
                 return Err(PathProblem::Empty { column });
+            }
+            if let Some(slash) = &self.slash {
+                path.push_str(&cell.replace('/', slash));
+                continue;
             }
             // A column may hold whole paths.
             if cell.contains('/') && !is_whole {

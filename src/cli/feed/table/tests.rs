@@ -10,8 +10,11 @@ fn options(template: &str) -> TableOptions {
 }
 
 /// The rows, one on each line, and the warnings.
-fn load(text: &str, options: TableOptions) -> Result<(String, Vec<String>), String> {
-    let (text, read) = (Box::new(Cursor::new(text.to_owned())), ReadOptions::default());
+fn load(
+    text: &(impl AsRef<[u8]> + ?Sized),
+    options: TableOptions,
+) -> Result<(String, Vec<String>), String> {
+    let (text, read) = (Box::new(Cursor::new(text.as_ref().to_vec())), ReadOptions::default());
     let named = |(line, problem): (u64, TableProblem)| format!("line {line}: {problem}");
     let mut table = Table::open(text, options, &read).map_err(named)?;
     let mut found = String::new();
@@ -68,9 +71,7 @@ fn what_is_wrong_is_named_with_its_line() {
         ("", "line 1: the table has no rows"),
         ("\n\nTown,price\nBerlin,5\n", "line 3: the table has no column \"city\""),
         ("Town,price\nBerlin,5\n", "its columns are [\"Town\", \"price\"]"),
-        ("city,price\rBerlin,5\r", "line 1: the lines end with a carriage return"),
-        ("city,price\r\"Bad, Ems\",5\r", "line 1: the lines end with a carriage return"),
-        ("\"city\",\"price\"\rBonn,5\r", "line 1: the lines end with a carriage return"),
+        ("title\ncity,price\rBonn,5\r", "line 2: only some lines end with a carriage return"),
         ("city,price,price\nBerlin,5,6\n", "line 1: two columns have the name \"price\""),
         ("city,price\nBerlin\n", "line 2: the row has 1 cells, and the table has 2 columns"),
         ("city,price\nBerlin,1,5\n", "line 2: the row has 3 cells"),
@@ -151,5 +152,32 @@ fn files_of_pandas_have_the_values_of_their_data_frame() {
         let value = |row: &str| serde_json::from_str(&row[row.find('{').unwrap()..]).unwrap();
         assert_eq!(rows.lines().map(value).collect::<Vec<Value>>(), expected, "{name}");
         assert!(warnings.len() == 1 && warnings[0].contains("index=False"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn lines_may_end_with_a_carriage_return() {
+    for table in ["id,\"a\nb\"\n\"x,y\",5\n\nz,6\n", "id,5\" disk\nx,1\ny,2"] {
+        let expected = read(table, "{id}").unwrap();
+        assert_eq!(expected.lines().count(), 2);
+        for end in ["\r", "\r\n"] {
+            let table = table.replace('\n', end).replace(&format!("a{end}b"), "a\nb");
+            assert_eq!(read(&table, "{id}").unwrap(), expected, "{table:?}");
+        }
+    }
+    assert!(read("id,a\nx,\"1\r2\"\n", "{id}").unwrap().contains(r#""1\r2""#));
+}
+
+#[test]
+fn windows_1252_is_read_and_reported() {
+    let (rows, warnings) =
+        load(b"id;Gr\xf6\xdfe\r\nBonn;a\r\nK\xf6ln;\x80\x96\x9f\r\n", options("{id}")).unwrap();
+    assert!(rows.ends_with("3 Köln {\"id\":\"Köln\",\"Größe\":\"€–Ÿ\"}\n"), "{rows}");
+    assert!(
+        warnings[0].contains(r#"Windows-1252 ("Größe" in line 1, "Köln" in line 3)"#),
+        "{warnings:?}"
+    );
+    for damaged in [&b"id\nK\xc3\xb6ln\nK\xf6ln\n"[..], b"id\nBonn\nM\x81nchen\n"] {
+        assert!(load(damaged, options("{id}")).unwrap_err().starts_with("line 3"));
     }
 }

@@ -23,7 +23,7 @@ the newest entry may not be committed yet. `quorate backups removals`, `quorate 
 history` show which entries changed a topic.
 
 To bring back a branch with its types, properties and time series:
-  quorate state s3://backups/prod '?shop//' --at '10m ago' --json | quorate topics load -"
+  quorate state s3://backups/prod '?shop//' --at '10m ago' --json | quorate topics load - --skip-policies"
 )]
 pub struct Arguments {
     /// The data directory of a node, which may be running; the directory or URL of a continuous backup; a backup file;
