@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! CLUSTER-LINEAGE/ENTRY-TIME-CHAIN[.start].backup
-//! CLUSTER-LINEAGE/FIRST-LAST-EARLIEST-LATEST-CHAIN.entries
+//! CLUSTER-LINEAGE/FIRST-LAST-EARLIEST-LATEST-CHAIN[.start].entries
 //! ```
 
 use std::fmt;
@@ -38,7 +38,8 @@ pub(crate) struct ObjectName {
     /// The log's checksum chain after the last entry.
     pub(crate) chain: u64,
     /// Marks a snapshot that the leader uploaded because its log did not continue the store. A gap before any other
-    /// snapshot means that an object was lost.
+    /// snapshot means that an object was lost. The first entries that are uploaded during such a snapshot have the mark
+    /// too, because the snapshot may never be completed.
     pub(crate) begins_period: bool,
 }
 
@@ -83,7 +84,7 @@ impl ObjectName {
             ("start.backup", &[entry, time]) => {
                 Self { begins_period: true, ..Self::snapshot(history, entry, time, chain) }
             }
-            ("entries", &[first, last, earliest_ms, latest_ms]) => {
+            ("entries" | "start.entries", &[first, last, earliest_ms, latest_ms]) => {
                 let kind = ObjectKind::Entries;
                 Self {
                     history,
@@ -93,7 +94,7 @@ impl ObjectName {
                     earliest_ms,
                     latest_ms,
                     chain,
-                    begins_period: false,
+                    begins_period: extension != "entries",
                 }
             }
             _ => return None,
@@ -109,7 +110,9 @@ impl ObjectName {
         match self.kind {
             ObjectKind::Snapshot => format!("{last:020}-{latest_ms}-{chain:016x}{start}.backup"),
             ObjectKind::Entries => {
-                format!("{first:020}-{last:020}-{earliest_ms}-{latest_ms}-{chain:016x}.entries")
+                format!(
+                    "{first:020}-{last:020}-{earliest_ms}-{latest_ms}-{chain:016x}{start}.entries"
+                )
             }
         }
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::entries::Encoder;
 use super::error::UploadError;
 use super::listing::History;
-use super::name::{HistoryId, ObjectName};
+use super::name::{HistoryId, ObjectKind, ObjectName};
 use super::retention;
 use super::service::Context;
 use super::store::Store;
@@ -56,13 +56,15 @@ impl<'a> Uploader<'a> {
         resumed
     }
 
-    fn catch_up(
+    /// An uploader that continues the object `end`.
+    pub(super) fn after(
         context: &'a Context,
         store: &'a Store,
-        history: &History,
-    ) -> Result<Self, UploadError> {
-        let (log, now) = (context.replication.log(), context.clock.now());
-        let at = |end, snapshot| Self {
+        end: ObjectName,
+        snapshot: Option<ObjectName>,
+    ) -> Self {
+        let now = context.clock.now();
+        Self {
             context,
             store,
             end,
@@ -70,7 +72,16 @@ impl<'a> Uploader<'a> {
             entries_due: now,
             review_due: now,
             snapshot_allowed: now,
-        };
+        }
+    }
+
+    fn catch_up(
+        context: &'a Context,
+        store: &'a Store,
+        history: &History,
+    ) -> Result<Self, UploadError> {
+        let log = context.replication.log();
+        let at = |end, snapshot| Self::after(context, store, end, snapshot);
         let mut uploader = match end_of(history) {
             Some((snapshot, end)) if end.last + 1 >= log.first_index() => {
                 if end.last >= log.next_index() || log.chain_at(end.last)? != end.chain {
@@ -178,7 +189,8 @@ impl<'a> Uploader<'a> {
         if replication.log().chain_at(name.last)? != name.chain {
             return Err(UploadError::OtherHistory { name: self.end });
         }
-        Ok(Some((name, bytes)))
+        let begins_period = self.snapshot.is_none() && self.end.kind == ObjectKind::Snapshot;
+        Ok(Some((ObjectName { begins_period, ..name }, bytes)))
     }
 
     fn is_snapshot_due(&self) -> bool {

@@ -14,9 +14,11 @@ use super::open;
 use crate::archive::error::UploadError;
 use crate::archive::listing::History;
 use crate::archive::name::ObjectName;
+use crate::archive::reading::Reader;
 use crate::archive::service::Context;
 use crate::archive::uploader::Uploader;
 use crate::{Environment, Node};
+use quorate_cli::output::ProgressBar;
 use quorate_client::{Authority, Client, ClientConfig, Value};
 use quorate_domain::command::entry::Payload;
 use quorate_domain::machine::Machine;
@@ -208,6 +210,30 @@ fn large_uploads_are_split_and_purged_entries_leave_a_gap() {
     let gaps: Vec<_> = history.gaps().iter().map(|gap| (gap.first, gap.last)).collect();
     assert_eq!(gaps, [(stored + 1, snapshot.name.last - 1)]);
     assert_eq!(restored_topics(target.path()), 21);
+    node.stop();
+}
+
+#[test]
+fn an_interrupted_snapshot_after_a_gap_is_not_damage() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, store) = (Running::start(dir.path(), ""), open(target.path()));
+    Uploader::resume(&node.context, &store).unwrap();
+    let (id, log) = (history(target.path()).unwrap().id, node.context.replication.log());
+    let entry = node.write("a", 2, 10);
+    log.purge(entry - 1).unwrap();
+    let unfinished = ObjectName::snapshot(id, entry, 0, log.chain_at(entry).unwrap());
+    let mut uploader = Uploader::after(&node.context, &store, unfinished, None);
+    for branch in ["b", "c"] {
+        node.write(branch, 1, 10);
+        uploader.upload_entries().unwrap();
+    }
+    Uploader::resume(&node.context, &store).unwrap();
+    let mut history = store.history(id).unwrap();
+    let reader = Reader { store: &store, progress: ProgressBar::hidden() };
+    let problems = reader.verify(&history, 0).unwrap().problems;
+    assert!(problems.is_empty(), "{problems:?}");
+    history.entries.retain(|object| object.name.first != entry + 1);
+    assert_eq!(reader.verify(&history, 0).unwrap().problems.len(), 1);
     node.stop();
 }
 
