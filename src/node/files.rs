@@ -18,7 +18,7 @@ use quorate_transport::tls::{self, Identity};
 /// [`NodeError`] for what a start would refuse, or what would keep clients and peers out.
 pub fn check(settings: &NodeSettings) -> Result<Vec<String>, NodeError> {
     admin_password(settings)?;
-    crate::archive::check(&settings.backup)?;
+    crate::archive::check(&settings.backup, &settings.dir)?;
     let Some(files) = &settings.tls else { return Ok(Vec::new()) };
     tls::check(files, &settings.name, &Clock::system())?;
     let (_, identity) = tls::load(files)?;

@@ -114,7 +114,7 @@ pub(super) async fn build(
     };
     let (setup, http) = match network {
         Network::System { recorder } => {
-            archive::check(&settings.backup)?;
+            archive::check(&settings.backup, &settings.dir)?;
             let setup = Setup::from_files(&settings, supervisor, clock)?;
             let collected = Arc::clone(&figures);
             let sources = sources(&health, recorder, collected, slot.subscribe(), &waiting, clock);

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::local_cluster::{Death, LocalCluster, Plan};
+use super::local_cluster::{Death, LocalCluster, NodePlace, Plan};
 use crate::{output, runtime};
 use quorate_domain::node::address::{WebAddress, WebAddressError};
+use quorate_runtime::config::settings::StoreUrl;
 use quorate_runtime::supervisor::ExitCode;
 
 /// How long after its end a node is started again.
@@ -16,6 +17,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
   quorate dev                          three nodes in ./quorate-dev, clients at 127.0.0.1:7400
   quorate dev --nodes 5 --dir data     five nodes in ./data, reusing any data there
   quorate dev --no-restart             do not restart nodes that exit
+  quorate dev --backup backups         keep a continuous backup in ./backups
   quorate dev --origin http://localhost:5173
                                        let the pages of a development server use the nodes")]
 pub struct Arguments {
@@ -36,6 +38,9 @@ pub struct Arguments {
     /// such as `http://localhost:5173`. Can be repeated.
     #[arg(long = "origin", value_name = "URL", value_parser = origin)]
     origins: Vec<WebAddress>,
+    /// Keep a continuous backup during this run, in a directory or at `s3://BUCKET/PREFIX`.
+    #[arg(long, value_name = "URL")]
+    backup: Option<StoreUrl>,
 }
 
 /// Accepts the final slash that an address has when it is copied from a browser.
@@ -51,6 +56,9 @@ async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let plan = Plan { nodes: arguments.nodes, base_port: arguments.base_port };
     let mut cluster = LocalCluster::prepare(&arguments.dir, plan)?;
     cluster.allow_origins(&arguments.origins)?;
+    if let Some(url) = arguments.backup {
+        cluster.back_up_to(url)?;
+    }
     for node in 0..cluster.nodes().len() {
         cluster.start(node)?;
     }
@@ -66,7 +74,7 @@ async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let mut ready = std::pin::pin!(cluster.ready());
     let mut is_ready = false;
     // How each node ended last: the same cause is not printed again.
-    let mut deaths: Vec<Option<Death>> = vec![None; cluster.nodes().len()];
+    let mut deaths: Vec<Option<(Death, Option<String>)>> = vec![None; cluster.nodes().len()];
     let code = loop {
         let (node, died) = tokio::select! {
             () = &mut ready, if !is_ready => {
@@ -78,12 +86,17 @@ async fn dev(arguments: Arguments) -> anyhow::Result<ExitCode> {
             () = &mut stop => break ExitCode::DONE,
         };
         let name = cluster.nodes().get(node).map_or("?", |node| node.name.as_str());
-        let before = deaths.get_mut(node).and_then(|before| before.replace(died));
-        if before != Some(died) {
+        let place = cluster.nodes().get(node).filter(|_| died.may_pass());
+        let reason = place.and_then(NodePlace::last_error);
+        let before = deaths.get_mut(node).and_then(|before| before.replace((died, reason.clone())));
+        if before != Some((died, reason.clone())) {
             output::announce(format!(
                 "{name}  {died}; see {}/{name}/node.log",
                 arguments.dir.display()
             ));
+            if let Some(reason) = reason {
+                output::note(format!("{name}  {reason}"));
+            }
         }
         // A node that has served before did so with these settings, so the cause may be temporary.
         if !arguments.no_restart && (died.is_worth_a_restart() || is_ready && died.may_pass()) {

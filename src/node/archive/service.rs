@@ -1,5 +1,6 @@
 //! Runs the uploader on a separate thread while this node leads, and reports how far the store is behind.
 
+use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
@@ -52,8 +53,20 @@ pub(super) struct Context {
     reclaim_due: Mutex<Instant>,
 }
 
-/// Refuses settings with which no upload could succeed. This does not contact the store.
-pub(crate) fn check(backup: &BackupSettings) -> Result<(), ConfigError> {
+/// Refuses settings with which no upload could succeed, or whose store would be lost with the data directory `dir`.
+/// This does not contact the store.
+pub(crate) fn check(backup: &BackupSettings, dir: &Path) -> Result<(), ConfigError> {
+    if let Some(StoreUrl::Directory(store)) = &backup.url
+        && resolved(store).starts_with(resolved(dir))
+    {
+        return Err(ConfigError::Value {
+            key: "backup.url",
+            value: store.display().to_string(),
+            limit: "the store is inside the node's data directory, and would be lost with it"
+                .to_owned(),
+            fix: "choose a directory outside it that all voters share, or use `quorate dev --backup DIR`",
+        });
+    }
     if let Some(url @ StoreUrl::S3 { .. }) = &backup.url {
         Store::at(url, &access(backup)).map_err(|error| ConfigError::Value {
             key: "backup.url",
@@ -63,6 +76,20 @@ pub(crate) fn check(backup: &BackupSettings) -> Result<(), ConfigError> {
         })?;
     }
     Ok(())
+}
+
+/// An absolute path without links and `..`, which need not exist yet.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = std::env::current_dir().unwrap_or_default();
+    for part in path.components() {
+        if part == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(part);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    resolved
 }
 
 impl ContinuousBackup {
@@ -200,12 +227,25 @@ fn lead(
     stop: &StopSignal,
     succeeded: impl FnOnce(),
 ) -> Result<(), UploadError> {
+    // A new leader may not have applied its log yet, and only applied entries are uploaded.
+    let inherited = context.replication.log().next_index().saturating_sub(1);
     let store = open(url, &context.backup)?.until(stop.clone());
     let mut uploader = Uploader::resume(context, &store)?;
-    let entry = context.stored().0;
-    tracing::info!(event = event::BACKUP_RUNS, %url, entry, "the continuous backup is up to date");
     succeeded();
+    let mut is_announced = false;
     while context.replication.is_leader() && !context.is_finishing() && !stop.is_stopped() {
+        if !is_announced && context.replication.view().applied() >= inherited {
+            uploader.upload_entries()?;
+            let (entry, interval) = (context.stored().0, context.backup.interval);
+            tracing::info!(
+                event = event::BACKUP_RUNS,
+                %url,
+                entry,
+                ?interval,
+                "the continuous backup has reached this entry, and uploads later ones at each interval"
+            );
+            is_announced = true;
+        }
         uploader.step()?;
         let _timeout = woken.recv_timeout(POLL_INTERVAL);
     }

@@ -2,4 +2,5 @@
 
 mod accepted_loss;
 mod backups;
+mod dev_backups;
 mod network_backups;

@@ -17,6 +17,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::node_place::NodePlace;
+use crate::output;
 use quorate_domain::node::name::NodeName;
 use quorate_transport::TlsError;
 use quorate_transport::certificate::{self, Pem};
@@ -45,13 +46,7 @@ pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()>
     quorate_runtime::entropy::fill(&mut secret)?;
     let password = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, secret);
     write_secret(&dir.join("admin.password"), &password)?;
-    let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
-    for node in nodes {
-        fs::create_dir_all(&node.dir)?;
-        let name = NodeName::parse(&node.name)?;
-        kept_or_made(&node.dir, "node", || certificate::make_node(&authority, &name, &[]))?;
-        fs::write(node.configuration(), node_toml(node, &seeds))?;
-    }
+    nodes.iter().try_for_each(|node| write_node(node, nodes, &authority))?;
     let addresses: Vec<String> = nodes.iter().map(|node| node.client.to_string()).collect();
     let profile = format!(
         "addresses = {addresses:?}\nca = \"ca.pem\"\nprincipal = \"admin\"\n\
@@ -59,6 +54,27 @@ pub(super) fn write_files(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()>
     );
     fs::write(dir.join("client.toml"), profile)?;
     Ok(())
+}
+
+/// Writes the configuration and certificate of each node whose directory was removed, or created by `quorate restore`.
+pub(super) fn complete_nodes(dir: &Path, nodes: &[NodePlace]) -> anyhow::Result<()> {
+    let (certificate, key) = certificate::paths(dir, "ca");
+    for node in nodes.iter().filter(|node| matches!(node.configuration().try_exists(), Ok(false))) {
+        write_node(node, nodes, &Pem::load(&certificate, &key)?)?;
+        output::note(format!(
+            "created {} with the default settings",
+            node.configuration().display()
+        ));
+    }
+    Ok(())
+}
+
+fn write_node(node: &NodePlace, nodes: &[NodePlace], authority: &Pem) -> anyhow::Result<()> {
+    let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
+    fs::create_dir_all(&node.dir)?;
+    let name = NodeName::parse(&node.name)?;
+    kept_or_made(&node.dir, "node", || certificate::make_node(authority, &name, &[]))?;
+    Ok(fs::write(node.configuration(), node_toml(node, &seeds))?)
 }
 
 fn node_toml(node: &NodePlace, seeds: &[String]) -> String {
@@ -96,11 +112,11 @@ pub(super) fn add_web(node: &NodePlace) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the node's file sets `web.origins`. The node itself reports a file that cannot be read.
-pub(super) fn lists_origins(node: &NodePlace) -> bool {
+/// Whether the node's file has this setting. The node itself reports a file that cannot be read.
+pub(super) fn has_setting(node: &NodePlace, section: &str, key: &str) -> bool {
     let text = fs::read_to_string(node.configuration()).unwrap_or_default();
     let table = toml::from_str::<toml::Table>(&text).unwrap_or_default();
-    table.get("web").and_then(|web| web.get("origins")).is_some()
+    table.get(section).and_then(|section| section.get(key)).is_some()
 }
 
 /// A certificate left by an interrupted start is reused: a key is never overwritten.

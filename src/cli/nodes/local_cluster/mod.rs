@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use directory::{add_web, lists_origins, locked, write_files};
+use directory::{add_web, complete_nodes, has_setting, locked, write_files};
 pub(crate) use node_place::{NodePlace, Plan, free_base_port};
 use node_place::{PORTS_PER_NODE, place};
 
@@ -27,6 +27,7 @@ use crate::failure::Failure;
 use crate::output;
 use quorate_domain::node::address::WebAddress;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::config::settings::StoreUrl;
 use quorate_runtime::supervisor::ExitCode;
 
 /// How long a stopping node may take before it is killed.
@@ -135,6 +136,7 @@ impl LocalCluster {
                         made.base_port
                     )));
                 }
+                complete_nodes(&dir, &nodes)?;
                 nodes.iter().try_for_each(add_web)?;
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -159,7 +161,7 @@ impl LocalCluster {
         if origins.is_empty() {
             return Ok(());
         }
-        if let Some(node) = self.nodes.iter().find(|node| lists_origins(node)) {
+        if let Some(node) = self.nodes.iter().find(|node| has_setting(node, "web", "origins")) {
             return Err(Failure::usage(format!(
                 "--origin: {} already sets web.origins; add the origin there, or remove that setting",
                 node.configuration().display()
@@ -167,6 +169,24 @@ impl LocalCluster {
         }
         let origins: Vec<&str> = origins.iter().map(WebAddress::as_str).collect();
         self.variables.push(("QUORATE_WEB_ORIGINS", origins.join(",")));
+        Ok(())
+    }
+
+    /// Sets `backup.url` for the nodes that start from now on. The directory is not changed.
+    ///
+    /// # Errors
+    /// When a node's file has that setting, since the file would take precedence.
+    pub(crate) fn back_up_to(&mut self, mut url: StoreUrl) -> anyhow::Result<()> {
+        if let Some(node) = self.nodes.iter().find(|node| has_setting(node, "backup", "url")) {
+            return Err(Failure::usage(format!(
+                "--backup: {} already sets backup.url; remove that setting, or omit --backup",
+                node.configuration().display()
+            )));
+        }
+        if let StoreUrl::Directory(path) = &mut url {
+            *path = std::path::absolute(&path)?;
+        }
+        self.variables.push(("QUORATE_BACKUP_URL", url.to_string()));
         Ok(())
     }
 

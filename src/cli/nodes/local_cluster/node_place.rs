@@ -1,5 +1,6 @@
 //! The directory and the ports of each node of a local cluster.
 
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -9,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(super) const PORTS_PER_NODE: u16 = 10;
 /// How many of them are in use.
 const PORTS_USED: u16 = 5;
+/// How much of the end of a log is searched for an error.
+const LOG_TAIL_BYTES: u64 = 8 << 10;
 
 /// What a directory was made for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,16 @@ pub(crate) struct NodePlace {
 impl NodePlace {
     pub(crate) fn configuration(&self) -> PathBuf {
         self.dir.join("node.toml")
+    }
+
+    /// The error that the node printed when it exited.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        let mut log = std::fs::File::open(self.dir.join("node.log")).ok()?;
+        let start = log.metadata().ok()?.len().saturating_sub(LOG_TAIL_BYTES);
+        log.seek(SeekFrom::Start(start)).ok()?;
+        let mut tail = vec![b'\n'];
+        log.take(LOG_TAIL_BYTES).read_to_end(&mut tail).ok()?;
+        Some(String::from_utf8_lossy(&tail).rsplit_once("\nquorate: ")?.1.trim_end().to_owned())
     }
 
     /// What the node writes once it listens.

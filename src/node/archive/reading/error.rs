@@ -42,13 +42,13 @@ pub(crate) enum ReadError {
     )]
     MissingSnapshot { history: HistoryId, entry: u64 },
     #[error(
-        "the backup does not contain {point}; these periods can be restored:{}",
-        periods(histories)
+        "the backup does not contain {point}; these periods can be restored:{}{}",
+        periods(histories), nearest_end(*point, histories)
     )]
     Outside { point: Point, histories: Vec<History> },
     #[error(
         "the backup ends before {point}, with entry {entry} at {}: the cluster has written nothing since, or has not \
-         uploaded it; omit --at and --before to use the newest state",
+         uploaded it; for the newest state in the backup, use `--at {entry}` instead",
         wall_time_text(*until_ms)
     )]
     AfterEnd { point: Point, entry: u64, until_ms: u64 },
@@ -83,6 +83,20 @@ impl ReadError {
             _ => ExitCode::FAILED,
         }
     }
+}
+
+/// The options for the last state before a time that no period covers.
+fn nearest_end(point: Point, histories: &[History]) -> String {
+    let Point::Time(ms) = point else { return String::new() };
+    let periods =
+        histories.iter().flat_map(|it| it.periods().into_iter().map(|period| (it.id, period)));
+    let earlier = periods.filter(|(_, period)| period.until_ms < ms);
+    earlier.max_by_key(|(_, period)| period.until_ms).map_or_else(String::new, |(id, period)| {
+        format!(
+            "\nFor the last state before that time, use `--cluster {id} --at {}` instead.",
+            period.last
+        )
+    })
 }
 
 /// One indented line for each period.
