@@ -125,7 +125,7 @@ export interface Topic {
 export interface StepConditions {
   /** The topic has this version. With `undefined` or `null`, the topic must exist and have no value. */
   ifVersion?: Position | null;
-  /** The topic does not exist. */
+  /** The topic does not exist. `false` is refused. */
   ifMissing?: boolean;
   /** The topic has this value. */
   ifValue?: Value;

@@ -16,7 +16,7 @@ class Page(ClusterCase):
         page = re.sub(r"http://127\.0\.0\.1:74(\d)3", lambda found: self.cluster.urls[int(found[1])], page)
         frame, *examples = re.findall(r"```python\n(.*?)```", page, re.S)
         outputs = re.findall(r"```text\n(.*?)```", page, re.S)
-        self.assertEqual(len(examples), 12)
+        self.assertEqual(len(examples), 13)
         folder = self.cluster.dir.parent
         (folder / "quorate").symlink_to(PROGRAM)
         environment = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}

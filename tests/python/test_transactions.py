@@ -41,6 +41,32 @@ class Transactions(ClusterCase):
         self.assertEqual(list(batches), [])
         self.assertRaises(ValueError, client.transact, [Check("shop/stock")])
 
+    async def test_steps_take_the_type_of_their_topic_and_add_missing_topics(self) -> None:
+        async with self.cluster.connect() as client:
+            version = await client.set("typed/int", 1, type="int64", add=True, properties=UNCONFLATED)
+            await client.set("typed/text", "a", type="string", add=True)
+            await client.transact(
+                [Set("typed/int", 5, if_version=version), Set("typed/new", 1), Check("typed/text", if_value="a")]
+            )
+            found = [(it.type, it.value) for it in await client.fetch("?typed/")]
+            self.assertEqual(found, [("int64", 5), ("json", 1), ("string", "a")])
+            for value in ("x", 1.5, [1]):
+                with self.assertRaisesRegex(quorate.QuorateError, "step 1.*type int64"):
+                    await client.transact([Set("typed/int", value)])
+            with self.fails(301, "typed/none"):
+                await client.transact([Set("typed/none", 1, add=False)])
+            self.assertRaises(ValueError, Remove, "typed/int", if_missing=False)
+
+    async def test_looking_up_types_keeps_the_order_of_commands(self) -> None:
+        async with self.cluster.connect() as client:
+            await asyncio.gather(client.transact([Set("ordered", 1)]), client.set("ordered", 2))
+            cancelled = asyncio.create_task(client.transact([Set("ordered", 3)]))
+            later = asyncio.create_task(client.set("ordered", 2))
+            await asyncio.sleep(0)
+            cancelled.cancel()
+            self.assertIsNone(await later)
+            self.assertEqual(await client.get("ordered"), 2)
+
     async def test_a_batch_may_exceed_what_a_node_sends_without_a_confirmation(self) -> None:
         async with self.cluster.connect() as client, client.subscribe("?large/") as events:
             batches = events.batches()

@@ -24,6 +24,7 @@ function stepOf(step, at) {
   const fields = [kind, 'type', ...CONDITIONS, ...(kind === 'set' ? SET_FIELDS : [])];
   for (const field in step) if (!fields.includes(field)) throw invalid(`${kind} has no field ${field}`);
   if ('lock' in step && !step.lock) throw invalid('the lock was not acquired');
+  if (![true, undefined].includes(step.ifMissing)) throw invalid('ifMissing can only be true; to require an existing topic, use ifVersion or create: false');
   const constraint = conditionsOf(step, type);
   if (kind === 'check' && constraint.length === 0) throw invalid('check needs a condition');
   if (kind !== 'set') return { path, constraint, action: kind };

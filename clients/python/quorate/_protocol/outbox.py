@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable
 
 from .encoding import Json, dump
 from .link import Link
@@ -16,7 +17,7 @@ class Outbox:
         self.first = self._cursor = 1  # The lowest unanswered number, and the next one to send.
         self.link: Link | None = None
         self._window = 0
-        # These have no number yet, so that a cancelled one leaves no gap.
+        # These have no number yet, so that a cancelled one leaves no gap. A reserved place is empty.
         self._waiting: OrderedDict[asyncio.Future[Json], bytes] = OrderedDict()
         self._sent: dict[int, tuple[asyncio.Future[Json], bytes]] = {}
         self._pause: asyncio.TimerHandle | None = None
@@ -27,6 +28,19 @@ class Outbox:
         answer.add_done_callback(lambda _: self._waiting.pop(answer, None))
         self._flush()
         return answer
+
+    async def submit_prepared(self, prepare: Callable[[], Awaitable[Json]]) -> Json:
+        """Reserves a place while a command is being prepared, so that later commands do not overtake it."""
+        answer: asyncio.Future[Json] = asyncio.Future()
+        self._waiting[answer] = b""
+        try:
+            self._waiting[answer] = dump(await prepare())
+            self._flush()
+            return await answer
+        finally:
+            answer.cancel()
+            self._waiting.pop(answer, None)
+            self._flush()
 
     def unanswered(self) -> list[asyncio.Future[Json]]:
         return [answer for answer, _ in self._sent.values()] + list(self._waiting)
@@ -63,7 +77,7 @@ class Outbox:
             if self._cursor in self._sent:
                 self.link.send(b'{"n":%d,"command":%b}' % (self._cursor, self._sent[self._cursor][1]))
                 self._cursor += 1
-            elif not self._waiting:
+            elif not next(iter(self._waiting.values()), None):
                 return
             elif not (entry := self._waiting.popitem(last=False))[0].done():
                 self._sent[self._cursor] = entry
