@@ -148,7 +148,7 @@ struct Fields<'a> {
     create: Option<bool>,
     #[serde(borrow, default, deserialize_with = "present")]
     if_version: Option<&'a RawValue>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "only_true")]
     if_missing: bool,
     #[serde(borrow, default, deserialize_with = "present")]
     if_value: Option<&'a RawValue>,
@@ -169,6 +169,12 @@ fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     field: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
+}
+
+/// Reads `ifMissing`, for which `false` looks like the opposite condition.
+fn only_true<'de, D: Deserializer<'de>>(field: D) -> Result<bool, D::Error> {
+    let text = "`ifMissing` can only be true; to require an existing topic, use `ifVersion` or `\"create\": false`";
+    bool::deserialize(field)?.then_some(true).ok_or_else(|| D::Error::custom(text))
 }
 
 impl<'a> Fields<'a> {

@@ -58,6 +58,7 @@ async fn no_field_of_a_transaction_is_ignored() {
         (r#"{"check":"b"}"#, 325, "needs a condition"),
         (r#"{"check":"b","value":1}"#, 325, "use `ifValue`"),
         (r#"{"remove":"a"}"#, 325, "step 1 has the same path"),
+        (r#"{"remove":"b","ifMissing":false}"#, 325, "can only be true"),
         (r#"["b"]"#, 325, "must be a JSON object"),
         (r#"{"remove":"b","ifVersion":78.10}"#, 310, "must be a string"),
         (r#"{"set":"b","value":1.5,"type":"int64"}"#, 305, "the type int64"),
