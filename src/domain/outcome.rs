@@ -261,7 +261,7 @@ pub enum Rejection {
     #[error("a session of another principal has this client identifier")]
     ClientIdTaken = 215,
     /// The client identifier was taken over less than a second ago.
-    #[error("another session has had this client identifier for less than a second")]
+    #[error("another session took this client identifier less than a second ago")]
     ClientIdBusy = 216,
     /// No topic at that path or of that identifier.
     #[error("no such topic")]
@@ -368,7 +368,7 @@ pub enum Rejection {
     InvalidRemote = 721,
     /// There are topics in the branch, it overlaps with that of another remote server, or the remote server has another.
     #[error(
-        "the branch already has topics or a remote server, or this remote server uses a different branch"
+        "the branch is already in use, or you tried to change the branch of an existing remote server"
     )]
     RemoteBranchTaken = 722,
     /// The topic is in the branch of a remote server.

@@ -84,7 +84,7 @@ error_codes! {
     /// The host refused the command permanently before it was proposed.
     RefusedByHost = 207, "the node refused the command";
     /// A limit on the number of items is reached, such as a session's selections, locks or handlers.
-    TooMany = 208, "a limit on selections, locks, members or other items has been reached";
+    TooMany = 208, "a limit on subscribed selectors, locks, members or other items has been reached";
     /// The host has restarted since it sent the command.
     StaleHost = 209, "the node has restarted since it sent the command";
     /// The session's identifier is in use.
@@ -100,7 +100,7 @@ error_codes! {
     /// A session of another principal has this client identifier.
     ClientIdTaken = 215, "a session of another principal has this client identifier";
     /// The client identifier was taken over less than a second ago.
-    ClientIdBusy = 216, "another session has had this client identifier for less than a second";
+    ClientIdBusy = 216, "another session took this client identifier less than a second ago";
     /// No hello in time.
     HelloTimeout = 220, "the client did not send a hello in time";
     /// The session has been ended by another session or an operator.
@@ -253,7 +253,7 @@ error_codes! {
     InvalidRemote = 721, "the remote server definition is invalid";
     /// The branch has topics or overlaps with that of another remote server, or this remote server has
     /// a different branch already.
-    RemoteBranchTaken = 722, "the branch already has topics or a remote server, or this remote server uses a different branch";
+    RemoteBranchTaken = 722, "the branch is already in use, or you tried to change the branch of an existing remote server";
     /// The topic is in the branch of a remote server.
     RemoteTopic = 723, "the branch belongs to a remote server: change the topic there";
     /// The step of a link does not follow the last one that was applied. Clients never receive it.

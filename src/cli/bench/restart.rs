@@ -66,7 +66,8 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
     /// Kill the nodes this many times while updates continue, each time after a different period of 1 to 10 seconds. The
-    /// report has the time of each start, and the worst. By default, the nodes are killed once, when they are idle.
+    /// report shows how long each restart took, and the longest of these times. By default, the nodes are killed once, when
+    /// they are idle.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     kills: Option<u32>,
     #[command(flatten)]

@@ -54,7 +54,8 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The benchmark leaves the sessions idle for 45 s. It then times one update that all sessions receive, and a \
-session filter over all sessions. At the end, it closes every session that has the property Number, which it sets on the sessions that it opens."
+session filter over all sessions. The benchmark marks its sessions with the property Number. At the end, it closes \
+every session that has this property."
 )]
 pub(crate) struct Arguments {
     /// The number of sessions. They connect 64 at a time.

@@ -34,8 +34,8 @@ enum Subcommands {
         /// Create the principal with the role TOPIC_CONTROL if it does not exist.
         #[arg(long)]
         create: bool,
-        /// Give a new principal this role instead, such as CLIENT_CONTROL, which `quorate request serve` requires. Can
-        /// be repeated. `quorate security show` lists the roles.
+        /// Give a new principal this role instead of TOPIC_CONTROL. For example, `quorate request serve` requires
+        /// CLIENT_CONTROL. Can be repeated. `quorate security show` lists the roles.
         #[arg(long = "role", value_name = "ROLE", requires = "create")]
         roles: Vec<String>,
         /// Read the new password from this file instead of standard input.

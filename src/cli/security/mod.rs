@@ -77,7 +77,7 @@ enum Subcommands {
         action: String,
         /// The path, for a path permission. The default is the whole topic tree.
         path: Option<String>,
-        /// Assume that the principal's credentials give it this property, for permission templates. Can be repeated.
+        /// Evaluate permission templates as if the principal's credentials supplied this session property. Can be repeated.
         #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "path")]
         properties: Vec<(String, String)>,
         /// Print one JSON object.
@@ -88,19 +88,20 @@ enum Subcommands {
     ///
     /// Unless the principal is also removed, it can still log in with its password.
     ///
-    /// For an identity of a trusted issuer or authority, such as corp:ann, the tokens or certificates that have been issued
-    /// until now are refused. For a user of a ticket backend, such as shop:ann, the same applies to tickets.
+    /// You can also name a user of a trusted token issuer, certificate authority or ticket backend, such as corp:ann. The
+    /// cluster then refuses all tokens, certificates or tickets that have been issued to that user so far.
     Revoke {
         /// The principal whose sessions and tokens are revoked.
         principal: String,
-        /// Remove the principal as well, or block the name of a user of an issuer, authority or ticket backend.
+        /// Remove the principal as well. If the user comes from an issuer, an authority or a ticket backend, block the
+        /// user's name instead.
         #[arg(long)]
         remove: bool,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Let an identity that `revoke --remove` has blocked log in again, with credentials issued after the revocation.
+    /// Unblock a name after `revoke --remove`. The user can then log in with credentials issued after the revocation.
     Unblock {
         /// The identity, such as corp:ann.
         principal: String,

@@ -33,8 +33,9 @@ pub(super) struct SelectArguments {
     selector: String,
     #[command(flatten)]
     wanted: Wanted,
-    /// The selection scope. Clients use one scope per subscription, and `quorate sessions show` lists a session's
-    /// scopes. By default, topics are selected in the default scope and deselected in all scopes.
+    /// The scope, which is a name for a group of selectors. Clients use one scope per subscription, and
+    /// `quorate sessions show` lists a session's scopes. Without this option, `select` uses the default scope, and
+    /// `deselect` applies to all scopes.
     #[arg(long)]
     scope: Option<String>,
 }

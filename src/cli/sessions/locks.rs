@@ -59,7 +59,8 @@ token is higher for each new holder. `quorate topics set --locked` uses both.
 
 The program always exits before another session acquires the lock. If no node responds for most of the \
 reconnect timeout, the program receives SIGTERM, followed by SIGKILL at most 10 s later. It is also killed \
-if this command is killed, or is suspended for that long. The program's child processes are not stopped, so \
+if this command is killed, or if this command is suspended for most of the reconnect \
+timeout. The program's child processes are not stopped, so \
 end a shell script with `exec`.
 
 A lock named writer:PATH protects topics. While it is held, only updates made under the lock are accepted at \

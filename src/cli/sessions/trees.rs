@@ -33,8 +33,8 @@ enum Subcommands {
     Put {
         /// The branch of the session tree.
         branch: String,
-        /// A session filter and the branch of the topic tree that matching sessions see. The first matching row
-        /// applies.
+        /// A session filter and a branch of the topic tree. Sessions that match the filter see that branch. The first
+        /// matching row applies.
         #[arg(long = "row", required = true, value_name = "FILTER => TOPIC_BRANCH", value_parser = row)]
         rows: Vec<(String, String)>,
     },

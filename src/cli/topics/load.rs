@@ -95,8 +95,8 @@ impl LineArguments {
 
 #[derive(Debug, clap::Args)]
 struct TableArguments {
-    /// Read a table. Each row becomes a JSON object, and its topic path is this template with the columns in braces
-    /// filled in.
+    /// Read a table. Each row becomes a JSON object, and this template gives its topic path. Each column name in braces is
+    /// replaced with the row's value in that column.
     #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse)]
     topic: Option<Template>,
     /// Keep all table cells as strings, including numbers and empty cells.

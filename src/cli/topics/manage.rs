@@ -58,7 +58,8 @@ pub(super) struct Set {
     /// Add the topic with this type if it is missing.
     #[arg(long, value_name = "TYPE")]
     add: Option<TopicType>,
-    /// A property for --add, such as CONFLATION=off. Can be repeated. An existing topic must have the same properties.
+    /// A property of the topic that --add creates, such as CONFLATION=off. Can be repeated. An existing topic must have the
+    /// same properties.
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "add")]
     properties: Vec<(String, String)>,
     /// Publish the value even if it equals the current value.
@@ -70,7 +71,7 @@ pub(super) struct Set {
     /// A header to send with the value, such as content-type=text/csv. Can be repeated.
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = property, conflicts_with = "locked")]
     headers: Vec<(String, String)>,
-    /// Set the value only if the lock of the enclosing `quorate locks run` is still held.
+    /// When this command runs under `quorate locks run`, set the value only if the lock is still held.
     #[arg(long)]
     locked: bool,
     /// Print one JSON object.

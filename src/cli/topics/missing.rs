@@ -9,9 +9,9 @@ use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Missing {
-    /// Report selections at or below this path, such as plant.
+    /// Report subscriptions at or below this path, such as plant.
     branch: String,
-    /// Show this property of the selecting session, such as $Principal. Can be repeated.
+    /// Show this property of the subscriber's session, such as $Principal. Can be repeated.
     #[arg(long = "property", value_name = "KEY")]
     properties: Vec<String>,
     /// Exit after this many notifications.

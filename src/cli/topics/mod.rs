@@ -37,7 +37,7 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Add a topic. This also succeeds if the topic exists with the same specification.
+    /// Add a topic. This also succeeds if the topic exists with the same type and properties.
     Add(manage::Add),
     /// Set a topic's value.
     Set(manage::Set),
@@ -61,7 +61,7 @@ enum Subcommands {
     Remove(manage::Remove),
     /// Subscribe to the topics that match a selector, and print each event as it happens.
     Watch(watch::Watch),
-    /// Print selections that match no topic as clients make them, so that you can add the topics.
+    /// Report each new subscription that matches no topic, so that you can add the topics.
     Missing(missing::Missing),
     /// Stream updates from a file of JSON lines or from a table, and wait for every acknowledgement.
     Load(load::Load),

@@ -66,10 +66,11 @@ pub(super) struct Series {
     /// Stop at this event number or time.
     #[arg(long, value_name = "EVENT|TIME", value_parser = place)]
     to: Option<Place>,
-    /// Print the last events: either a count, or a duration before the latest event, such as 10m.
+    /// Print only the last events. Give a number of events, or a duration such as 10m, which is measured back from the
+    /// latest event.
     #[arg(long, value_name = "COUNT|DURATION", value_parser = last, conflicts_with = "from")]
     last: Option<SeriesAnchor>,
-    /// Print the events as they were appended, together with all edits or the latest edit of each.
+    /// Print the events as they were appended, together with their edits. WHICH chooses the edits to print.
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "all")]
     edits: Option<Edits>,
     /// Print at most this many events, keeping the latest.

@@ -39,28 +39,29 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Create a view, or replace the view that has the same name and keep its precedence.
+    /// Create a view, or replace the view that has the same name. A replaced view keeps its precedence.
     Put {
         /// The name of the view.
         name: String,
         /// The view's specification, such as 'map ?flights// to status/<path(1)>'.
         specification: String,
-        /// Change nothing, and print the reference topics that the view would derive from the current topics.
+        /// Change nothing, and print the topics that the view would derive from the current topics.
         #[arg(long)]
         dry_run: bool,
     },
-    /// List the views with their specifications, their authors, and the number of reference topics that they derive.
+    /// List the views with their specifications, their authors, and the number of topics that they derive.
     List {
         /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
-    /// Remove a view and its reference topics.
+    /// Remove a view and the topics that it derives.
     Remove {
         /// The name of the view.
         name: String,
     },
-    /// Show which view and source a topic comes from, and what the views derive from it or why they derive nothing.
+    /// Show which view and source a topic comes from. Also show what views derive from the topic, or why they derive
+    /// nothing.
     Explain {
         /// A topic's path, or the name of a view.
         #[arg(value_name = "PATH or NAME")]

@@ -34,10 +34,10 @@ pub(super) struct Watch {
     /// Replay the events after this position instead of starting with the current values: `[LINEAGE:]POSITION` or
     /// `start`.
     ///
-    /// To resume an earlier watch, use the position that it printed with its last value. The position of a `subscribed`
-    /// event is where the selection was made. `topics set` and `topics history` print the position of a command's first
-    /// event, such as 7.0. The command's later events are then replayed, including the value at 7.0.1 if the command
-    /// added the topic.
+    /// To resume an earlier watch, use the position that it printed with its last value. A `subscribed` event shows the
+    /// position at which the subscription was made. One change can cause several events, and `topics set` and
+    /// `topics history` print the position of the first. For example, if a change adds a topic at 7.0 and sets its value at
+    /// 7.0.1, a replay from 7.0 includes the value.
     #[arg(long, value_name = "POSITION", value_parser = start_from)]
     from: Option<StartFrom>,
     /// Print the addition and removal of topics instead of their values.

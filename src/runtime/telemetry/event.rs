@@ -32,7 +32,7 @@ events! {
     TASK_ABORTED = "Q-011";
     /// A setting is valid but not recommended.
     SETTING_DOUBTFUL = "Q-020";
-    /// A generated password was printed, once.
+    /// The node generated a password and printed it.
     PASSWORD_GENERATED = "Q-021";
     /// `pid` or `ports.json` could not be written, even after waiting for disk space.
     NOTE_NOT_WRITTEN = "Q-022";
@@ -74,7 +74,7 @@ events! {
     /// Old log entries were deleted, because a snapshot covers them.
     LOG_PURGED = "Q-109";
 
-    /// A damaged snapshot was quarantined; an older one or the log is used instead.
+    /// A damaged snapshot was quarantined. The node uses an older snapshot or the log instead.
     SNAPSHOT_QUARANTINED = "Q-110";
     /// Old snapshots could not be removed.
     SNAPSHOTS_NOT_PRUNED = "Q-111";
@@ -114,9 +114,9 @@ events! {
     BACKUP_FAILS = "Q-151";
     /// A snapshot was uploaded to the backup store.
     BACKUP_SNAPSHOT = "Q-152";
-    /// The continuous backup has a gap, because the store lacks entries that the log has already purged. It continues from a new snapshot.
+    /// The continuous backup has a gap, because log entries were purged before they were uploaded. The backup continues from a new snapshot.
     BACKUP_GAP = "Q-153";
-    /// Objects that are no longer needed for `backup.retain` were deleted from the backup store.
+    /// Old objects were deleted from the backup store. Restores within the retention period (`backup.retain`) do not need them.
     BACKUP_EXPIRED = "Q-154";
     /// A periodic snapshot cannot be uploaded to the backup store, or expired objects cannot be deleted.
     BACKUP_MAINTENANCE_FAILS = "Q-155";
@@ -141,7 +141,7 @@ events! {
     SNAPSHOT_REFUSED = "Q-208";
     /// The node announced to the cluster that it has started, and the cluster rejected the announcement.
     START_REJECTED = "Q-209";
-    /// The leader declared an unreachable node lost. Its sessions now count as disconnected.
+    /// The leader marked an unreachable node as lost. That node's sessions now count as disconnected.
     NODE_LOST = "Q-210";
     /// The node can vote in leader elections again.
     VOTES_AGAIN = "Q-211";
@@ -158,7 +158,7 @@ events! {
     MEMBER_SET_ASIDE = "Q-216";
     /// This node has lost its log or the record of its latest vote, and cannot repair the loss. It rejoins its cluster as a new member.
     MEMBER_UNPROVEN = "Q-217";
-    /// The leader is removing a member that has been unreachable for `cluster.dead_member_timeout`.
+    /// The leader is removing a member that has been unreachable for too long (`cluster.dead_member_timeout`).
     MEMBER_DEAD = "Q-218";
     /// This node was removed while it was unreachable. It restarts within the same process and rejoins as a new member.
     MEMBER_RETURNS = "Q-219";
@@ -223,7 +223,7 @@ events! {
     TLS_HANDSHAKE_FAILED = "Q-415";
     /// A WebSocket handshake was refused.
     WEBSOCKET_REFUSED = "Q-416";
-    /// A security script that was applied or checked has a path that looks like a wildcard.
+    /// A path in a security script looks like a wildcard. The node found this while applying or checking the script.
     RULE_LOOKS_LIKE_WILDCARD = "Q-418";
     /// The topics of a remote server have been copied and are being kept up to date.
     REMOTE_COPIED = "Q-420";
@@ -231,7 +231,7 @@ events! {
     REMOTE_FAILS = "Q-421";
     /// A value from a remote server is invalid in this cluster. The local copy of the topic keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
-    /// A security script that was applied or checked has a permission template, but every principal can read the template's branches.
+    /// The branches that a permission template covers are readable by every principal. The node found this while applying or checking a security script.
     TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     ISSUER_KEYS_READ = "Q-424";

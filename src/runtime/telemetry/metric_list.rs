@@ -222,7 +222,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_certificate_remaining_seconds",
         Unit::Seconds,
-        "Time until the node's certificate expires; negative after that.",
+        "Time until the node's certificate expires. The value is negative once it has expired.",
     ),
     gauge(
         "quorate_web_certificate_remaining_seconds",
@@ -253,7 +253,7 @@ pub const ALL: &[Metric] = &[
         ..gauge(
             "quorate_follower_lag_entries",
             Unit::Count,
-            "Entries of the leader's log that a follower has not confirmed; 0 on nodes other than the leader.",
+            "Log entries that a follower has not confirmed yet. The value is 0 if this node is not the leader.",
         )
     },
     gauge("quorate_log_last_index", Unit::Count, "The newest entry in this node's log."),
@@ -316,7 +316,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_backup_lag_seconds",
         Unit::Seconds,
-        "How long committed entries have waited for their upload on this leader; 0 if none is waiting, and on other nodes.",
+        "How long committed entries have been waiting to be uploaded. The value is 0 if no entry is waiting or this node is not the leader.",
     ),
     gauge(
         "quorate_backup_entry",
@@ -339,7 +339,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_backup_gaps_total",
         &[],
-        "Times that the backup continued from a new snapshot, because the entries that it lacked had been purged.",
+        "Times that log entries were purged before they were uploaded, so the backup continued from a new snapshot.",
     ),
     // Sessions
     gauge("quorate_sessions_hosted", Unit::Count, "Sessions that are connected to this node now."),
@@ -371,7 +371,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_issuers_failing",
         Unit::Count,
-        "Token issuers whose keys could not be read at the last attempt. Only the leader reads them.",
+        "Token issuers whose keys could not be read at the last attempt. Only the leader reads the keys.",
     ),
     gauge(
         "quorate_revocations",
@@ -406,7 +406,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_wills_published_total",
         &[],
-        "Will messages whose publication this node triggered.",
+        "Times that this node triggered the publication of a will message.",
     ),
     // MQTT
     counter(
@@ -535,18 +535,18 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_peer_refusals_total",
         &[REFUSAL, ("by", &["us", "them"])],
-        "Peers that this node refused (us), or that refused this node (them).",
+        "Refused peer connections. The label `by` is `us` if this node refused, and `them` if the peer refused.",
     ),
     counter(
         "quorate_peer_dials_failed_total",
         &[],
-        "Attempts to connect to a peer that did not reach it.",
+        "Connection attempts that failed to reach a peer.",
     ),
-    counter("quorate_peer_calls_failed_total", &[], "Calls to peers that got no answer."),
+    counter("quorate_peer_calls_failed_total", &[], "Unanswered calls to peers."),
     counter(
         "quorate_peer_requests_total",
         &[("path", &["link", "mesh"])],
-        "Requests forwarded to clients on other nodes. The path is `link` for a direct connection from a worker, or `mesh` for the slower connection that replication uses.",
+        "Requests forwarded to clients on other nodes. The label `path` shows which connection was used: `link` is a direct connection between worker threads of the two nodes, and `mesh` is the slower connection that also carries replication.",
     ),
 ];
 

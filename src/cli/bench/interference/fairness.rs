@@ -45,8 +45,8 @@ pub(crate) struct Arguments {
     /// The number of updates that each of these clients has in flight.
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u32).range(1..=1024))]
     window: u32,
-    /// Connect the lone writer to a follower instead of the leader. It logs in as the principal `quorate-bench`, which
-    /// the benchmark adds and removes.
+    /// Connect the lone writer to a follower instead of the leader. The lone writer logs in as the principal
+    /// `quorate-bench`, which the benchmark adds and removes.
     #[arg(long)]
     follower: bool,
     /// How many rounds to run. Each round measures the heavy clients alone, the heavy clients with the lone writer, and

@@ -21,7 +21,7 @@ pub(in crate::bench) struct TestbedArguments {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// How long the nodes of the temporary cluster and the Rust clients poll before they sleep, such as 200us. 0 turns
-    /// polling off. By default, the nodes use the default of node.poll and the clients do not poll.
+    /// polling off. Without this option, the nodes use their default polling time (node.poll), and the clients do not poll.
     #[arg(long, value_name = "DURATION", value_parser = poll_time)]
     poll: Option<Duration>,
     /// Print a JSON object as the last line of each scenario.

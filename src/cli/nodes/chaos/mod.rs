@@ -44,7 +44,7 @@ const START_INTERVAL: Duration = Duration::from_millis(100);
 #[command(
     after_help = "Each round stops some or all of the nodes, and restarts them in some order. The nodes are killed together, \
 stopped gracefully together, or all stopped gracefully one at a time. If the cluster does not recover within \
-30 s, the run counts a manual step and ends.
+30 s, the run ends and reports that a manual step was needed.
 
 With --json, the output is {\"rounds\", \"acknowledged\", \"lost\", \"duplicates\", \"disorder\", \
 \"manual_steps\", \"resume_s\": {\"p50\", \"max\"}, \"stop_s\": {\"p50\", \"max\"}, \"seed\"}. resume_s is \

@@ -43,8 +43,8 @@ enum Subcommands {
         /// Drain the node even if no other node serves clients.
         #[arg(long)]
         force: bool,
-        /// First wait up to this long, such as 120s, until the cluster can keep its quorum without the node. After that
-        /// time, drain the node anyway and print a warning.
+        /// Before draining, wait until the cluster can keep its quorum without the node. If the wait exceeds this duration,
+        /// such as 120s, drain the node anyway and print a warning.
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait_safe: Option<Duration>,
     },
@@ -57,8 +57,8 @@ enum Subcommands {
     },
     /// Reset a lost password for the whole cluster, without credentials.
     ///
-    /// Run this command as root or as the user of a running node. The new password is read as one line from a file or
-    /// from standard input.
+    /// Run this command as root or as the operating system user that the node runs as. The node must be running. The new
+    /// password is read as one line from a file or from standard input.
     Password {
         /// The node's data directory.
         dir: PathBuf,
