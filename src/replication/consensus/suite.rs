@@ -303,23 +303,29 @@ impl RaftSnapshotBuilder<Types> for SuiteState {
     }
 }
 
-async fn suite_on(disk: Arc<dyn Disk>, dir: &Path) {
+/// The suite is one function with the futures of all its tests. Without optimisation, they fill the 2 MiB of a test's stack.
+const SUITE_STACK_BYTES: usize = 16 << 20;
+
+fn suite_on(disk: Arc<dyn Disk>, dir: &Path) {
     let builder =
         Builder { disk, dir: dir.to_owned(), made: AtomicU64::new(0), catalogues: Arc::default() };
-    Box::pin(Suite::<Types, SuiteLog, SuiteState, Builder, Guard>::test_all(builder))
-        .await
-        .unwrap();
+    let runtime = tokio::runtime::Handle::current();
+    let run = move || {
+        let suite = Suite::<Types, SuiteLog, SuiteState, Builder, Guard>::test_all(builder);
+        runtime.block_on(suite).unwrap();
+    };
+    std::thread::Builder::new().stack_size(SUITE_STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_librarys_suite_on_a_real_folder() {
     let dir = tempfile::tempdir().unwrap();
-    suite_on(Arc::new(RealDisk), dir.path()).await;
+    suite_on(Arc::new(RealDisk), dir.path());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_librarys_suite_on_the_simulated_disk() {
-    suite_on(Arc::new(SimulatedDisk::new()), Path::new("suite")).await;
+    suite_on(Arc::new(SimulatedDisk::new()), Path::new("suite"));
 }
 
 /// A leader's snapshot ends past the end of a log that holds uncommitted entries of an earlier
