@@ -78,7 +78,7 @@ events! {
     SNAPSHOT_QUARANTINED = "Q-110";
     /// Old snapshots could not be removed.
     SNAPSHOTS_NOT_PRUNED = "Q-111";
-    /// The node has confirmed that its log is complete again, but could not save that result to disk.
+    /// The node's log may have been missing entries. It is now complete, but the node could not save this result to disk.
     DOUBTS_NOT_SETTLED = "Q-112";
     /// The index of the log cannot be read or written.
     INDEX_TROUBLE = "Q-113";
@@ -231,7 +231,7 @@ events! {
     REMOTE_FAILS = "Q-421";
     /// A value from a remote server is invalid in this cluster. The local copy of the topic keeps its previous value.
     REMOTE_VALUE_REFUSED = "Q-422";
-    /// The branches that a permission template covers are readable by every principal. The node found this while applying or checking a security script.
+    /// A permission template gives users their own branches, but every principal can read these branches. The node found this while applying or checking a security script.
     TEMPLATE_IS_READABLE = "Q-423";
     /// The keys of a token issuer have changed, or were read again after a failure.
     ISSUER_KEYS_READ = "Q-424";
