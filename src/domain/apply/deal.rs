@@ -58,9 +58,7 @@ pub(crate) fn deal(
         if selecting.is_empty() {
             continue;
         }
-        let mappings = configuration.trees().iter();
-        let above = mappings.filter(|it| topic.path.is_in_branch(it.branch())).collect();
-        audience.turn_to(selecting, above);
+        audience.turn_to(selecting, configuration, &topic.path);
         let is_spent = work.is_limited() && judge.choosing_work > CHOOSING_WORK_MAX;
         let previous = audience.previous.take();
         let previous = previous.filter(|(path, _)| is_spent && judge.read_alike(path, &topic.path));
@@ -75,18 +73,20 @@ pub(crate) fn deal(
 
 /// Estimates the work of dealing the values of a transaction, whose sender could give each value other groups.
 #[derive(Default)]
-pub(super) struct DealingEstimate<'a> {
-    previous: Vec<&'a Selecting>,
-}
+pub(super) struct DealingEstimate<'a>(Audience<'a>);
 
 impl<'a> DealingEstimate<'a> {
-    /// The most work for the next value. Members are looked at anew only if the groups differ from the previous ones.
-    pub(super) fn next(&mut self, sessions: &'a SessionTable, path: &TopicPath) -> usize {
+    /// The most work for the next value.
+    pub(super) fn next(
+        &mut self,
+        sessions: &'a SessionTable,
+        configuration: &'a Configuration,
+        path: &TopicPath,
+    ) -> usize {
         let selecting = sessions.shares().selecting(path);
         let mut visits = selecting.len();
-        if !selecting.is_empty() && !are_same(&selecting, &self.previous) {
-            visits += Selecting::groups_of(&selecting).iter().map(|it| it.len()).sum::<usize>();
-            self.previous = selecting;
+        if !selecting.is_empty() && self.0.turn_to(selecting, configuration, path) {
+            visits += self.0.members();
         }
         visits * SEAT_WORK
     }
@@ -115,13 +115,27 @@ struct Seat {
 }
 
 impl<'a> Audience<'a> {
-    fn turn_to(&mut self, selecting: Vec<&'a Selecting>, above: Vec<&'a BranchMapping>) {
-        if !are_same(&selecting, &self.selecting) || !are_same(&above, &self.above) {
+    /// Returns whether the groups or the mappings differ from the previous ones, so that members are looked at anew.
+    fn turn_to(
+        &mut self,
+        selecting: Vec<&'a Selecting>,
+        configuration: &'a Configuration,
+        path: &TopicPath,
+    ) -> bool {
+        let mappings = configuration.trees().iter();
+        let above: Vec<_> = mappings.filter(|it| path.is_in_branch(it.branch())).collect();
+        let is_new = !are_same(&selecting, &self.selecting) || !are_same(&above, &self.above);
+        if is_new {
             let groups = Selecting::groups_of(&selecting);
             *self = Self { selecting, above, groups, seats: Vec::new(), previous: None };
         } else if self.seats.is_empty() {
-            self.seats = vec![None; self.groups.iter().map(|group| group.len()).sum()];
+            self.seats = vec![None; self.members()];
         }
+        is_new
+    }
+
+    fn members(&self) -> usize {
+        self.groups.iter().map(|group| group.len()).sum()
     }
 
     /// The subscriptions that get the value at this position.

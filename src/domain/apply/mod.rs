@@ -148,7 +148,7 @@ macro_rules! table {
             120 = set_issuer_keys::SetIssuerKeys(configuration, context, effects),
             121 = revoke_logins::RevokeLogins(configuration, context),
             122 = set_console_token::SetConsoleToken(configuration, context),
-            130 = transact::Transact(topics, sessions, context, effects),
+            130 = transact::Transact(topics, sessions, configuration, context, effects),
         }
     };
 }

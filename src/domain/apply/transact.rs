@@ -18,6 +18,7 @@ use crate::command::samples::{self, Choices};
 use crate::command::step::{Step, StepAction, StepV1, numbered};
 use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
+use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::id::{SessionId, TopicId};
 use crate::limits::TRANSACTION_STEPS_MAX;
@@ -155,6 +156,7 @@ impl Transact {
         self,
         topics: &mut TopicTree,
         sessions: &SessionTable,
+        configuration: &Configuration,
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
@@ -163,6 +165,7 @@ impl Transact {
         let mut checker = Checker {
             topics,
             sessions,
+            configuration,
             caller: context.origin.session,
             work: context.work(),
             dealing: DealingEstimate::default(),
@@ -190,6 +193,7 @@ impl Transact {
 struct Checker<'a> {
     topics: &'a TopicTree,
     sessions: &'a SessionTable,
+    configuration: &'a Configuration,
     caller: SessionId,
     work: Work,
     dealing: DealingEstimate<'a>,
@@ -219,7 +223,7 @@ impl Checker<'_> {
                 Ok(topic.map(|topic| Change::Remove(topic.info().id)))
             }
             StepAction::Set { specification, value } => {
-                let dealing = self.dealing.next(self.sessions, &path);
+                let dealing = self.dealing.next(self.sessions, self.configuration, &path);
                 self.spend(dealing)?;
                 let specification = specification.filter(|_| is_specified);
                 let destination = Box::new(Destination { path, specification, constraint });

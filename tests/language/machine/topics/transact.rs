@@ -3,8 +3,8 @@
 use quorate::domain::command::authorize::is_decided;
 use quorate::domain::command::step::{Step, StepAction};
 use quorate::domain::command::{
-    AcquireLock, AddTopic, ChangeSecurity, Command, OpenSession, PutRemote, PutView, SetCapacity,
-    SetMemberRole, Subscribe, Transact, TransactionError,
+    AcquireLock, AddTopic, ChangeSecurity, Command, OpenSession, PutBranchMapping, PutRemote,
+    PutView, SetCapacity, SetMemberRole, Subscribe, Transact, TransactionError,
 };
 use quorate::domain::constraint::{Constraint, JsonCondition};
 use quorate::domain::effect::Effect;
@@ -268,6 +268,12 @@ fn each_value_is_dealt_to_shared_subscriptions_with_bounded_work() {
     let is_dealt =
         |it: &&Effect| matches!(it, Effect::Value { dealt: Some(to), .. } if to.len() == 1);
     assert_eq!(effects.iter().filter(is_dealt).count(), 256);
+
+    // Other branch mappings cost as much as other groups.
+    let mapping = PutBranchMapping { branch: path("0/1"), ..PutBranchMapping::sample() };
+    assert_eq!(fixture.send(SessionId(10), Command::PutBranchMapping(mapping)).0, Outcome::Done);
+    let steps = (0..256).map(|at| put(&format!("0/{}/{at}", at % 2), "1"));
+    assert_eq!(send(&mut fixture, steps), failed(248, Rejection::TooExpensive));
 }
 
 #[test]
