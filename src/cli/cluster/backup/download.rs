@@ -19,7 +19,7 @@ const ON_NODE: &str = "run `quorate backup DIR FILE` on the machine of a node";
 /// Downloads a backup, from `node` if it is reachable.
 ///
 /// # Errors
-/// Those of the connection, of the requests, and of [`save`].
+/// Fails if the connection, a request or [`save()`] fails.
 pub async fn download(
     profile: &ProfileArguments,
     node: Option<&str>,
