@@ -26,7 +26,7 @@ pub const SPECIFICATION_PROPERTIES_MAX: usize = 32;
 #[cfg_attr(feature = "server", derive(serde::Deserialize))]
 #[cbor(map)]
 pub struct WireSpecification {
-    /// A [`TopicType`](quorate_model::topic::specification::TopicType)'s number.
+    /// A [`TopicType`]'s number.
     #[n(0)]
     #[cfg_attr(
         feature = "server",
@@ -43,7 +43,7 @@ pub struct WireSpecification {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WireValue {
-    /// The numeric code of a [`TopicType`](quorate_model::topic::specification::TopicType).
+    /// The numeric code of a [`TopicType`].
     #[n(0)]
     pub value_type: u8,
     /// The bytes, or `None` for the null value of `string`, `int64` and `double`.
