@@ -78,7 +78,7 @@ events! {
     SNAPSHOT_QUARANTINED = "Q-110";
     /// Old snapshots could not be removed.
     SNAPSHOTS_NOT_PRUNED = "Q-111";
-    /// The node's log may have been missing entries. It is now complete, but the node could not save this result to disk.
+    /// The node has confirmed that its log is complete, but cannot record this on disk.
     DOUBTS_NOT_SETTLED = "Q-112";
     /// The index of the log cannot be read or written.
     INDEX_TROUBLE = "Q-113";
@@ -116,7 +116,7 @@ events! {
     BACKUP_SNAPSHOT = "Q-152";
     /// The continuous backup has a gap, because log entries were purged before they were uploaded. The backup continues from a new snapshot.
     BACKUP_GAP = "Q-153";
-    /// Old objects were deleted from the backup store. Restores within the retention period (`backup.retain`) do not need them.
+    /// Expired snapshots and log entries were deleted from the backup store, according to `backup.retain`.
     BACKUP_EXPIRED = "Q-154";
     /// A periodic snapshot cannot be uploaded to the backup store, or expired objects cannot be deleted.
     BACKUP_MAINTENANCE_FAILS = "Q-155";
