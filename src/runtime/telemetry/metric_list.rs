@@ -127,7 +127,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_commands_applied_total",
         &[],
-        "Commands from all nodes that this node has applied, including commands replayed since the last snapshot at startup.",
+        "Commands that this node has applied, whichever node received them. Commands replayed at startup count too.",
     ),
     counter(
         "quorate_updates_applied_total",
@@ -304,7 +304,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_snapshots_installed_total",
         &[],
-        "Snapshots from other nodes that this node has installed because it was too far behind.",
+        "Times that this node caught up by installing a snapshot from another node.",
     ),
     gauge("quorate_quarantine_bytes", Unit::Bytes, "Size of the quarantined files."),
     gauge(
@@ -386,7 +386,7 @@ pub const ALL: &[Metric] = &[
     gauge(
         "quorate_states_held",
         Unit::Count,
-        "Older versions of the topic tree that the node keeps because new subscribers are still reading their initial values.",
+        "Older versions of the topic tree in memory. The node keeps a version while a new subscriber reads its initial values.",
     ),
     gauge(
         "quorate_reader_bytes",
@@ -546,7 +546,7 @@ pub const ALL: &[Metric] = &[
     counter(
         "quorate_peer_requests_total",
         &[("path", &["link", "mesh"])],
-        "Requests forwarded to clients on other nodes. The label `path` shows which connection was used: `link` is a direct connection between worker threads of the two nodes, and `mesh` is the slower connection that also carries replication.",
+        "Requests forwarded to clients on other nodes. The label `path` is `link` for a fast, direct connection, or `mesh` for the slower connection that is shared with replication.",
     ),
 ];
 
