@@ -77,7 +77,8 @@ enum Subcommands {
         action: String,
         /// The path, for a path permission. The default is the whole topic tree.
         path: Option<String>,
-        /// Evaluate permission templates as if the principal's credentials supplied this session property. Can be repeated.
+        /// Assume that the user's credentials contain this session property. Use this to test a permission template,
+        /// which is a rule whose path depends on a property. Can be repeated.
         #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property, requires = "path")]
         properties: Vec<(String, String)>,
         /// Print one JSON object.
@@ -88,13 +89,14 @@ enum Subcommands {
     ///
     /// Unless the principal is also removed, it can still log in with its password.
     ///
-    /// You can also name a user of a trusted token issuer, certificate authority or ticket backend, such as corp:ann. The
-    /// cluster then refuses all tokens, certificates or tickets that have been issued to that user so far.
+    /// An external user, such as corp:ann, has no account in the cluster, and logs in with a token, certificate or
+    /// ticket from an issuer that you trust. If you revoke such a user, the cluster refuses all credentials issued to
+    /// the user so far.
     Revoke {
         /// The principal whose sessions and tokens are revoked.
         principal: String,
-        /// Remove the principal as well. If the user comes from an issuer, an authority or a ticket backend, block the
-        /// user's name instead.
+        /// Remove the principal as well. An external user has no account to remove, so the user's name is blocked
+        /// instead.
         #[arg(long)]
         remove: bool,
         /// Print one JSON object.
@@ -112,7 +114,7 @@ enum Subcommands {
         #[arg(long)]
         json: bool,
     },
-    /// List the revoked identities of trusted issuers and authorities.
+    /// List the external users, such as corp:ann, whose credentials have been revoked.
     Revocations {
         /// Print one JSON object for each identity.
         #[arg(long)]

@@ -33,9 +33,9 @@ pub(super) struct SelectArguments {
     selector: String,
     #[command(flatten)]
     wanted: Wanted,
-    /// The scope, which is a name for a group of selectors. Clients use one scope per subscription, and
-    /// `quorate sessions show` lists a session's scopes. Without this option, `select` uses the default scope, and
-    /// `deselect` applies to all scopes.
+    /// The scope to change. A scope is a named group of a session's selectors, and clients create one for each
+    /// subscription. `quorate sessions show` lists the scopes. Without this option, `select` adds the selector to the
+    /// default scope, and `deselect` applies to all scopes.
     #[arg(long)]
     scope: Option<String>,
 }

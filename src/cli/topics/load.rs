@@ -55,7 +55,8 @@ pub(super) struct Load {
     /// Do not warn about this unused field. In a table, leave this column out of the values. Can be repeated.
     #[arg(long, value_name = "NAME")]
     ignore_field: Vec<String>,
-    /// The node that stores the topics that are not replicated. The command fails if it cannot use this node.
+    /// The node to connect to. Topics that are excluded from replication are stored only on this node. The command
+    /// fails if it cannot use this node.
     #[arg(long)]
     node: Option<String>,
     /// Print the statistics and warnings as a JSON object on the last line.
@@ -66,14 +67,16 @@ pub(super) struct Load {
 #[expect(clippy::struct_excessive_bools, reason = "each is a switch of the command line")]
 #[derive(Debug, clap::Args)]
 struct LineArguments {
-    /// Apply the fields type, properties and headers in all lines, not only in exports.
+    /// Use the fields `type`, `properties` and `headers` of each line. Files exported from Quorate do not need this
+    /// option.
     #[arg(long, conflicts_with = "topic")]
     typed: bool,
     /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
     #[arg(long, conflicts_with = "topic")]
     removals: bool,
-    /// Accept removal policies that remove other topics. They act with your roles, so by default they cause a warning,
-    /// and --keep-existing skips their topics.
+    /// Load topics even if their removal policy removes other topics. Check these policies first, because they run with
+    /// your permissions. Without this option, such a topic is loaded with a warning, or skipped if you pass
+    /// --keep-existing.
     #[arg(long, conflicts_with = "topic")]
     trust_policies: bool,
     /// Skip and report the topics whose removal policy removes other topics. Use this to restore other users' topics.

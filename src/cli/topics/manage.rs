@@ -100,7 +100,7 @@ pub(super) struct Get {
     /// Print binary values that are valid UTF-8 as text instead of base64.
     #[arg(long, conflicts_with = "json")]
     text: bool,
-    /// The read consistency. A `stale` read also works without a quorum.
+    /// The read consistency, which decides how up to date the result must be.
     #[arg(long, value_enum, default_value_t = Reading::Linearizable, value_name = "LEVEL")]
     read: Reading,
     /// The node to try first. If it fails, another node is used.
@@ -123,7 +123,7 @@ pub(super) struct List {
     /// Print one JSON object per item.
     #[arg(long)]
     json: bool,
-    /// The read consistency. A `stale` read also works without a quorum.
+    /// The read consistency, which decides how up to date the result must be.
     #[arg(long, value_enum, default_value_t = Reading::Local, value_name = "LEVEL")]
     read: Reading,
     /// The node to try first. If it fails, another node is used.
@@ -134,11 +134,11 @@ pub(super) struct List {
 /// How recent an answer must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Reading {
-    /// Read the state that the node has applied.
+    /// Read the node's own copy of the data, which may lack the latest writes.
     Local,
     /// Include every write that was acknowledged before the read.
     Linearizable,
-    /// Like local, but needs no session or quorum, and reports the maximum age of the data.
+    /// Read the node's own copy even without a quorum, and report how old it may be. This opens no session.
     Stale,
 }
 

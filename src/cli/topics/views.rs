@@ -39,7 +39,8 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Create a view, or replace the view that has the same name. A replaced view keeps its precedence.
+    /// Create a view, or replace the view that has the same name. Replacing a view does not change its precedence over
+    /// other views.
     Put {
         /// The name of the view.
         name: String,
@@ -60,8 +61,7 @@ enum Subcommands {
         /// The name of the view.
         name: String,
     },
-    /// Show which view and source a topic comes from. Also show what views derive from the topic, or why they derive
-    /// nothing.
+    /// Explain where a topic comes from, and which topics are derived from it. If a view skips the topic, show why.
     Explain {
         /// A topic's path, or the name of a view.
         #[arg(value_name = "PATH or NAME")]

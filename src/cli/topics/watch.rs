@@ -31,23 +31,22 @@ pub(super) struct Watch {
     /// The node to try first. If it fails, another node is used.
     #[arg(long)]
     node: Option<String>,
-    /// Replay the events after this position instead of starting with the current values: `[LINEAGE:]POSITION` or
-    /// `start`.
+    /// Replay past events instead of starting with the current values. Pass `start` for all events in the log, or a
+    /// position such as 78.3 for the events after it. A position can also name its lineage, as `LINEAGE:POSITION`.
     ///
-    /// To resume an earlier watch, use the position that it printed with its last value. A `subscribed` event shows the
-    /// position at which the subscription was made. One change can cause several events, and `topics set` and
-    /// `topics history` print the position of the first. For example, if a change adds a topic at 7.0 and sets its value at
-    /// 7.0.1, a replay from 7.0 includes the value.
+    /// To resume an earlier watch, use the position that it printed with its last value. Do not use the position of a
+    /// `subscribed` event, which only says when the subscription was made. You can also use a position from
+    /// `topics set` or `topics history`. If that update added the topic, the replay includes the topic's first value.
     #[arg(long, value_name = "POSITION", value_parser = start_from)]
     from: Option<StartFrom>,
     /// Print the addition and removal of topics instead of their values.
     #[arg(long, conflicts_with = "from")]
     topics: bool,
-    /// Print only whole transactions. A line of the kind `end` follows each transaction or other change, and the
-    /// initial values.
+    /// Print only whole transactions. An `end` line follows the initial values. After that, an `end` line follows each
+    /// transaction or single change.
     #[arg(long)]
     batches: bool,
-    /// Exit after this many events, or with --batches after this many `end` lines.
+    /// Exit after this many events. With --batches, count the `end` lines instead.
     #[arg(long)]
     count: Option<u64>,
     /// Print one JSON object per event.
