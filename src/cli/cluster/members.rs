@@ -24,8 +24,8 @@ const REMOVAL_PATIENCE: Duration = Duration::from_secs(60);
 pub(super) struct Removal {
     /// The member's name.
     name: String,
-    /// Change nothing. Print the voters, the quorum and the number of voters that may fail, before and after the
-    /// change.
+    /// Only preview the change. The preview compares the cluster before and after: its voters, its quorum, and how many
+    /// voters may fail.
     #[arg(long)]
     dry_run: bool,
     /// Record the removal even if the remaining members have no quorum. It takes effect once they have one.

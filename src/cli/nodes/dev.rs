@@ -27,8 +27,8 @@ pub struct Arguments {
     /// The directory for the cluster's files. It is never deleted, and a later run reuses its data.
     #[arg(long, default_value = "quorate-dev")]
     dir: PathBuf,
-    /// The first port. Node k, counted from 0, listens for clients on base + 10·k. The next four ports are for peers,
-    /// health and metrics, the web port, and MQTT.
+    /// The client port of the first node. Each further node adds 10 to it. A node also uses the four ports after its
+    /// client port: +1 for peers, +2 for health and metrics, +3 as the web port, and +4 for MQTT.
     #[arg(long, default_value_t = 7400)]
     base_port: u16,
     /// Do not restart nodes that exit. Keep running until Ctrl-C, even if all nodes have exited.

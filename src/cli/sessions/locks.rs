@@ -57,11 +57,11 @@ enum Subcommands {
         after_help = "The program receives the lock's name in QUORATE_LOCK and its fencing token in QUORATE_LOCK_SEQUENCE. The \
 token is higher for each new holder. `quorate topics set --locked` uses both.
 
-The program always exits before another session acquires the lock. The cluster keeps the lock of a \
-disconnected client only for --reconnect-timeout. If no node responds, the program therefore receives SIGTERM \
-shortly before that time is up, and SIGKILL at most 10 s later. The program is also killed if you kill \
-`quorate locks run`, or suspend it for nearly that long. Child processes of the program are not stopped, so a \
-shell script should start its last command with `exec`.
+The program always exits before another session acquires the lock. A disconnected client loses its lock when \
+--reconnect-timeout expires. If no node responds, the program receives SIGTERM shortly before this timeout, and \
+SIGKILL at most 10 s after SIGTERM. The program is also killed if `quorate locks run` is killed, or is suspended for \
+nearly the whole timeout. Child processes of the program are not stopped, so a shell script should start its last \
+command with `exec`.
 
 A lock named writer:PATH protects topics. While it is held, only updates made under the lock are accepted at \
 PATH and below.

@@ -29,7 +29,7 @@ look like numbers but were kept as text.
 
 The command also reads the output of `topics list --json --values`, `topics history --json`, `topics watch \
 --json`, `topics series --json`, `state --json` and GET /v1/topics, including types, properties and headers. \
-It accepts a JSON array too, and with --topic a CSV or TSV table:
+FILE can also be a JSON array. To load a CSV or TSV table, use --topic:
 
   quorate topics load prices.csv --topic 'shop/{city}/{article}'"
 )]

@@ -24,23 +24,27 @@ use quorate_runtime::supervisor::{ExitCode, Supervisor};
   quorate backup - | gzip > monday.backup.gz
   quorate backup /var/lib/quorate/node monday.backup
 
-The backup contains every write that was acknowledged before the command began. Downloading it requires the \
-permission CREATE_BACKUP, which administrators have. With DIR, the command needs no profile, and also works if the node \
-is stopped or has no quorum; the backup may then lack the newest writes. The file contains every topic with its value, \
-and the password hashes, so only its owner can read it."
+Without DIR, the command downloads the backup from the cluster. This requires the permission CREATE_BACKUP, which \
+administrators have. The backup contains every write that was acknowledged before the command began.
+
+With DIR, the command needs no profile, and works even if the node is stopped or has no quorum. However, the backup \
+may lack the newest writes.
+
+A backup contains all topics, their values and the password hashes. The command therefore makes the file readable \
+only by its owner."
 )]
 pub struct Arguments {
-    /// The file to create, or `-` for standard output. If a second argument follows, this is a node's data directory, which
-    /// the command reads instead of connecting to the cluster.
+    /// With one argument, this is the backup file to create, or `-` for standard output. With two arguments, this is a
+    /// node's data directory (DIR). The command then reads DIR instead of connecting to the cluster.
     #[arg(value_name = "FILE_OR_DIR")]
     first: PathBuf,
-    /// The file to create from that data directory, or `-` for standard output.
+    /// The backup file to create from DIR, or `-` for standard output.
     file: Option<PathBuf>,
     /// Download the backup from this node if it is reachable.
     #[arg(long, conflicts_with = "file")]
     node: Option<String>,
-    /// Include the whole log in DIR, even entries that are not known to be committed. Use this on the surviving node
-    /// with the longest log after a majority of the nodes is permanently lost.
+    /// Include the whole log in DIR, even entries that are not known to be committed. Use this option if a majority of
+    /// the nodes is permanently lost. Run the command on the surviving node that has the longest log.
     #[arg(long)]
     whole_log: bool,
     /// Print one JSON object. If the backup goes to standard output, the object goes to standard error.

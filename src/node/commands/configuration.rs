@@ -26,7 +26,7 @@ enum Subcommands {
     Print {
         /// Print the settings from this file instead of the defaults.
         file: Option<PathBuf>,
-        /// Another way to specify the file, as for `quorate run`.
+        /// An alternative to the FILE argument. `quorate run` has the same option.
         #[arg(long, conflicts_with = "file")]
         config: Option<PathBuf>,
         /// Print one JSON object.
@@ -38,7 +38,7 @@ enum Subcommands {
         /// The configuration file.
         #[arg(required_unless_present = "config")]
         file: Option<PathBuf>,
-        /// Another way to specify the file, as for `quorate run`.
+        /// An alternative to the FILE argument. `quorate run` has the same option.
         #[arg(long, conflicts_with = "file")]
         config: Option<PathBuf>,
         /// Print one JSON object with `good`, the `warnings`, and the `error` if there is one.

@@ -98,7 +98,7 @@ events! {
     PROCESS_LACKS = "Q-120";
     /// The data directory was deleted, moved or replaced. The node exits with code 73.
     DIRECTORY_GONE = "Q-121";
-    /// The cluster has lost committed entries. This node detected the loss.
+    /// This node detected that the cluster has lost committed entries.
     COMMITTED_LOST = "Q-122";
     /// Committed entries were lost, so the cluster has started a new lineage (a new history of the log).
     LINEAGE_BEGUN = "Q-123";
@@ -217,7 +217,7 @@ events! {
     MQTT_OPEN = "Q-411";
     /// An MQTT client violated the protocol, or the node refused its login, will, message or filter.
     MQTT_REFUSED = "Q-412";
-    /// Messages for an MQTT session were not queued. Either its queue is full, or every node has already purged the messages from its log.
+    /// Messages for an MQTT session were not queued. Either the session's queue is full, or the messages have already been purged from the log on every node.
     MQTT_NOT_QUEUED = "Q-413";
     /// A TLS handshake on the MQTT port or the web port has failed.
     TLS_HANDSHAKE_FAILED = "Q-415";

@@ -47,9 +47,10 @@ stopped gracefully together, or all stopped gracefully one at a time. If the clu
 30 s, the run ends and reports that a manual step was needed.
 
 With --json, the output is {\"rounds\", \"acknowledged\", \"lost\", \"duplicates\", \"disorder\", \
-\"manual_steps\", \"resume_s\": {\"p50\", \"max\"}, \"stop_s\": {\"p50\", \"max\"}, \"seed\"}. resume_s is \
-the time from the last start of a round to the first acknowledgement of an update sent after it. stop_s is \
-the duration of the slowest graceful stop in a round. A time that was never measured is null.
+\"manual_steps\", \"resume_s\": {\"p50\", \"max\"}, \"stop_s\": {\"p50\", \"max\"}, \"seed\"}. resume_s is the time \
+that writes take to resume. It begins when a round starts its last node, and ends when the first update sent after \
+that start is acknowledged. stop_s is the duration of the slowest graceful stop in a round. A time that was never \
+measured is null.
 
 The exit code is 1 if an update was lost, duplicated or out of order, or if a manual step was needed. In \
 that case, the nodes' data directories and logs are kept."

@@ -22,12 +22,13 @@ use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Arguments {
-    /// Mosquitto's .conf file or the directory of its mosquitto.conf, or the `etc` directory of a Diffusion server.
+    /// The configuration to convert. For Mosquitto, give a .conf file or the directory that contains mosquitto.conf.
+    /// For Diffusion, give the server's `etc` directory.
     dir: PathBuf,
     /// The output directory for node.toml and rules.txt. Existing files are never overwritten.
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
-    /// The node's name, instead of n1 or the name in Diffusion's Server.xml.
+    /// The node's name. The default is the name in Diffusion's Server.xml if there is one, and otherwise n1.
     #[arg(long)]
     name: Option<NodeName>,
     /// For Diffusion: how many nodes bootstrap the cluster. By default, this is estimated from the members and the quorum.

@@ -50,7 +50,8 @@ struct List {
 struct Verify {
     /// The directory or URL of a continuous backup, a backup file, or - for standard input.
     backup: PathBuf,
-    /// Check only the objects that are needed to restore this time or later, such as 1d or 2026-12-31T18:00:00Z.
+    /// Check only the objects that are needed to restore to this time or a later time. Give a time such as
+    /// 2026-12-31T18:00:00Z, or an age such as 1d.
     #[arg(long, value_name = "TIME", value_parser = source::time, allow_hyphen_values = true)]
     since: Option<u64>,
     #[command(flatten)]

@@ -18,9 +18,9 @@ use quorate_runtime::supervisor::ExitCode;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The restored node is the first member of a new cluster. Start it with this data directory, and then start \
-the other nodes with empty data directories and this node among their seeds. Sessions are not restored, so \
-clients open new ones.
+    after_help = "The restored node is the first member of a new cluster. Start it with DIR as its data directory. \
+Then add its address to the seeds of the other nodes, and start them with empty data directories. Sessions are not \
+restored, so clients open new ones.
 
 The exit code is 2 if a continuous backup does not cover the requested point, and 73 if an object that is needed \
 is damaged or missing. In both cases, nothing is written.

@@ -45,7 +45,8 @@ impl Source {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct StoreArguments {
-    /// The cluster to read, if the store has several: its ID, its lineage, or the beginning of either.
+    /// The cluster to read, if the store has backups of several clusters. Give the cluster ID or the lineage ID. The
+    /// first characters of an ID are enough.
     #[arg(long, value_name = "ID", visible_alias = "lineage")]
     cluster: Option<String>,
     /// A file with S3 credentials, in the format of ~/.aws/credentials. By default, the AWS environment variables are
@@ -98,12 +99,13 @@ impl StoreArguments {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PointArguments {
-    /// A time, such as 2026-12-31T18:00:00Z, '18:00 +01:00' or '10 minutes ago', which is UTC if it has no zone. Or an
-    /// entry number, or a position such as 78.3, in which case the whole entry is included. The default is the newest
-    /// entry.
+    /// Use the state as of this time, log entry number or position. Examples of times are 2026-12-31T18:00:00Z, '18:00
+    /// +01:00' and '10 minutes ago'. A time without a zone is UTC. A position includes its whole entry, so 78.3 means
+    /// the end of entry 78. The default is the newest entry.
     #[arg(long, value_name = "TIME|POSITION", value_parser = point, allow_hyphen_values = true)]
     at: Option<Point>,
-    /// Stop just before the command at this position, as `quorate backups removals` prints it.
+    /// Use the state just before the command at this position. `quorate backups removals` prints the position of each
+    /// removal.
     #[arg(long, value_name = "POSITION", conflicts_with = "at")]
     before: Option<Position>,
 }

@@ -26,8 +26,8 @@ To bring back a branch with its types, properties and time series:
   quorate state s3://backups/prod '?shop//' --at '10m ago' --json | quorate topics load - --skip-policies"
 )]
 pub struct Arguments {
-    /// The data directory of a node, which may be running; the directory or URL of a continuous backup; a backup file;
-    /// or - for a backup on standard input.
+    /// A node's data directory, a backup file, or a continuous backup (a directory or URL). Use - to read a backup file
+    /// from standard input. You can read a data directory while its node is running.
     source: PathBuf,
     /// A topic selector.
     #[arg(default_value = "?.*//")]
