@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use rustix::process::{Resource, getrlimit};
@@ -28,8 +28,10 @@ use super::{CONNECTING_MAX, pause};
 const SETTLING: Duration = Duration::from_secs(15);
 /// How long the idle sessions are measured: a multiple of the intervals of heartbeats and of WebSocket pings.
 const HOLD: Duration = Duration::from_secs(30);
-/// How long one update may take to reach all sessions.
-const UPDATE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long one update, or the close, may take to reach all sessions.
+const REACH_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often the benchmark checks whether all WebSocket sessions have ended.
+const END_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const VALUE_BYTES: usize = 100;
 /// Distinguishes the value of that update from the initial one.
 const UPDATE_MARK: u64 = 1;
@@ -132,7 +134,7 @@ async fn update_all(
         }
         reached.acquire_many(web_sessions).await.map(drop)
     };
-    let received = tokio::time::timeout(UPDATE_TIMEOUT, received).await;
+    let received = tokio::time::timeout(REACH_TIMEOUT, received).await;
     received.context("the update did not reach all sessions")??;
     Ok(clock.since(started))
 }
@@ -150,9 +152,28 @@ async fn find(client: &Client, clock: &Clock) -> anyhow::Result<(Vec<SessionId>,
     Ok((found, fastest))
 }
 
-/// Ends these sessions from one node, whichever nodes serve them.
-async fn close(client: &Client, sessions: &[SessionId]) -> anyhow::Result<u64> {
-    Ok(client.control_sessions(sessions, &SessionControl::Close).await?)
+/// Ends these sessions from one node, whichever nodes serve them, and waits until their clients know it. The node
+/// acknowledges a page of sessions before it closes their connections.
+async fn close(
+    client: &Client,
+    sessions: &[SessionId],
+    streams: &mut [EventStream],
+    supervisor: &Supervisor,
+) -> anyhow::Result<u64> {
+    let closed = client.control_sessions(sessions, &SessionControl::Close).await?;
+    let ended = tokio::time::timeout(REACH_TIMEOUT, all_ended(streams, supervisor)).await;
+    ended.context("the close did not reach all sessions")?;
+    Ok(closed)
+}
+
+/// Waits until the streams of the QUIC sessions and the tasks of the WebSocket sessions have ended.
+async fn all_ended(streams: &mut [impl Stream + Unpin], supervisor: &Supervisor) {
+    for events in streams {
+        while events.next().await.is_some() {}
+    }
+    while supervisor.running() > 0 {
+        tokio::time::sleep(END_CHECK_INTERVAL).await;
+    }
 }
 
 /// Opens an idle session. One over WebSocket belongs to its task.
@@ -252,12 +273,14 @@ async fn measure(
     let web_sessions = u32::try_from(supervisor.running())?;
     let updating = update_all(client, target, &mut kept, &reached, web_sessions);
     let update_time = testbed.run(updating).await?;
+    // The update has made all sessions active. The next figures would include their acknowledgements and heartbeats.
+    testbed.run(pause(SETTLING)).await?;
     let (found, filter_time) = testbed.run(find(client, &clock)).await?;
     let alive = kept.iter().filter(|(_, events)| events.ended().is_none()).count();
     let lost = count as usize - alive - supervisor.running();
-    let (clients, streams): (Vec<Client>, Vec<EventStream>) = kept.into_iter().unzip();
+    let (clients, mut streams): (Vec<Client>, Vec<EventStream>) = kept.into_iter().unzip();
     let closing = clock.now();
-    let closed = testbed.run(close(client, &found)).await?;
+    let closed = testbed.run(close(client, &found, &mut streams, &supervisor)).await?;
     let closing_time = clock.since(closing);
     super::close_all(&clients).await;
     drop(streams);
@@ -298,7 +321,22 @@ async fn measure(
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+    use futures::stream::{iter, pending};
+
     use super::*;
+
+    #[tokio::test]
+    async fn closing_lasts_until_every_session_has_ended() {
+        let supervisor = Supervisor::new("test");
+        let mut streams = [iter(0..2).boxed(), iter(0..2).chain(pending()).boxed()];
+        assert!(all_ended(&mut streams, &supervisor).now_or_never().is_none());
+        assert!(all_ended(&mut streams[..1], &supervisor).now_or_never().is_some());
+        supervisor.spawn("session", tokio::task::yield_now());
+        assert!(all_ended(&mut streams[..1], &supervisor).now_or_never().is_none());
+        all_ended(&mut streams[..1], &supervisor).await;
+        assert_eq!(supervisor.running(), 0);
+    }
 
     #[test]
     fn too_many_web_sessions_name_the_limit_of_open_files() {
