@@ -13,7 +13,9 @@ use super::error::{BindError, Closed, ConnectError};
 #[cfg(feature = "server")]
 use super::listening::{ConnectionLimits, SharedPort};
 use super::profile::{EndpointRole, PACKET_BYTES_MAX};
-use super::quic_io::{QuicRuntime, ReceiveFault, Receiving, SocketLayer as _, SteadySocket};
+use super::quic_io::{
+    QuicRuntime, ReceiveFault, Receiving, SizedSocket, SocketLayer as _, SteadySocket,
+};
 #[cfg(feature = "simulation")]
 use super::simulated;
 use super::tls::ClientTls;
@@ -104,6 +106,7 @@ impl IdleSocket {
         let unusable = |source| BindError::Socket { address, source };
         config.max_udp_payload_size(packet_bytes).map_err(|_| unusable(packet_size()))?;
         config.supported_versions(vec![QUIC_VERSION]);
+        let socket = SizedSocket::new(socket, packet_bytes).into_socket();
         let runtime = Arc::new(QuicRuntime);
         let inner = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime)
             .map_err(unusable)?;

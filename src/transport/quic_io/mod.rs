@@ -8,6 +8,7 @@ mod lazy_timer;
 mod lean_socket;
 #[cfg(target_os = "linux")]
 mod send_buffer;
+mod sized_socket;
 mod socket_layer;
 mod steady_socket;
 
@@ -20,6 +21,7 @@ use std::time::Instant;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
 use self::lazy_timer::LazyTimer;
+pub(crate) use self::sized_socket::SizedSocket;
 pub(crate) use self::socket_layer::SocketLayer;
 pub use self::steady_socket::ReceiveFault;
 pub(crate) use self::steady_socket::{Receiving, SteadySocket};

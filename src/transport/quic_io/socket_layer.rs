@@ -30,6 +30,10 @@ pub(crate) trait SocketLayer: Debug + Send + Sync + Sized + 'static {
         self.inner().local_addr()
     }
 
+    fn max_receive_segments(&self) -> usize {
+        self.inner().max_receive_segments()
+    }
+
     /// The layer as a socket for the QUIC library, or for a further layer.
     fn into_socket(self) -> Arc<dyn AsyncUdpSocket> {
         Arc::new(Layered(self))
@@ -66,7 +70,7 @@ impl<L: SocketLayer> AsyncUdpSocket for Layered<L> {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.0.inner().max_receive_segments()
+        self.0.max_receive_segments()
     }
 
     fn may_fragment(&self) -> bool {
