@@ -30,6 +30,9 @@ use quorate_transport::{CloseCode, Connection, Frame, FrameReceiver, FrameSender
 const BACKLOG_BYTES_MAX: usize = 256 * 1024;
 /// Frames that are handled before answers are.
 const FRAMES_PER_TURN: usize = 256;
+/// Reads and requests that are handled before the worker's other tasks run: half of the requests that a session can have in
+/// flight. A handler then works on one half of a burst while the node works on the other, instead of waiting for all of it.
+const READS_PER_TURN: usize = 32;
 /// Responses for which a connection keeps memory.
 const RESPONSES_KEPT: usize = 64;
 
@@ -45,6 +48,8 @@ struct NativeConnection {
     /// One for each log.
     event_writers: Vec<OwnedTask>,
     pulse: Pulse,
+    /// The last turn has handled [`READS_PER_TURN`].
+    should_yield: bool,
 }
 
 /// Serves an open session until its connection ends. A block and no async function, whose future
@@ -66,6 +71,7 @@ pub(crate) fn run(
         out: BytesMut::new(),
         event_writers: Vec::new(),
         pulse,
+        should_yield: false,
     };
     async move {
         client.session.begin(&mut client.responses);
@@ -87,7 +93,8 @@ pub(crate) fn run(
             let backlog = sender.queued_bytes();
             let held_until = client.session.held_until(client.context.clock.now());
             let has_room = backlog < BACKLOG_BYTES_MAX;
-            let reads = !inbox.is_draining() && has_room && held_until.is_none();
+            let yields = std::mem::take(&mut client.should_yield);
+            let reads = !yields && !inbox.is_draining() && has_room && held_until.is_none();
             let awaits_answers = !inbox.is_draining() || client.session.awaits_answers();
             let handled = tokio::select! {
                 event = inbox.next(awaits_answers, has_room) => client.handle(event),
@@ -97,6 +104,8 @@ pub(crate) fn run(
                     ErrorCode::UnexpectedMessage,
                     "a second stream was opened".to_owned(),
                 )),
+                // A branch, because the inbox sends the requests only while it is polled.
+                () = tokio::task::yield_now(), if yields => Ok(()),
                 () = wait_until(held_until), if held_until.is_some() => Ok(()),
             };
             if let Err(end) = handled {
@@ -136,11 +145,12 @@ impl NativeConnection {
         first: Result<Option<Frame>, ReceiveError>,
         receiver: &mut FrameReceiver,
     ) -> Result<(), End> {
-        let mut next = first;
+        let (mut next, mut reads) = (first, 0);
         for turn in 1.. {
             match next {
                 Ok(Some(frame)) => {
                     let event = self.event(frame)?;
+                    reads += usize::from(matches!(event, SessionEvent::Read { .. }));
                     self.handle(event)?;
                 }
                 Ok(None) => return Err(End::Lost),
@@ -150,7 +160,7 @@ impl NativeConnection {
                 Err(_) => return Err(End::Lost),
             }
             let held = || self.session.held_until(self.context.clock.now()).is_some();
-            if turn == FRAMES_PER_TURN || held() {
+            if turn == FRAMES_PER_TURN || reads == READS_PER_TURN || held() {
                 break;
             }
             next = match receiver.buffered() {
@@ -158,6 +168,7 @@ impl NativeConnection {
                 other => other,
             };
         }
+        self.should_yield = reads == READS_PER_TURN;
         self.session.submit(&mut self.responses);
         Ok(())
     }
