@@ -34,12 +34,13 @@ impl ForwardedQueue {
         self.arrived.extend(proposals);
     }
 
-    /// As [`FairQueue::take`].
+    /// As [`FairQueue::take_unless`].
     pub(super) fn take(
         &mut self,
         limit: Amount,
         batch: &mut Batch,
         principal_of: impl Fn(SessionId) -> Principal,
+        is_held: impl Fn(&Principal, Amount) -> bool,
     ) {
         for proposal in self.arrived.drain(..) {
             let session = proposal.origin.session;
@@ -52,7 +53,7 @@ impl ForwardedQueue {
             *last = self.sorted.push(principal, proposal);
         }
         let (bytes_before, len_before) = (batch.bytes, batch.proposals.len());
-        self.sorted.take(limit, batch);
+        self.sorted.take_unless(limit, batch, is_held);
         self.bytes -= batch.bytes - bytes_before;
         self.left += batch.proposals.len() - len_before;
         if self.sorted.is_empty() || self.left >= self.sessions.len() / 2 {
@@ -84,7 +85,7 @@ mod tests {
         principal_of: fn(SessionId) -> Principal,
     ) -> Vec<u64> {
         let mut batch = Batch::default();
-        queue.take(Amount { commands, bytes: usize::MAX }, &mut batch, principal_of);
+        queue.take(Amount { commands, bytes: usize::MAX }, &mut batch, principal_of, |_, _| false);
         batch.proposals.iter().map(|one| one.origin.request).collect()
     }
 
@@ -94,6 +95,19 @@ mod tests {
         queue.extend(commands(1, 0..500));
         queue.extend(commands(2, 900..901));
         assert!(taken(&mut queue, 8, |session| session.to_string().into()).contains(&900));
+    }
+
+    #[test]
+    fn a_session_of_a_held_principal_stays_behind_its_commands_under_another_principal() {
+        let (mut queue, mut batch) = (ForwardedQueue::default(), Batch::default());
+        let all = Amount { commands: usize::MAX, bytes: usize::MAX };
+        let is_held = |principal: &Principal, _| &**principal == "heavy";
+        queue.extend(commands(1, 0..2));
+        queue.take(all, &mut batch, |_| "heavy".into(), is_held);
+        queue.extend([commands(1, 2..3), commands(2, 900..901)].concat());
+        queue.take(all, &mut batch, |_| "light".into(), is_held);
+        assert_eq!(batch.proposals.iter().map(|one| one.origin.request).collect::<Vec<_>>(), [900]);
+        assert_eq!(taken(&mut queue, 8, |_| "light".into()), [0, 1, 2]);
     }
 
     #[test]

@@ -199,17 +199,18 @@ impl Proposer {
         let mut batch = Batch::default();
         let mut own_first = true;
         loop {
-            let mut room = false;
+            let mut has_room = false;
             while quorum.borrow().is_quorate() {
                 let now = self.clock.now();
-                let Some(bytes) = window.room(now) else { break };
+                let Some(room) = window.room(now) else { break };
                 own_first = !own_first;
-                self.gather(&mut batch, bytes, own_first);
+                let is_held = |principal: &Principal, _| window.excludes(room, principal);
+                self.gather(&mut batch, room.bytes, own_first, is_held);
                 if batch.proposals.is_empty() {
-                    room = true;
+                    has_room = true;
                     break;
                 }
-                let flight = window.proposed(&batch, now);
+                let flight = window.proposed(room, &batch, now);
                 let Some(log_time_ms) = self.log_time.now_ms() else { return };
                 let wall_time_ms = self.clock.wall_ms();
                 let payload = Payload { log_time_ms, wall_time_ms, proposals: batch.proposals };
@@ -229,8 +230,8 @@ impl Proposer {
                     let Ok(Ok(_)) = applied else { return };
                     window.applied(&flight, self.clock.now());
                 }
-                () = self.pending.queued(), if room => {}
-                () = self.forwarded.queued(), if room => {}
+                () = self.pending.queued(), if has_room => {}
+                () = self.forwarded.queued(), if has_room => {}
                 changed = quorum.changed() => {
                     if changed.is_err() {
                         return;
@@ -240,20 +241,26 @@ impl Proposer {
         }
     }
 
-    /// Collects the commands of one entry of about this size.
-    fn gather(&self, batch: &mut Batch, bytes: usize, own_first: bool) {
+    /// Collects the commands of one entry of about this size, except from the principals that are held.
+    fn gather(
+        &self,
+        batch: &mut Batch,
+        bytes: usize,
+        own_first: bool,
+        is_held: impl Fn(&Principal, Amount) -> bool + Copy,
+    ) {
         let whole = Amount { commands: ENTRY_COMMANDS_MAX, bytes };
         let half = Amount { bytes: bytes / 2, ..whole };
         let principal_of = |session| self.principal_of(session);
         // Each source is guaranteed half of an entry, and gets the rest if the other leaves it.
         if own_first {
-            self.pending.take(half, batch);
-            self.forwarded.take(whole, batch, principal_of);
-            self.pending.take(whole, batch);
+            self.pending.take_unless(half, batch, is_held);
+            self.forwarded.take(whole, batch, principal_of, is_held);
+            self.pending.take_unless(whole, batch, is_held);
         } else {
-            self.forwarded.take(half, batch, principal_of);
-            self.pending.take(whole, batch);
-            self.forwarded.take(whole, batch, principal_of);
+            self.forwarded.take(half, batch, principal_of, is_held);
+            self.pending.take_unless(whole, batch, is_held);
+            self.forwarded.take(whole, batch, principal_of, is_held);
         }
     }
 
@@ -451,10 +458,11 @@ impl Forwarded {
         limit: Amount,
         batch: &mut Batch,
         principal_of: impl Fn(SessionId) -> Principal,
+        is_held: impl Fn(&Principal, Amount) -> bool,
     ) {
         let mut queue = self.lock();
         let was_full = queue.proposals.bytes() >= FORWARDED_BYTES;
-        queue.proposals.take(limit, batch, principal_of);
+        queue.proposals.take(limit, batch, principal_of, is_held);
         let has_room = queue.proposals.bytes() < FORWARDED_BYTES;
         drop(queue);
         if was_full && has_room {

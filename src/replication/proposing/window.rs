@@ -5,9 +5,11 @@
 //! stays wide where slow disks or long distances need it. Without a light writer it has its full size, because large
 //! entries cost less for each command.
 //!
+//! A light writer does not wait for room as well. While the window is full, its commands form a small *extra entry*.
+//!
 //! The window reads no clock and needs no timer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,16 +18,20 @@ use tokio::time::Instant;
 use super::fair_queue::{Batch, Principal};
 use quorate_domain::limits::ENTRY_BYTES_SOFT;
 
-/// Entries that a leader has proposed and not yet applied.
+/// Entries that a leader has proposed and not yet applied, without the extra entry.
 const ENTRIES_IN_FLIGHT: usize = 3;
 /// The full and the narrowest window.
 const WINDOW_BYTES_MAX: usize = ENTRIES_IN_FLIGHT * ENTRY_BYTES_SOFT;
 const WINDOW_BYTES_MIN: usize = 32 * 1024;
+/// The size of the extra entry, of which one at a time is in flight.
+const EXTRA_BYTES: usize = 16 * 1024;
+/// With more heavy principals there is no extra entry, because each search for its commands passes all of them.
+const HEAVY_PRINCIPALS_MAX: usize = 64;
 /// The time for an entry that the window aims at, as a percentage of the base time. On a slow disk an entry waits for
 /// the flush before its own, so 200 or less would narrow the window without shortening that time.
 const TARGET_PERCENT: u32 = 250;
 /// The least time that it aims at. Below this, the fixed cost of entries takes much of the throughput.
-const TARGET_MIN: Duration = Duration::from_millis(6);
+const TARGET_MIN: Duration = Duration::from_millis(10);
 /// A principal is light if another one has written this many times as much in one period.
 const LIGHT_RATIO: usize = 16;
 const PERIOD: Duration = Duration::from_millis(100);
@@ -43,17 +49,24 @@ pub(super) struct Window {
     narrow_bytes: usize,
     entries_in_flight: usize,
     bytes_in_flight: usize,
+    has_extra_in_flight: bool,
     /// The smoothed time of an entry in a nearly empty window, and when it was last measured.
     base: Option<(Duration, Instant)>,
     writers: Writers,
 }
 
-/// An entry in the window.
+/// Room for one entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Room {
+    pub(super) bytes: usize,
+    is_extra: bool,
+}
+
+/// An entry that is proposed and not yet applied.
 #[derive(Debug)]
-pub(super) struct Flight {
-    proposed_at: Instant,
-    bytes: usize,
-    measures_base: bool,
+pub(super) enum Flight {
+    InWindow { proposed_at: Instant, bytes: usize, measures_base: bool },
+    Extra,
 }
 
 /// Who has written how much recently.
@@ -62,6 +75,8 @@ struct Writers {
     period_began: Instant,
     bytes: BTreeMap<Principal, usize>,
     light_at: Option<Instant>,
+    /// The principals that wrote in the previous period, and were not light.
+    heavy: BTreeSet<Principal>,
 }
 
 impl Window {
@@ -70,37 +85,65 @@ impl Window {
             narrow_bytes: WINDOW_BYTES_MAX,
             entries_in_flight: 0,
             bytes_in_flight: 0,
+            has_extra_in_flight: false,
             base: None,
-            writers: Writers { period_began: now, bytes: BTreeMap::new(), light_at: None },
+            writers: Writers {
+                period_began: now,
+                bytes: BTreeMap::new(),
+                light_at: None,
+                heavy: BTreeSet::new(),
+            },
         }
     }
 
-    /// The size of the next entry, if there is room for one. An empty window always has room.
-    pub(super) fn room(&self, now: Instant) -> Option<usize> {
+    /// The room for the next entry. An empty window always has room.
+    pub(super) fn room(&self, now: Instant) -> Option<Room> {
         let window = self.bytes(now);
         let entry = ENTRY_BYTES_SOFT.min(window / 2);
         let has_room = self.entries_in_flight < ENTRIES_IN_FLIGHT
             && self.bytes_in_flight + entry / 2 <= window;
-        has_room.then_some(entry)
+        if has_room {
+            return Some(Room { bytes: entry, is_extra: false });
+        }
+        let has_extra = !self.has_extra_in_flight
+            && self.writers.has_light(now)
+            && self.writers.heavy.len() <= HEAVY_PRINCIPALS_MAX;
+        has_extra.then_some(Room { bytes: EXTRA_BYTES, is_extra: true })
+    }
+
+    /// Whether the commands of this principal have to wait for a later entry.
+    pub(super) fn excludes(&self, room: Room, principal: &Principal) -> bool {
+        room.is_extra && self.writers.heavy.contains(principal)
     }
 
     /// Records that an entry with these commands is proposed.
-    pub(super) fn proposed(&mut self, batch: &Batch, now: Instant) -> Flight {
+    pub(super) fn proposed(&mut self, room: Room, batch: &Batch, now: Instant) -> Flight {
+        if room.is_extra {
+            // It begins no period, because a light writer would be the heaviest in a period without other entries.
+            self.writers.record(batch);
+            self.has_extra_in_flight = true;
+            return Flight::Extra;
+        }
         // A large command counts as one full entry, so that a wide window has room for several.
         let bytes = batch.bytes.min(ENTRY_BYTES_SOFT);
         self.entries_in_flight += 1;
         self.bytes_in_flight += bytes;
         let measures_base = self.bytes_in_flight.min(self.bytes(now)) <= WINDOW_BYTES_MIN;
-        self.writers.record(batch, now);
-        Flight { proposed_at: now, bytes, measures_base }
+        self.writers.begin_period_if_due(now);
+        self.writers.record(batch);
+        Flight::InWindow { proposed_at: now, bytes, measures_base }
     }
 
     /// Records that an entry is applied, and adapts the size to the time that it took.
     pub(super) fn applied(&mut self, flight: &Flight, now: Instant) {
+        let Flight::InWindow { proposed_at, bytes, measures_base } = *flight else {
+            self.has_extra_in_flight = false;
+            return;
+        };
         self.entries_in_flight -= 1;
-        self.bytes_in_flight -= flight.bytes;
-        let time = now.saturating_duration_since(flight.proposed_at);
-        if flight.measures_base {
+        self.bytes_in_flight -= bytes;
+        let time = now.saturating_duration_since(proposed_at);
+        if measures_base {
             self.base = Some((self.base.map_or(time, |(base, _)| smoothed(base, time)), now));
         }
         let bytes = self.narrow_bytes;
@@ -138,15 +181,21 @@ impl Writers {
         self.light_at.is_some_and(|at| now < at + LIGHT_MEMORY)
     }
 
-    fn record(&mut self, batch: &Batch, now: Instant) {
-        if now >= self.period_began + PERIOD {
-            let most = self.bytes.values().copied().max().unwrap_or(0);
-            if self.bytes.values().any(|bytes| bytes.saturating_mul(LIGHT_RATIO) <= most) {
-                self.light_at = Some(self.period_began + PERIOD);
-            }
-            self.bytes.clear();
-            self.period_began = now;
+    fn begin_period_if_due(&mut self, now: Instant) {
+        if now < self.period_began + PERIOD {
+            return;
         }
+        let mut written = std::mem::take(&mut self.bytes);
+        let (writers, most) = (written.len(), written.values().copied().max().unwrap_or(0));
+        written.retain(|_, bytes| bytes.saturating_mul(LIGHT_RATIO) > most);
+        if written.len() < writers {
+            self.light_at = Some(self.period_began + PERIOD);
+        }
+        self.heavy = written.into_keys().collect();
+        self.period_began = now;
+    }
+
+    fn record(&mut self, batch: &Batch) {
         for (principal, bytes) in &batch.turns {
             *self.bytes.entry(Arc::clone(principal)).or_default() += bytes;
         }
@@ -189,24 +238,68 @@ mod tests {
             let end = self.now + Duration::from_secs(seconds);
             let (mut total, mut times) = (0, Vec::new());
             while self.now < end {
-                while let Some(bytes) = self.window.room(self.now) {
+                while let Some(room @ Room { bytes, is_extra: false }) = self.window.room(self.now)
+                {
                     let second = bytes * share / 1_024;
                     let mut turns: Vec<(Principal, usize)> = vec![("first".into(), bytes - second)];
                     turns.extend((second > 0).then(|| ("second".into(), second)));
                     let batch = Batch { proposals: Vec::new(), bytes, turns };
                     let work = Duration::from_nanos(bytes as u64 * Self::NANOSECONDS_PER_BYTE);
                     self.busy_until = self.busy_until.max(self.now + self.delay) + work;
-                    let flight = self.window.proposed(&batch, self.now);
+                    let flight = self.window.proposed(room, &batch, self.now);
                     self.flights.push_back((self.busy_until, flight));
                 }
                 let (at, flight) = self.flights.pop_front().unwrap();
                 self.now = at;
                 self.window.applied(&flight, at);
-                total += flight.bytes;
-                times.push(at - flight.proposed_at);
+                let Flight::InWindow { proposed_at, bytes, .. } = flight else { unreachable!() };
+                total += bytes;
+                times.push(at - proposed_at);
             }
             times.sort();
             Run { bytes: total, median: times[times.len() / 2] }
+        }
+    }
+
+    fn batch(turns: Vec<(Principal, usize)>) -> Batch {
+        Batch { proposals: Vec::new(), bytes: turns.iter().map(|turn| turn.1).sum(), turns }
+    }
+
+    /// A window that so many heavy principals have filled, in the period after a write of the principal `light`.
+    fn full_window(heavy: usize) -> (Window, Instant) {
+        let began = Clock::system().now();
+        let mut window = Window::new(began);
+        let heavy = (0..heavy).map(|number| (number.to_string().into(), WINDOW_BYTES_MIN));
+        let batch = batch(heavy.chain([("light".into(), 100)]).collect());
+        for now in [began, began + PERIOD] {
+            let room = window.room(now).unwrap();
+            assert!(!window.excludes(room, &"0".into()));
+            window.proposed(room, &batch, now);
+        }
+        (window, began + PERIOD)
+    }
+
+    #[test]
+    fn a_full_window_has_one_extra_entry_at_a_time_for_principals_that_are_not_heavy() {
+        let (mut window, mut now) = full_window(1);
+        // A slow disk keeps the window full for several periods.
+        for _ in 0..3 {
+            let room = window.room(now).unwrap();
+            let excluded = ["0", "light", "new"].map(|name| window.excludes(room, &name.into()));
+            assert_eq!((room.bytes, excluded), (EXTRA_BYTES, [true, false, false]));
+            let flight = window.proposed(room, &batch(vec![("light".into(), 100)]), now);
+            assert_eq!(window.room(now), None);
+            now += 2 * PERIOD;
+            window.applied(&flight, now);
+        }
+    }
+
+    #[test]
+    fn there_is_no_extra_entry_beside_very_many_heavy_principals() {
+        for (heavy, has_extra) in [(HEAVY_PRINCIPALS_MAX, true), (HEAVY_PRINCIPALS_MAX + 1, false)]
+        {
+            let (window, now) = full_window(heavy);
+            assert_eq!(window.room(now).is_some(), has_extra);
         }
     }
 
@@ -215,7 +308,10 @@ mod tests {
         let mut model = Model::new(1);
         let alone = model.run(10, 0);
         let beside = model.run(10, 1);
-        assert!(beside.median * 4 < alone.median, "{beside:?} {alone:?}");
+        assert!(
+            beside.median <= TARGET_MIN && beside.median * 3 < alone.median,
+            "{beside:?} {alone:?}"
+        );
         assert!(beside.bytes * 100 > alone.bytes * 95, "{beside:?} {alone:?}");
         model.run(3, 0);
         assert_eq!(model.run(10, 0).median, alone.median);

@@ -146,6 +146,16 @@ impl Pending {
         self.lock().queue.take(limit, batch);
     }
 
+    /// As [`FairQueue::take_unless`].
+    pub(crate) fn take_unless(
+        &self,
+        limit: Amount,
+        batch: &mut Batch,
+        is_held: impl Fn(&Principal, Amount) -> bool,
+    ) {
+        self.lock().queue.take_unless(limit, batch, is_held);
+    }
+
     /// As [`Self::take`], up to [`FORWARDED_PER_PRINCIPAL`] and one batch.
     pub(crate) fn take_to_forward(&self, limit: Amount, batch: &mut Batch) {
         let mut table = self.lock();
