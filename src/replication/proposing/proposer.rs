@@ -197,15 +197,15 @@ impl Proposer {
         let mut in_flight = FuturesUnordered::new();
         let mut window = Window::new(self.clock.now());
         let mut batch = Batch::default();
-        let mut own_first = true;
         loop {
             let mut has_room = false;
             while quorum.borrow().is_quorate() {
                 let now = self.clock.now();
                 let Some(room) = window.room(now) else { break };
-                own_first = !own_first;
-                let is_held = |principal: &Principal, _| window.excludes(room, principal);
-                self.gather(&mut batch, room.bytes, own_first, is_held);
+                let is_held = |principal: &Principal, waiting: Amount| {
+                    window.excludes(room, principal, waiting.bytes)
+                };
+                self.gather(&mut batch, room.bytes, window.is_own_first(), is_held);
                 if batch.proposals.is_empty() {
                     has_room = true;
                     break;

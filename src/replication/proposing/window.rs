@@ -50,6 +50,7 @@ pub(super) struct Window {
     entries_in_flight: usize,
     bytes_in_flight: usize,
     has_extra_in_flight: bool,
+    is_own_first: bool,
     /// The smoothed time of an entry in a nearly empty window, and when it was last measured.
     base: Option<(Duration, Instant)>,
     writers: Writers,
@@ -86,6 +87,7 @@ impl Window {
             entries_in_flight: 0,
             bytes_in_flight: 0,
             has_extra_in_flight: false,
+            is_own_first: false,
             base: None,
             writers: Writers {
                 period_began: now,
@@ -112,8 +114,14 @@ impl Window {
     }
 
     /// Whether the commands of this principal have to wait for a later entry.
-    pub(super) fn excludes(&self, room: Room, principal: &Principal) -> bool {
-        room.is_extra && self.writers.heavy.contains(principal)
+    pub(super) fn excludes(&self, room: Room, principal: &Principal, waiting_bytes: usize) -> bool {
+        room.is_extra && (waiting_bytes > EXTRA_BYTES || self.writers.heavy.contains(principal))
+    }
+
+    /// Whether the leader's own commands come before the forwarded ones in the next entry. A large command fits only at the
+    /// start of an entry, so this alternates with each entry that could take one.
+    pub(super) fn is_own_first(&self) -> bool {
+        self.is_own_first
     }
 
     /// Records that an entry with these commands is proposed.
@@ -124,6 +132,7 @@ impl Window {
             self.has_extra_in_flight = true;
             return Flight::Extra;
         }
+        self.is_own_first = !self.is_own_first;
         // A large command counts as one full entry, so that a wide window has room for several.
         let bytes = batch.bytes.min(ENTRY_BYTES_SOFT);
         self.entries_in_flight += 1;
@@ -273,7 +282,7 @@ mod tests {
         let batch = batch(heavy.chain([("light".into(), 100)]).collect());
         for now in [began, began + PERIOD] {
             let room = window.room(now).unwrap();
-            assert!(!window.excludes(room, &"0".into()));
+            assert!(!window.excludes(room, &"0".into(), WINDOW_BYTES_MAX));
             window.proposed(room, &batch, now);
         }
         (window, began + PERIOD)
@@ -285,13 +294,29 @@ mod tests {
         // A slow disk keeps the window full for several periods.
         for _ in 0..3 {
             let room = window.room(now).unwrap();
-            let excluded = ["0", "light", "new"].map(|name| window.excludes(room, &name.into()));
+            let excluded =
+                ["0", "light", "new"].map(|name| window.excludes(room, &name.into(), 100));
             assert_eq!((room.bytes, excluded), (EXTRA_BYTES, [true, false, false]));
+            assert!(window.excludes(room, &"new".into(), EXTRA_BYTES + 1));
             let flight = window.proposed(room, &batch(vec![("light".into(), 100)]), now);
             assert_eq!(window.room(now), None);
             now += 2 * PERIOD;
             window.applied(&flight, now);
         }
+    }
+
+    #[test]
+    fn own_and_forwarded_commands_alternate_in_coming_first_despite_extra_entries() {
+        let now = Clock::system().now();
+        let (mut window, mut order) = (Window::new(now), Vec::new());
+        for _ in 0..4 {
+            order.push(window.is_own_first());
+            for is_extra in [false, true] {
+                let flight = window.proposed(Room { bytes: 1, is_extra }, &Batch::default(), now);
+                window.applied(&flight, now);
+            }
+        }
+        assert_eq!(order, [false, true, false, true]);
     }
 
     #[test]
