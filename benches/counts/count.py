@@ -145,6 +145,10 @@ def totals(counts: Counts) -> dict[str, float]:
     sums: dict[str, float] = defaultdict(float)
     for (_, column), value in counts.items():
         sums["flushes" if column in FLUSHES else column] += value
+    # No operation works without these. Profile-guided optimisation can inline a function, so that its probe never fires.
+    for column in ("allocations", "polls"):
+        if sums[column] < 1:
+            del sums[column]
     return {column: round(sums[column], 2) for column in COLUMNS if column in sums}
 
 
