@@ -26,6 +26,8 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for an answer that a cluster without a leader may never send.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// The bucket of a new cluster occasionally gets no leader, which should not end a comparison of many rounds.
+const STARTS_MAX: u32 = 2;
 /// The error code of JetStream for too few servers.
 const NO_PEERS: u32 = 10_005;
 /// Subject for the answers during set-up.
@@ -45,10 +47,20 @@ pub(crate) async fn run(
     is_batched: bool,
     time: Duration,
 ) -> anyhow::Result<Figures> {
-    let mut servers = Servers::cluster(program, dir)?;
-    let setup = servers.connect(1, None).await?;
-    let leader = tokio::time::timeout(BUCKET_TIMEOUT, make_bucket(setup, is_batched)).await;
-    let leader = leader.context("the bucket has no leader in time")??;
+    let mut starts = 0;
+    let (servers, leader) = loop {
+        starts += 1;
+        let mut servers = Servers::cluster(program, dir)?;
+        let setup = servers.connect(1, None).await?;
+        match tokio::time::timeout(BUCKET_TIMEOUT, make_bucket(setup, is_batched)).await {
+            Ok(leader) => break (servers, leader?),
+            Err(_) if starts < STARTS_MAX => {
+                eprintln!("the bucket has no leader; starting NATS again")
+            }
+            Err(error) => return Err(error).context("the bucket has no leader in time"),
+        }
+        servers.stop().await?;
+    };
     let mut connection = Connection::open(servers.address(leader)?, None).await?;
     connection.subscribe(&format!("{ANSWERS}.>")).await?;
     let mut filling = ClosedLoop::new(connection, FILL_WINDOW, value_bytes, Keys::Each(0));
