@@ -61,7 +61,7 @@ fn row(argument: &Arg) -> String {
             let names: Vec<_> = values.iter().map(|value| value.get_name()).collect();
             sentences.push(format!("Values: `{}`.", names.join("`, `")));
         }
-        let defaults = argument.get_default_values().iter();
+        let defaults = argument.get_default_values().iter().filter(|value| !value.is_empty());
         sentences.extend(defaults.map(|value| format!("Default: `{}`.", value.display())));
     }
     let variable = argument.get_env();

@@ -74,9 +74,9 @@ struct LineArguments {
     /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
     #[arg(long, conflicts_with = "topic")]
     removals: bool,
-    /// Load topics even if their removal policy removes other topics. Check these policies first, because they run with
-    /// your permissions. Without this option, such a topic is loaded with a warning, or skipped if you pass
-    /// --keep-existing.
+    /// Confirm that you trust the removal policies in the file. A topic's policy can remove other topics, and runs with
+    /// your permissions. Without this option, a topic whose policy removes other topics is loaded with a warning, or
+    /// skipped if you pass --keep-existing.
     #[arg(long, conflicts_with = "topic")]
     trust_policies: bool,
     /// Skip and report the topics whose removal policy removes other topics. Use this to restore other users' topics.
