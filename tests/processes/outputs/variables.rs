@@ -102,3 +102,15 @@ fn limits_that_follow_from_the_memory_are_printed() {
     let derived = json!({"limits.state_bytes": "853MiB", "limits.reader_bytes": "320MiB"});
     assert_eq!(all["derived"], derived);
 }
+
+#[test]
+fn a_local_cluster_warns_about_the_variables_that_it_ignores() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new(BINARY);
+    // Two nodes are refused, so no cluster starts.
+    command.args(["dev", "--nodes", "2"]).current_dir(&dir);
+    command.envs([("QUORATE_NODE_POLL", "0"), ("QUORATE_NAME", ""), ("QUORATE_PROFILE", "a.toml")]);
+    let errors = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(errors.contains("QUORATE_NODE_POLL is ignored"), "{errors}");
+    assert_eq!(errors.matches("is ignored").count(), 1, "{errors}");
+}

@@ -92,6 +92,15 @@ impl LocalCluster {
     /// When the directory was made for another plan, is in use or cannot be written, or the plan is
     /// not a legal cluster.
     pub(crate) fn prepare(dir: &Path, plan: Plan) -> anyhow::Result<Self> {
+        for name in quorate_runtime::config::variable_names() {
+            if std::env::var_os(&name).is_some_and(|value| !value.is_empty()) {
+                output::note(format!(
+                    "warning: {name} is ignored, because each node of a local cluster reads its settings from its \
+                     node.toml in {}",
+                    dir.display()
+                ));
+            }
+        }
         if plan.nodes == 2 || plan.nodes > 7 {
             return Err(Failure::usage(format!(
                 "--nodes {}: a cluster starts with 1, or 3 to 7 nodes; two nodes lose their quorum if either \
