@@ -29,8 +29,8 @@ pub struct ProfileArguments {
     /// The client profile, a file with the addresses, the CA and the credentials.
     #[arg(long, global = true, env = "QUORATE_PROFILE", default_value = PROFILE_DEFAULT)]
     profile: PathBuf,
-    /// How many seconds to wait if the whole cluster is unavailable. If this command is killed, the cluster keeps its
-    /// session and its locks for this long.
+    /// How many seconds to wait if the whole cluster is unavailable. If this command is killed, the cluster keeps the
+    /// command's session and locks for this long.
     #[arg(long, global = true, default_value = "60", value_name = "SECONDS", value_parser = crate::runtime::seconds)]
     reconnect_timeout: Duration,
 }

@@ -37,7 +37,8 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The gap is the longest time between two acknowledgements, measured from each stop until three seconds later."
+    after_help = "Each time the benchmark stops the leader, it watches the writes for three seconds, and records the \
+longest time between two acknowledgements. The report calls this time the longest gap."
 )]
 pub(crate) struct Arguments {
     /// How many times to stop the leader.

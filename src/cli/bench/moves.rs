@@ -45,8 +45,9 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Every session subscribes to all topics, whose values are numbered. The pause is the time between the last \
-event from one node and the first event from the next."
+    after_help = "Every session subscribes to all topics, whose values are numbered. When a session moves, the \
+benchmark measures the time between the last event from the old node and the first event from the new node. The report \
+calls this time the pause."
 )]
 pub(crate) struct Arguments {
     /// The number of sessions.

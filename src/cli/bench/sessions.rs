@@ -55,16 +55,18 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The benchmark leaves the sessions idle for 45 s. It then times one update that all sessions receive, and a \
-session filter over all sessions. The benchmark marks its sessions with the property Number. At the end, it closes \
+    after_help = "The benchmark leaves the sessions idle for 45 s. It then measures how long one update takes to reach \
+all sessions, and how long it takes to evaluate a session filter on all sessions. The benchmark marks its sessions \
+with the property Number. At the end, it closes \
 every session that has this property."
 )]
 pub(crate) struct Arguments {
     /// The number of sessions. They connect 64 at a time.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     count: u32,
-    /// The heartbeat interval of a session in seconds. Heartbeats determine the CPU cost of an idle session. With the
-    /// value 2, the interval grows to 10 s while a session is idle, unless you add --fixed-heartbeat.
+    /// The heartbeat interval of a session in seconds. Heartbeats determine the CPU cost of an idle session. The
+    /// default interval of 2 s is adaptive: it grows to 10 s while a session is idle, unless you add --fixed-heartbeat.
+    /// Any other interval stays fixed.
     #[arg(long, value_name = "SECONDS", default_value_t = USUAL_HEARTBEAT_S, value_parser = clap::value_parser!(u64).range(1..=60))]
     heartbeat: u64,
     /// Keep the default heartbeat interval while the sessions are idle.

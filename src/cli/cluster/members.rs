@@ -28,7 +28,8 @@ pub(super) struct Removal {
     /// voters may fail.
     #[arg(long)]
     dry_run: bool,
-    /// Record the removal even if the remaining members have no quorum. It takes effect once they have one.
+    /// Record the removal even if the remaining members have no quorum. The removal takes effect once they have a
+    /// quorum.
     #[arg(long)]
     force: bool,
 }

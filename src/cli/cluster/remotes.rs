@@ -20,7 +20,8 @@ const LISTING: Listing<ListedRemote> = Listing {
   quorate remotes put paris --address paris.example:7400 --select '?prices//' --principal link
 
 Every node that can become the leader needs two files under `remotes` in its data directory:
-paris.pem, which contains the other cluster's CA certificate, and paris.password.
+paris.pem, which contains the other cluster's CA certificate, and paris.password,
+which contains the password for logging in to that cluster.
 See docs/remotes.md.")]
 pub struct Arguments {
     #[command(flatten)]

@@ -35,7 +35,7 @@ pub struct Arguments {
     /// Show only records from this many past days.
     #[arg(long)]
     days: Option<u32>,
-    /// Show at most this many of the latest records. With --follow, new records are still added.
+    /// Show at most this many of the latest records. The limit does not apply to the new records that --follow prints.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Print one JSON object for each record.

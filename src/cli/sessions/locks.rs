@@ -59,8 +59,9 @@ token is higher for each new holder. `quorate topics set --locked` uses both.
 
 The program always exits before another session acquires the lock. A disconnected client loses its lock when \
 --reconnect-timeout expires. If no node responds, the program receives SIGTERM shortly before this timeout, and \
-SIGKILL at most 10 s after SIGTERM. The program is also killed if `quorate locks run` is killed, or is suspended for \
-nearly the whole timeout. Child processes of the program are not stopped, so a shell script should start its last \
+SIGKILL at most 10 s after SIGTERM. Killing `quorate locks run` also kills the program. If `quorate locks run` stays \
+suspended for nearly the whole timeout, the program is killed as well. Child processes of the program are not stopped, \
+so a shell script should start its last \
 command with `exec`.
 
 A lock named writer:PATH protects topics. While it is held, only updates made under the lock are accepted at \

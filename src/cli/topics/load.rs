@@ -74,9 +74,9 @@ struct LineArguments {
     /// Apply the removals in the output of `topics watch --json`. By default, they are only reported.
     #[arg(long, conflicts_with = "topic")]
     removals: bool,
-    /// Confirm that you trust the removal policies in the file. A topic's policy can remove other topics, and runs with
-    /// your permissions. Without this option, a topic whose policy removes other topics is loaded with a warning, or
-    /// skipped if you pass --keep-existing.
+    /// Load the topics whose removal policy removes other topics, and do not warn about them. These policies run with
+    /// your permissions, so use this option only if you trust the file. By default, such topics are loaded with a
+    /// warning. With --keep-existing, the default is to skip them.
     #[arg(long, conflicts_with = "topic")]
     trust_policies: bool,
     /// Skip and report the topics whose removal policy removes other topics. Use this to restore other users' topics.

@@ -21,7 +21,7 @@ use super::runtime;
 
 /// Help text of every command that takes a selector.
 const SELECTORS: &str = "Selectors:
-  a/b     the topic a/b               ?a/.*/c      a, any one part, c
+  a/b     the topic a/b               ?a/.*/c      a/X/c, where X is one path segment
   ?a//    a and everything below it   ?a/          everything below a
   ?.*//   everything                  *a.*c        a regular expression over the whole path
                                       #>a////?b//  several at once";

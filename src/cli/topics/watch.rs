@@ -23,7 +23,8 @@ use super::fields::{json_headers, json_value, printed_type, value_in_line};
     after_help = "With --json, each line is {\"position\", \"index\", \"ordinal\", \"topic\", \"kind\", \"value\"}; kind is \
 one of value, added, removed, subscribed, unsubscribed, reset. Values have
 the \"type\" of their topic, and may have \"headers\" and \"transient\": true.
-With --topics, a topic that already existed is \"added\" with \"reason\": \"selected\"."
+With --topics, the output also lists the topics that existed before the watch began.
+Their lines have \"kind\": \"added\" and \"reason\": \"selected\"."
 )]
 pub(super) struct Watch {
     /// A topic selector. It also matches topics that are added later.

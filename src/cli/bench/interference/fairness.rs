@@ -39,7 +39,7 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The number of clients that publish at full speed. They are spread over the nodes.
+    /// The number of heavy clients, which publish at full speed. They are spread over the nodes.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=256))]
     clients: u32,
     /// The number of updates that each of these clients has in flight.
@@ -49,8 +49,9 @@ pub(crate) struct Arguments {
     /// `quorate-bench`, which the benchmark adds and removes.
     #[arg(long)]
     follower: bool,
-    /// How many rounds to run. Each round measures the heavy clients alone, the heavy clients with the lone writer, and
-    /// the lone writer beside an equal CPU load.
+    /// How many rounds to run. Each round has three measurements. In one, only the heavy clients publish. In another,
+    /// the lone writer publishes too. The last shows how much busy CPUs alone delay the lone writer: the heavy clients
+    /// are replaced by threads that publish nothing, but keep the CPUs just as busy.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// How long each measurement lasts, after a three-second warm-up.
