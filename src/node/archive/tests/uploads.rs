@@ -129,7 +129,8 @@ fn restored_topics(dir: &Path) -> usize {
         history.entries_after(first).flat_map(|object| store.read_entries(&object.name).unwrap())
     {
         let index = entry.record.index;
-        if index <= first {
+        // The objects of two leaders may overlap.
+        if index <= machine.applied() {
             continue;
         } else if entry.record.kind == RecordKind::Commands {
             machine.apply(index, &Payload::decode(entry.record.payload).unwrap());
@@ -210,6 +211,23 @@ fn large_uploads_are_split_and_purged_entries_leave_a_gap() {
     let gaps: Vec<_> = history.gaps().iter().map(|gap| (gap.first, gap.last)).collect();
     assert_eq!(gaps, [(stored + 1, snapshot.name.last - 1)]);
     assert_eq!(restored_topics(target.path()), 21);
+    node.stop();
+}
+
+#[test]
+fn the_last_upload_of_a_former_leader_may_overlap_with_the_next_upload() {
+    let (dir, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (node, store) = (Running::start(dir.path(), ""), open(target.path()));
+    let uploaders = [(); 2].map(|()| Uploader::resume(&node.context, &store).unwrap());
+    for (mut uploader, branch) in uploaders.into_iter().zip(["a", "b"]) {
+        node.write(branch, 2, 10);
+        uploader.upload_entries().unwrap();
+    }
+    let history = history(target.path()).unwrap();
+    assert!(history.entries.windows(2).any(|pair| pair[1].name.first <= pair[0].name.last));
+    let reader = Reader { store: &store, progress: ProgressBar::hidden() };
+    assert!(reader.verify(&history, 0).unwrap().problems.is_empty());
+    assert_eq!(restored_topics(target.path()), 4);
     node.stop();
 }
 
