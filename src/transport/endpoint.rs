@@ -67,7 +67,6 @@ pub(super) struct IdleSocket {
     receiving: Arc<Receiving>,
     address: SocketAddr,
     buffers: SocketBuffers,
-    #[cfg(feature = "server")]
     role: EndpointRole,
 }
 
@@ -79,19 +78,12 @@ impl IdleSocket {
         role: EndpointRole,
     ) -> Result<Self, BindError> {
         let buffers = granted_buffers(&socket);
-        let socket = QuicRuntime
+        let socket = QuicRuntime::default()
             .wrap_udp_socket(socket.into())
             .map_err(|source| BindError::Socket { address, source })?;
         let receiving = Arc::default();
         let socket = SteadySocket::new(socket, role, Arc::clone(&receiving)).into_socket();
-        Ok(Self {
-            socket,
-            receiving,
-            address,
-            buffers,
-            #[cfg(feature = "server")]
-            role,
-        })
+        Ok(Self { socket, receiving, address, buffers, role })
     }
 
     /// Starts a QUIC endpoint; with `server` it accepts connections. The other side sends no packet that is longer than
@@ -107,7 +99,7 @@ impl IdleSocket {
         config.max_udp_payload_size(packet_bytes).map_err(|_| unusable(packet_size()))?;
         config.supported_versions(vec![QUIC_VERSION]);
         let socket = SizedSocket::new(socket, packet_bytes).into_socket();
-        let runtime = Arc::new(QuicRuntime);
+        let runtime = Arc::new(QuicRuntime::for_endpoint(self.role));
         let inner = quinn::Endpoint::new_with_abstract_socket(config, server, socket, runtime)
             .map_err(unusable)?;
         Ok(Endpoint {

@@ -6,6 +6,7 @@
 mod lazy_timer;
 #[cfg(target_os = "linux")]
 mod lean_socket;
+mod receive_turns;
 #[cfg(target_os = "linux")]
 mod send_buffer;
 mod sized_socket;
@@ -21,22 +22,36 @@ use std::time::Instant;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 
 use self::lazy_timer::LazyTimer;
+use self::receive_turns::{ReceiveTurns, Task};
 pub(crate) use self::sized_socket::SizedSocket;
 pub(crate) use self::socket_layer::SocketLayer;
 pub use self::steady_socket::ReceiveFault;
 pub(crate) use self::steady_socket::{Receiving, SteadySocket};
+use crate::profile::EndpointRole;
 
 /// The current tokio runtime, as the QUIC library sees it.
-#[derive(Debug)]
-pub(crate) struct QuicRuntime;
+#[derive(Debug, Default)]
+pub(crate) struct QuicRuntime {
+    turns: Option<Arc<ReceiveTurns>>,
+}
+
+impl QuicRuntime {
+    /// For the tasks of one endpoint. An endpoint for peers has too few connections to delay its receiving task.
+    pub(crate) fn for_endpoint(role: EndpointRole) -> Self {
+        Self { turns: (role == EndpointRole::Client).then(Arc::default) }
+    }
+}
 
 impl Runtime for QuicRuntime {
     fn new_timer(&self, due: Instant) -> Pin<Box<dyn AsyncTimer>> {
         Box::pin(LazyTimer::new(due))
     }
 
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        TokioRuntime.spawn(future);
+    fn spawn(&self, task: Task) {
+        TokioRuntime.spawn(match &self.turns {
+            Some(turns) => turns.wrap(task),
+            None => task,
+        });
     }
 
     #[cfg(target_os = "linux")]

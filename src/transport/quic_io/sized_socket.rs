@@ -58,7 +58,7 @@ mod tests {
     #[tokio::test]
     async fn a_receive_buffer_has_room_for_one_full_receive() {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let socket = QuicRuntime.wrap_udp_socket(socket).unwrap();
+        let socket = QuicRuntime::default().wrap_udp_socket(socket).unwrap();
         for (packet_bytes, segments) in [(1_200, 55), (1_452, 46), (6_000, 11)] {
             let sized = SizedSocket::new(Arc::clone(&socket), packet_bytes).into_socket();
             assert_eq!(sized.max_receive_segments(), socket.max_receive_segments().min(segments));
