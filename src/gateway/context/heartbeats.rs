@@ -1,7 +1,7 @@
 //! When a session gets its heartbeats: at its usual interval while it is active, and less often while it is idle.
 //!
 //! The node decides alone, and each heartbeat tells the client when the next one is due. The session, its timer and its
-//! event sources share one [`Heartbeats`].
+//! event sources share one [`Heartbeats`]. Under [load](WorkerLoad), events alone do less to keep a session active.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use super::worker_load::WorkerLoad;
 
 /// Between two heartbeats to an idle session. A NAT may forget a UDP flow after 30 s, and a QUIC client sends a
 /// keep-alive packet after 20 s without any other.
@@ -37,17 +39,25 @@ pub(crate) struct Heartbeats {
     quiet_beats: AtomicU8,
     /// The session was idle and is active: its client has to learn of that at once.
     has_woken: AtomicBool,
+    /// Heartbeats since the last activity other than events, up to [`QUIET_BEATS`].
+    passive_beats: AtomicU8,
+    /// The idle session has received events since the last heartbeat.
+    has_events: AtomicBool,
+    load: Arc<WorkerLoad>,
     timer: AtomicWaker,
 }
 
 impl Heartbeats {
     /// `may_idle`: the client understands longer intervals, and has not chosen one itself.
-    pub(crate) fn new(interval: Duration, may_idle: bool) -> Self {
+    pub(crate) fn new(interval: Duration, may_idle: bool, load: Arc<WorkerLoad>) -> Self {
         Self {
             interval,
             may_idle,
             quiet_beats: AtomicU8::new(0),
             has_woken: AtomicBool::new(false),
+            passive_beats: AtomicU8::new(QUIET_BEATS),
+            has_events: AtomicBool::new(false),
+            load,
             timer: AtomicWaker::new(),
         }
     }
@@ -61,8 +71,24 @@ impl Heartbeats {
         self.quiet_beats.load(Ordering::Relaxed) == QUIET_BEATS
     }
 
-    /// The session has a command, a read, a call or an event.
+    /// The session has a command, a read or a call.
     pub(crate) fn note_activity(&self) {
+        self.passive_beats.store(0, Ordering::Relaxed);
+        self.activate();
+    }
+
+    /// The session receives events. On a crowded node, it takes two deliveries between two heartbeats to end idleness.
+    /// Otherwise one update to all sessions would cause six more heartbeats for each of them.
+    pub(crate) fn note_events(&self) {
+        let stays_idle = self.is_idle()
+            && self.load.is_crowded()
+            && (self.load.is_overloaded() || !self.has_events.swap(true, Ordering::Relaxed));
+        if !stays_idle {
+            self.activate();
+        }
+    }
+
+    fn activate(&self) {
         if self.quiet_beats.load(Ordering::Relaxed) > 0
             && self.quiet_beats.swap(0, Ordering::Relaxed) == QUIET_BEATS
         {
@@ -73,15 +99,24 @@ impl Heartbeats {
 
     /// Counts a heartbeat. If the session is idle, returns the longest time until the next one.
     pub(crate) fn count(&self, needs_quick_failover: impl FnOnce() -> bool) -> Option<Duration> {
+        let is_passive = reaches_quiet(&self.passive_beats);
+        self.has_events.store(false, Ordering::Relaxed);
         if !self.may_idle || needs_quick_failover() {
             self.quiet_beats.store(0, Ordering::Relaxed);
             return None;
         }
-        let next = |beats: u8| (beats < QUIET_BEATS).then_some(beats + 1);
-        let (Ok(before) | Err(before)) =
-            self.quiet_beats.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        (before + 1 >= QUIET_BEATS).then_some(IDLE_HEARTBEAT)
+        if is_passive && self.load.is_overloaded() {
+            self.quiet_beats.store(QUIET_BEATS, Ordering::Relaxed);
+        }
+        reaches_quiet(&self.quiet_beats).then(|| IDLE_HEARTBEAT + self.load.margin())
     }
+}
+
+/// Adds a heartbeat to a count, and returns whether that has reached [`QUIET_BEATS`].
+fn reaches_quiet(beats: &AtomicU8) -> bool {
+    let next = |beats: u8| (beats < QUIET_BEATS).then_some(beats + 1);
+    let (Ok(before) | Err(before)) = beats.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+    before + 1 >= QUIET_BEATS
 }
 
 /// Says when a heartbeat is due. The first one is due at once.
@@ -130,12 +165,16 @@ impl HeartbeatTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::worker_load::tests::{load_of, stall};
     use quorate_runtime::clock::Clock;
 
     const INTERVAL: Duration = Duration::from_secs(2);
 
     fn timer(may_idle: bool) -> HeartbeatTimer {
-        HeartbeatTimer::new(Arc::new(Heartbeats::new(INTERVAL, may_idle)), Clock::system().now())
+        HeartbeatTimer::new(
+            Arc::new(Heartbeats::new(INTERVAL, may_idle, Arc::default())),
+            Clock::system().now(),
+        )
     }
 
     /// The times of the next heartbeats in milliseconds, and whether each announces a longer interval.
@@ -172,6 +211,43 @@ mod tests {
             active.heartbeats.note_activity();
         }
         assert_eq!(seen, steady);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_update_leaves_the_sessions_of_a_crowded_node_idle() {
+        let (load, _running) = load_of(10_000).await;
+        let heartbeats = Heartbeats::new(INTERVAL, true, load);
+        while heartbeats.count(|| false).is_none() {}
+        for _ in 0..3 {
+            heartbeats.note_events();
+            assert_eq!(heartbeats.count(|| false), Some(Duration::from_secs(15)));
+        }
+        heartbeats.note_events();
+        heartbeats.note_events();
+        assert_eq!(heartbeats.count(|| false), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overloaded_node_slows_only_the_heartbeats_of_mere_subscribers() {
+        let (load, _running) = load_of(10_000).await;
+        let [subscriber, writer, handler, fixed] = [true, true, true, false]
+            .map(|may_idle| Heartbeats::new(INTERVAL, may_idle, Arc::clone(&load)));
+        writer.note_activity();
+        let are_idle = || {
+            [(&subscriber, false), (&writer, false), (&handler, true), (&fixed, false)].map(
+                |(heartbeats, is_needed)| {
+                    heartbeats.note_events();
+                    heartbeats.note_events();
+                    heartbeats.count(|| is_needed).is_some()
+                },
+            )
+        };
+        assert_eq!(are_idle(), [false; 4]);
+        stall(400).await;
+        assert_eq!([are_idle(), are_idle()], [[true, false, false, false]; 2]);
+        assert!(!subscriber.has_woken.load(Ordering::Relaxed));
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        assert_eq!(are_idle(), [false; 4]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub(crate) mod heartbeats;
 mod limits;
 mod shutdown;
 mod uptime;
+mod worker_load;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +19,7 @@ pub(crate) use self::limits::{
 pub use self::limits::{GatewayLimits, HEARTBEAT_MAX, READS_MAX};
 pub use self::shutdown::Shutdown;
 pub use self::uptime::Uptime;
+use self::worker_load::WorkerLoad;
 use crate::delivery::held_state::keeper::HeldStates;
 use crate::delivery::held_state::{HeldState, Need};
 use crate::delivery::interest::Interest;
@@ -93,6 +95,8 @@ pub(crate) struct Deliveries {
     pub(crate) branch_index: OnceLock<Arc<BranchIndex>>,
     /// How long event sources wait to run.
     pub(crate) scheduling_delay: SchedulingDelay,
+    /// Whether heartbeats can be sent on time.
+    load: Arc<WorkerLoad>,
     /// The memory of the readers of both logs.
     budget: ReaderBudget,
     held_states: Arc<HeldStates>,
@@ -141,6 +145,7 @@ impl GatewayContext {
             held_states: HeldStates::start(&budget, logs, &supervisor, clock),
             budget,
             branch_index: OnceLock::new(),
+            load: Arc::default(),
             scheduling_delay: SchedulingDelay::default(),
         };
         let node = replication.member().id;
@@ -188,6 +193,13 @@ impl GatewayContext {
     pub fn hold_while_cheap(&self) -> HeldState {
         let Deliveries { cluster, held_states, .. } = &self.deliveries;
         held_states.hold(cluster, cluster.view(), Need::Preferred, self.clock.now())
+    }
+
+    /// The load of the workers, for a session that has just connected.
+    pub(crate) fn watch_load(&self) -> Arc<WorkerLoad> {
+        let (load, registry) = (&self.deliveries.load, Arc::clone(&self.registry));
+        load.watch(&self.supervisor, self.clock, move || registry.len());
+        Arc::clone(load)
     }
 
     /// The limit and the usage of the memory for readers.

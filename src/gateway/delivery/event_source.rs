@@ -206,7 +206,7 @@ impl EventSource {
                 self.written = batches.map(|batches| (batches, self.context.uptime.now_us()));
                 self.delivered.increment(self.write_buffer.events());
                 if self.write_buffer.events() > 0 {
-                    self.heartbeats.note_activity();
+                    self.heartbeats.note_events();
                 }
                 self.pace();
                 return Delivery::Events(self.write_buffer.take());

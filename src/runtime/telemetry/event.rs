@@ -243,6 +243,8 @@ events! {
     CLIENT_NOT_FORWARDED = "Q-429";
     /// Busy polling is turned off, because the process has a CPU quota or only one core.
     POLLING_OFF = "Q-435";
+    /// The workers of a node with many sessions are overloaded, so subscribers get heartbeats less often.
+    WORKERS_OVERLOADED = "Q-436";
 
     /// Credentials were refused.
     AUTHENTICATION_FAILED = "Q-500";

@@ -543,6 +543,7 @@ fn events(
         StartMode::Past(position) => Some(*position),
         _ => None,
     };
+    let load = context.watch_load();
     Events {
         subscriber: Arc::new(
             Subscriber::new(context, Log::Cluster, session, start).encoded_as(encoding),
@@ -552,10 +553,10 @@ fn events(
         have_begun: false,
         selected_by_others: 0,
         heartbeats: Arc::new(match hello.beat_ms {
-            0 => Heartbeats::new(HEARTBEAT, has_feature(hello, IDLE_HEARTBEATS)),
+            0 => Heartbeats::new(HEARTBEAT, has_feature(hello, IDLE_HEARTBEATS), load),
             wanted => {
                 let wanted = Duration::from_millis(wanted.into());
-                Heartbeats::new(wanted.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX), false)
+                Heartbeats::new(wanted.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX), false, load)
             }
         }),
         is_announced_idle: false,
