@@ -92,13 +92,14 @@ pub struct Patience {
     /// The default is 250 ms, and the client always waits for at least four round trips.
     pub unanswered: Duration,
     /// The heartbeat interval that the client requests from its node while it has subscriptions. The default is zero,
-    /// which leaves the choice to the node: 2 s, and 10 s while the session is idle. Any other value also applies to an
-    /// idle session.
+    /// which leaves the choice to the node: 2 s, and 10 s while the session is idle or the node is overloaded. Any
+    /// other value applies at all times.
     pub heartbeat: Duration,
     /// How long the node may be silent while a message is due, before the client closes the connection even if no other
     /// node is reachable. The default is 5 s.
     pub dead: Duration,
-    /// The timeout of one connection attempt to one address. The default is 3 s.
+    /// The timeout of one connection attempt to one address. The default is 3 s. While 64 other clients of the same
+    /// runtime are dialling that address over QUIC, the attempt first waits up to this long for its turn.
     pub attempt: Duration,
     /// How long the client may be silent before its node considers the connection lost. The node then releases the
     /// session's locks that have the scope [`LockScope::Connection`](crate::LockScope::Connection), and starts the

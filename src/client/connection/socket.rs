@@ -18,6 +18,9 @@ use quorate_transport::profile::EndpointRole;
 
 /// A socket is used at least this long, so that thousands of clients that share it do not open one each.
 const SOCKET_AGE_MIN: Duration = Duration::from_millis(400);
+/// A socket gets that time once for each session that it has connected, up to this. Its buffers stay allocated for these
+/// sessions, and it evidently reaches a node.
+const PROVEN_SOCKET_AGE: Duration = Duration::from_secs(5);
 
 /// A UDP socket for outgoing connections. Several clients can share one socket. After a failed connection attempt, the
 /// socket is replaced by one with another port, for all of these clients. Open connections are not affected.
@@ -33,6 +36,18 @@ struct Current {
     endpoint: Endpoint,
     opened: Instant,
     has_failed: bool,
+    welcomes: u32,
+}
+
+impl Current {
+    fn new(endpoint: Endpoint) -> Self {
+        Self { endpoint, opened: Clock::system().now(), has_failed: false, welcomes: 0 }
+    }
+
+    fn should_be_replaced(&self) -> bool {
+        let age_min = (SOCKET_AGE_MIN * self.welcomes).clamp(SOCKET_AGE_MIN, PROVEN_SOCKET_AGE);
+        self.has_failed && Clock::system().since(self.opened) >= age_min
+    }
 }
 
 impl ClientEndpoint {
@@ -69,18 +84,23 @@ impl ClientEndpoint {
     /// Returns [`ConnectFailed::Bind`] if the socket cannot be opened.
     pub fn bind_to(own: IpAddr) -> Result<Self, ConnectFailed> {
         let endpoint = Endpoint::dial_only(SocketAddr::new(own, 0), EndpointRole::Client)?;
-        let current = Current { endpoint, opened: Clock::system().now(), has_failed: false };
+        let current = Current::new(endpoint);
         Ok(Self { current: Arc::new(Mutex::new(current)), runtime: Handle::current() })
+    }
+
+    /// The IP address to which all of its sockets are bound.
+    pub(super) fn own_address(&self) -> IpAddr {
+        self.current().endpoint.local_address().ip()
     }
 
     /// The socket for the next handshake.
     pub(super) fn socket(&self) -> Endpoint {
-        let (mut current, clock) = (self.current(), Clock::system());
-        if current.has_failed && clock.since(current.opened) >= SOCKET_AGE_MIN {
+        let mut current = self.current();
+        if current.should_be_replaced() {
             let _entered = self.runtime.enter();
             // If the system refuses another socket, the present one is better than none.
             if let Ok(endpoint) = current.endpoint.on_another_port(EndpointRole::Client) {
-                *current = Current { endpoint, opened: clock.now(), has_failed: false };
+                *current = Current::new(endpoint);
             }
         }
         current.endpoint.clone()
@@ -105,6 +125,14 @@ pub(crate) struct UsedSocket {
 }
 
 impl UsedSocket {
+    /// Records that the node at the other end serves the client.
+    pub(super) fn welcomed(&self) {
+        let mut current = self.owner.current();
+        if current.endpoint.local_address() == self.socket.local_address() {
+            current.welcomes = current.welcomes.saturating_add(1);
+        }
+    }
+
     /// Records that the node at the other end does not serve the client.
     pub(super) fn failed(&self) {
         self.owner.failed(&self.socket);
@@ -114,6 +142,21 @@ impl UsedSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_socket_that_has_connected_many_sessions_is_kept_longer() {
+        for (welcomes, kept_ms) in [(1, 400), (3, 1_200), (1_000, 5_000)] {
+            let owner = ClientEndpoint::bind_to(Ipv4Addr::LOCALHOST.into()).unwrap();
+            let used = UsedSocket { socket: owner.socket(), owner };
+            (0..welcomes).for_each(|_| used.welcomed());
+            used.failed();
+            let is_kept = || used.owner.socket().local_address() == used.socket.local_address();
+            tokio::time::advance(Duration::from_millis(kept_ms - 1)).await;
+            assert!(is_kept());
+            tokio::time::advance(Duration::from_millis(1)).await;
+            assert!(!is_kept());
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn clients_that_share_a_socket_replace_it_once() {

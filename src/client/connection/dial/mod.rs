@@ -1,5 +1,7 @@
 //! One attempt at one address: resolve, connect, send hello, receive the welcome.
 
+mod handshake_slots;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -172,6 +174,9 @@ impl Dialer {
         name: &str,
         patience: Duration,
     ) -> Result<(Connection, UsedSocket), ConnectError> {
+        // The wait does not shorten the handshake: in a long queue, every client would start with too little time left.
+        let slot = handshake_slots::take(self.endpoint.own_address(), to, patience).await;
+        let _slot = slot.ok_or(ConnectError::TimedOut { address: to })?;
         let (mut limit, mut left, mut is_second) = (HANDSHAKE_TIME, patience, false);
         loop {
             let time = limit.min(left);
@@ -240,6 +245,9 @@ impl Reached {
             Ok(result) => result,
             Err(_) => Err(AttemptFailed::NoWelcome { address }),
         };
+        if result.is_ok() {
+            socket.iter().for_each(UsedSocket::welcomed);
+        }
         result.map_err(|failure| {
             let failure = or_refused_certificate(failure, &connection);
             connection.close(CloseCode(0), "no session");
