@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use indicatif::ProgressBar;
 use rustix::process::{Resource, getrlimit};
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::output;
 use quorate_client::{Client, Event, EventStream, SessionControl, SessionId, Target};
@@ -33,8 +33,10 @@ const REACH_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the benchmark checks whether all WebSocket sessions have ended.
 const END_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const VALUE_BYTES: usize = 100;
-/// Distinguishes the value of that update from the initial one.
-const UPDATE_MARK: u64 = 1;
+/// Updates are marked with their numbers from 1 to this. The mark of the initial value is far larger.
+const UPDATES_MAX: u64 = 1_000;
+/// The pause after an update has reached all sessions.
+const UPDATE_PAUSE: Duration = Duration::from_secs(1);
 /// The heartbeat interval of an active session that has requested none, in seconds.
 const USUAL_HEARTBEAT_S: u64 = 2;
 /// Open files that a process needs beside the sockets of the sessions.
@@ -55,10 +57,10 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The benchmark leaves the sessions idle for 45 s. It then measures how long one update takes to reach \
+    after_help = "The benchmark leaves the sessions idle for 45 s. It then measures how long each update takes to reach \
 all sessions, and how long it takes to evaluate a session filter on all sessions. The benchmark marks its sessions \
 with the property Number. At the end, it closes \
-every session that has this property."
+every session that has this property. The rate and the latencies in the result describe how the sessions connect."
 )]
 pub(crate) struct Arguments {
     /// The number of sessions. They connect 64 at a time.
@@ -72,6 +74,9 @@ pub(crate) struct Arguments {
     /// Keep the default heartbeat interval while the sessions are idle.
     #[arg(long)]
     fixed_heartbeat: bool,
+    /// The number of updates to all sessions, with a pause of 1 s after each. The benchmark reports the slowest update.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=UPDATES_MAX))]
+    updates: u64,
     /// The number of sockets that the sessions share, at most one per session.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     endpoints: u32,
@@ -114,17 +119,18 @@ fn check_open_files(count: u32, limit: Option<u64>) -> anyhow::Result<()> {
 }
 
 /// Updates the topic of all sessions, and returns the time until the last session has the value. Each of the
-/// `web_sessions` adds a permit to `reached`.
+/// `web_sessions` adds a permit to `reached`. `mark` distinguishes the value from earlier ones.
 async fn update_all(
     client: &Client,
     target: &Target,
+    mark: u64,
     kept: &mut [(Client, EventStream)],
     reached: &Semaphore,
     web_sessions: u32,
 ) -> anyhow::Result<Duration> {
     let (clock, mut payload) = (Clock::system(), workload::Payload::new(VALUE_BYTES));
     let started = clock.now();
-    client.update(target, payload.marked(UPDATE_MARK)).await?.await?;
+    client.update(target, payload.marked(mark)).await?.await?;
     let received = async {
         for (_, events) in kept.iter_mut() {
             // A session that has ended is counted as lost.
@@ -134,7 +140,7 @@ async fn update_all(
                 }
             }
         }
-        reached.acquire_many(web_sessions).await.map(drop)
+        reached.acquire_many(web_sessions).await.map(SemaphorePermit::forget)
     };
     let received = tokio::time::timeout(REACH_TIMEOUT, received).await;
     received.context("the update did not reach all sessions")??;
@@ -193,7 +199,7 @@ async fn open(
         supervisor.spawn("session", async move {
             let mut marks = Vec::new();
             while session.receive(&mut marks).await.is_ok() {
-                reached.add_permits(usize::from(marks.contains(&UPDATE_MARK)));
+                reached.add_permits(marks.iter().filter(|mark| **mark <= UPDATES_MAX).count());
                 marks.clear();
             }
         });
@@ -273,14 +279,20 @@ async fn measure(
     testbed.run(pause(HOLD)).await?;
     let idled = Reading::take(servers.as_ref())?;
     let web_sessions = u32::try_from(supervisor.running())?;
-    let updating = update_all(client, target, &mut kept, &reached, web_sessions);
-    let update_time = testbed.run(updating).await?;
-    // The update has made all sessions active. The next figures would include their acknowledgements and heartbeats.
+    output::note("updating all sessions");
+    let mut update_time = Duration::ZERO;
+    for mark in 1..=arguments.updates {
+        let updating = update_all(client, target, mark, &mut kept, &reached, web_sessions);
+        update_time = update_time.max(testbed.run(updating).await?);
+        testbed.run(pause(UPDATE_PAUSE)).await?;
+    }
+    // The updates may have made all sessions active. The next figures would include their acknowledgements and heartbeats.
     testbed.run(pause(SETTLING)).await?;
     let (found, filter_time) = testbed.run(find(client, &clock)).await?;
     let alive = kept.iter().filter(|(_, events)| events.ended().is_none()).count();
     let lost = count as usize - alive - supervisor.running();
     let (clients, mut streams): (Vec<Client>, Vec<EventStream>) = kept.into_iter().unzip();
+    let reconnects: u64 = clients.iter().map(|client| client.statistics().reconnects).sum();
     let closing = clock.now();
     let closed = testbed.run(close(client, &found, &mut streams, &supervisor)).await?;
     let closing_time = clock.since(closing);
@@ -294,6 +306,7 @@ async fn measure(
     let figures = json!({
         "seconds": seconds,
         "sessions_lost": lost,
+        "reconnects": reconnects,
         "server_cpu_s_per_1000": cost.server_cpu_s_per_million.map(|seconds| seconds / 1_000.0),
         "rss_kib_per_session": idled.server_rss_growth(&before).map(per_session),
         "filter_ms": filter_time.as_secs_f64() * 1e3,
@@ -304,6 +317,7 @@ async fn measure(
     });
     let settings = testbed.settings(json!({
         "sessions": count,
+        "updates": arguments.updates,
         "heartbeat_s": arguments.heartbeat,
         "fixed_heartbeat": is_fixed,
         "transport": web.as_ref().map_or("QUIC", |_| "WebSocket"),
