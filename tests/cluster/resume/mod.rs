@@ -198,6 +198,7 @@ async fn a_session_resumes_on_another_node_after_every_kind_of_event() {
         watcher.has(|received| counter.is_known_to(received)) && watcher.is_cut()
     })
     .await;
+    all(&watchers[1..], "every session has moved on", Watcher::has_moved_on).await;
     let part = |watcher: &Watcher| -> Vec<(Position, String, i64)> {
         let received = watcher.received();
         let between = received.values.iter().filter(|one| one.0 > start && one.0 <= middle);
@@ -206,14 +207,9 @@ async fn a_session_resumes_on_another_node_after_every_kind_of_event() {
     let reference = part(&watchers[0]);
     assert_eq!(reference.len(), 5);
     for watcher in &watchers {
-        let moves = watcher.cuts.len();
-        assert!(watcher.received().moved >= moves.min(1), "{:?}", watcher.cuts);
         let resets = watcher.received().resets;
         assert!(resets == 0 || may_reset(watcher), "{:?}: {:?}", watcher.cuts, watcher.received());
         assert_eq!(part(watcher), reference, "{:?}: {:?}", watcher.cuts, watcher.received());
-        if moves > 0 {
-            assert_ne!(&*watcher.client.node(), "n1");
-        }
     }
 }
 

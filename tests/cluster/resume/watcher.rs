@@ -151,6 +151,24 @@ impl Watcher {
         breaks: Breaks,
         from: Option<StartFrom>,
     ) -> Self {
+        // On a busy machine a later node may answer first, and the session would never meet the first line.
+        for _ in 0..20 {
+            let watcher = Box::pin(Self::connect_to_any(gateways, nodes, cuts, breaks, from)).await;
+            if *watcher.client.node() == *nodes[0] {
+                return watcher;
+            }
+            watcher.client.close().await;
+        }
+        panic!("{} never opens the session", nodes[0]);
+    }
+
+    async fn connect_to_any(
+        gateways: &Gateways,
+        nodes: &[&str],
+        cuts: &[Cut],
+        breaks: Breaks,
+        from: Option<StartFrom>,
+    ) -> Self {
         let mut lines = Vec::new();
         let mut addresses = Vec::new();
         for (place, node) in nodes.iter().enumerate() {
@@ -196,6 +214,14 @@ impl Watcher {
         let node = self.client.node();
         let has_line = NODES.iter().take(self.lines.len()).any(|name| *name == &*node);
         stalled == self.lines.len() || !has_line || self.received().moved > stalled
+    }
+
+    /// Whether the session has moved, and is not behind a stalled line. It may be back at a node that it had left before
+    /// that node's line stalled.
+    pub(super) fn has_moved_on(&self) -> bool {
+        let node = self.client.node();
+        let mut lines = NODES.iter().zip(&self.lines);
+        self.received().moved > 0 && !lines.any(|(name, line)| **name == *node && line.is_dead())
     }
 
     /// Whether there was no inconsistency so far, and this holds.
