@@ -3,6 +3,7 @@
 
 mod capacity;
 mod members;
+mod recovery;
 mod removals;
 mod sessions;
 mod spent_topics;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use self::members::Silences;
 use self::switches::AwaitedChange;
 pub(crate) use self::switches::change_waits_for;
-use self::will_hold::Congestion;
+use self::will_hold::WillHold;
 use crate::cluster::Roster;
 use crate::core::Core;
 use crate::directory::marker::Marker;
@@ -113,12 +114,13 @@ impl ClusterDuties {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut leading_since, mut silences) = (None, Silences::default());
         let (mut silent, mut growth) = (Vec::new(), LogGrowth::default());
-        let mut congestion = Congestion::default();
+        let mut will_hold = WillHold::default();
         loop {
             tick.tick().await;
             if !self.core.is_leader() || !self.core.quorum.is_quorate() {
                 (leading_since, silences, silent) = (None, Silences::default(), Vec::new());
                 growth = LogGrowth::default();
+                will_hold = WillHold::default();
                 continue;
             }
             let since = *leading_since.get_or_insert_with(|| self.clock.now());
@@ -127,7 +129,7 @@ impl ClusterDuties {
             }
             self.expire_sessions().await;
             self.expire_credentials().await;
-            self.publish_wills(&mut congestion).await;
+            self.publish_wills(&mut will_hold, &silent).await;
             self.remove_dead_member(&mut silences).await;
             self.core.align_members(&mut growth).await;
         }

@@ -2,13 +2,12 @@
 
 use futures::StreamExt as _;
 
-use super::will_hold::{Congestion, MANY_WILLS, WillHold};
+use super::will_hold::WillHold;
 use super::{ClusterDuties, PATIENCE, PROPOSED_AT_ONCE};
 use quorate_domain::command::{CloseSession, Command, ExpireSessions, PublishWill};
 use quorate_domain::effect::CloseReason;
-use quorate_domain::id::SessionId;
+use quorate_domain::id::{NodeId, SessionId};
 use quorate_domain::limits::PAGE_ITEMS_MAX;
-use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::record::Session;
@@ -17,28 +16,15 @@ use quorate_runtime::telemetry::metrics;
 
 impl ClusterDuties {
     /// Publishes wills that are due, a page at each check.
-    pub(super) async fn publish_wills(&self, congestion: &mut Congestion) {
+    pub(super) async fn publish_wills(&self, hold: &mut WillHold, silent: &[NodeId]) {
         let Some(now_ms) = self.core.log_time.now_ms() else { return };
-        let is_delayed = |machine: &Machine, session: SessionId, will: &Will| {
-            let detached_ms = machine.session(session)?.detached_at_ms()?;
-            (will.delay_ms > 0).then_some(detached_ms)
-        };
-        let delayed = {
-            let machine = self.core.log_state.state.view();
-            let due = machine.sessions().wills().due(now_ms);
-            let delayed = due.filter_map(|(session, will)| is_delayed(&machine, session, will));
-            delayed.take(MANY_WILLS).count()
-        };
-        let hold = match delayed {
-            0 => WillHold::default(),
-            _ => self.will_hold((delayed == MANY_WILLS).then_some(congestion)).await,
-        };
+        self.update_hold(hold, silent, now_ms).await;
         let wills: Vec<_> = {
             let machine = self.core.log_state.state.view();
             let is_held = |session, will: &Will| {
-                is_delayed(&machine, session, will).is_some_and(|detached_ms| {
-                    delayed == 0 || hold.applies(now_ms.saturating_sub(detached_ms), will.delay_ms)
-                })
+                let lost_ms = machine.session(session).and_then(Session::detached_at_ms);
+                will.delay_ms > 0
+                    && lost_ms.is_some_and(|it| hold.applies(it, will.delay_ms, now_ms))
             };
             let due = machine.sessions().wills().due(now_ms);
             let due = due.filter(|(session, will)| !is_held(*session, will)).take(PAGE_ITEMS_MAX);

@@ -1,79 +1,115 @@
-//! Holds a delayed will back while its device may be waiting for a login, so that the cluster's own delay does not publish it.
+//! Holds a delayed will back while its device may be reconnecting, so that the cluster's own delay does not publish it.
 //!
 //! | a will is held while | for at most |
 //! |---|---|
 //! | a login that began before the will was due is still waiting | a minute |
-//! | the logins of a node are congested, and the device was lost before or soon after that began | five minutes |
-//!
-//! The second rule covers devices that were refused, or whose connections the node has not accepted yet. It applies only while
-//! many wills are due, and congestions that follow each other within a minute count as one. So a client that keeps logins
-//! congested does not delay the wills of devices that are lost later.
+//! | its device is part of a [`Recovery`] | five minutes |
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::Instant;
 
 use super::ClusterDuties;
+use super::recovery::{CROWD, Recovery};
 use crate::backlog::Backlog;
 use crate::cluster::PeerFault;
 use crate::members::peer_rpc;
-use quorate_runtime::clock::milliseconds;
+use quorate_domain::id::{NodeId, SessionId};
+use quorate_domain::machine::Machine;
+use quorate_domain::session::record::Session;
 
 const LOGIN_HOLD_MAX_MS: u64 = 60_000;
-const CONGESTION_HOLD_MAX_MS: u64 = 300_000;
-/// A device that is lost so long after a congestion began still belongs to it. The cluster notices a lost node later than the
-/// node's devices do.
-const CONGESTION_LEAD_MS: u64 = 30_000;
-/// The number of due wills from which on a congestion holds them.
-pub(super) const MANY_WILLS: usize = 16;
-/// A congestion that begins sooner after the end of another continues it.
-const CONGESTION_GAP: Duration = Duration::from_secs(60);
+const RECOVERY_HOLD_MAX_MS: u64 = 300_000;
+/// Only wills that are due within this time are watched, so that a fleet of sleeping devices costs nothing.
+const WATCHED_MS: u64 = 10_000;
 /// How long a member may take to report its logins.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connected member that does not report in time counts as having a login of this age.
 const SILENT_LOGIN_MS: u64 = 5_000;
 
-/// The longest waits of all members, in milliseconds.
-#[derive(Debug, Clone, Copy, Default)]
+/// What a leader knows about the devices that are reconnecting. Times are in log time.
+#[derive(Debug, Default)]
 pub(super) struct WillHold {
-    oldest_login_ms: u64,
-    congested_ms: Option<u64>,
+    /// When each member was last found unreachable.
+    failures: BTreeMap<NodeId, u64>,
+    /// The watched sessions of failed nodes at the last check; `None` before this leader's first check.
+    stranded: Option<Vec<SessionId>>,
+    recovery: Recovery,
+    /// The longest wait for a login on any member; `None` if the members were not asked at this check.
+    oldest_login_ms: Option<u64>,
 }
 
-/// The start of the newest congestion that the leader has seen on any member, and when it last saw one.
-#[derive(Debug, Default)]
-pub(super) struct Congestion(Option<(Instant, Instant)>);
-
 impl WillHold {
-    /// `congestion` is `None` while few wills are due.
-    fn of(backlogs: &[Backlog], congestion: Option<&mut Congestion>, now: Instant) -> Self {
-        let longest = |age: fn(&Backlog) -> u64| backlogs.iter().map(age).max().unwrap_or(0);
-        let reported_ms = longest(|backlog| backlog.congested_ms);
-        let congested_ms = congestion.filter(|_| reported_ms > 0).map(|Congestion(known)| {
-            let reported = now.checked_sub(Duration::from_millis(reported_ms)).unwrap_or(now);
-            let former = known.filter(|(_, seen)| now < *seen + CONGESTION_GAP);
-            let since = former.map_or(reported, |(since, _)| since);
-            *known = Some((since, now));
-            milliseconds(now - since)
-        });
-        Self { oldest_login_ms: longest(|backlog| backlog.oldest_login_ms), congested_ms }
+    /// Whether a will that is due is held, if its device was lost at `lost_ms`.
+    pub(super) fn applies(&self, lost_ms: u64, delay_ms: u64, now_ms: u64) -> bool {
+        let overdue_ms = now_ms.saturating_sub(lost_ms).saturating_sub(delay_ms);
+        self.oldest_login_ms.is_none_or(|oldest_ms| overdue_ms < oldest_ms.min(LOGIN_HOLD_MAX_MS))
+            || overdue_ms < RECOVERY_HOLD_MAX_MS && self.recovery.covers(lost_ms, now_ms)
     }
 
-    /// Whether the will of a device is held that has been away for `away_ms`.
-    pub(super) fn applies(self, away_ms: u64, delay_ms: u64) -> bool {
-        let overdue_ms = away_ms.saturating_sub(delay_ms);
-        let is_covered = |congested_ms: u64| congested_ms <= away_ms + CONGESTION_LEAD_MS;
-        overdue_ms < self.oldest_login_ms.min(LOGIN_HOLD_MAX_MS)
-            || overdue_ms < CONGESTION_HOLD_MAX_MS && self.congested_ms.is_some_and(is_covered)
+    /// Counts the devices of failed nodes that have reconnected since the last check.
+    fn watch_stranded(&mut self, machine: &Machine, now_ms: u64) {
+        let has_lost_node = |session: &Session, lost_ms: u64| {
+            self.failures.get(&session.host()).is_some_and(|failed_ms| lost_ms <= *failed_ms)
+                || machine.configuration().run(session.host()).incarnation != session.incarnation()
+        };
+        let stranded: Vec<SessionId> = absent(machine, now_ms + WATCHED_MS)
+            .filter(|(_, lost_ms)| now_ms.saturating_sub(*lost_ms) < RECOVERY_HOLD_MAX_MS)
+            .filter(|(session, lost_ms)| has_lost_node(session, *lost_ms))
+            .map(|(session, _)| session.id())
+            .collect();
+        let is_back =
+            |id: &&SessionId| machine.session(**id).is_some_and(|it| it.detached_at_ms().is_none());
+        let returns = match &self.stranded {
+            Some(before) => before.iter().filter(is_back).count(),
+            // A new leader has not seen the progress so far, and assumes that the recovery continues.
+            None => stranded.len(),
+        };
+        self.recovery.note_returns(returns, now_ms);
+        self.stranded = Some(stranded);
     }
+}
+
+/// The detached sessions whose delayed wills are due at `due_ms`, each with the time of its loss.
+fn absent(machine: &Machine, due_ms: u64) -> impl Iterator<Item = (&Session, u64)> {
+    let delayed = machine.sessions().wills().due(due_ms).filter(|(_, will)| will.delay_ms > 0);
+    let sessions = delayed.filter_map(|(session, _)| machine.session(session));
+    sessions.filter_map(|session| Some((session, session.detached_at_ms()?)))
 }
 
 impl ClusterDuties {
-    pub(super) async fn will_hold(&self, congestion: Option<&mut Congestion>) -> WillHold {
-        let peers = &self.core.peers;
+    /// Brings the hold up to date. `silent` are the nodes that this leader has lost.
+    pub(super) async fn update_hold(&self, hold: &mut WillHold, silent: &[NodeId], now_ms: u64) {
+        let connected = self.core.peers.connected();
+        let is_unreachable = |node: &NodeId| {
+            *node != self.core.member.id && (silent.contains(node) || !connected.contains(node))
+        };
+        let (is_any_due, is_crowd_absent) = {
+            let machine = self.core.log_state.state.view();
+            let members = machine.configuration().members().iter().map(|(node, _)| node);
+            hold.failures.extend(members.filter(is_unreachable).map(|node| (node, now_ms)));
+            hold.failures.retain(|_, failed_ms| now_ms < *failed_ms + RECOVERY_HOLD_MAX_MS);
+            hold.watch_stranded(&machine, now_ms);
+            let has_absent = |count, due_ms| absent(&machine, due_ms).take(count).count() == count;
+            (has_absent(1, now_ms), has_absent(CROWD, now_ms + WATCHED_MS))
+        };
+        hold.oldest_login_ms = None;
+        if is_any_due || is_crowd_absent {
+            let backlogs = self.backlogs(&connected).await;
+            let longest = |age: fn(&Backlog) -> u64| backlogs.iter().map(age).max().unwrap_or(0);
+            hold.oldest_login_ms = Some(longest(|backlog| backlog.oldest_login_ms));
+            let congested_ms = longest(|backlog| backlog.congested_ms);
+            if is_crowd_absent && congested_ms > 0 {
+                hold.recovery.note_congestion(congested_ms, now_ms);
+            }
+        }
+    }
+
+    /// The waiting clients of this node and of these members.
+    async fn backlogs(&self, members: &[NodeId]) -> Vec<Backlog> {
         let ask = |member: u64| async move {
-            match peer_rpc::report(peers, member, REPORT_TIMEOUT).await {
+            match peer_rpc::report(&self.core.peers, member, REPORT_TIMEOUT).await {
                 Ok(report) => report.backlog,
                 Err(PeerFault::Deadline) => {
                     Some(Backlog { oldest_login_ms: SILENT_LOGIN_MS, ..Backlog::default() })
@@ -81,10 +117,9 @@ impl ClusterDuties {
                 Err(_) => None,
             }
         };
-        let others = join_all(peers.connected().into_iter().map(|member| ask(member.0))).await;
+        let others = join_all(members.iter().map(|member| ask(member.0))).await;
         let own = self.core.rpc_server.waiting_clients.backlog();
-        let backlogs: Vec<_> = others.into_iter().flatten().chain([own]).collect();
-        WillHold::of(&backlogs, congestion, self.clock.now())
+        others.into_iter().flatten().chain([own]).collect()
     }
 }
 
@@ -92,36 +127,23 @@ impl ClusterDuties {
 mod tests {
     use super::*;
 
-    use quorate_runtime::clock::Clock;
-
-    fn hold(oldest_login_ms: u64, congested_ms: u64) -> WillHold {
-        WillHold { oldest_login_ms, congested_ms: Some(congested_ms).filter(|ms| *ms > 0) }
-    }
-
-    #[test]
-    fn congestions_that_follow_each_other_count_as_one() {
-        let (start, mut congestion) = (Clock::system().now(), Congestion::default());
-        let young = [Backlog { congested_ms: 1_000, ..Backlog::default() }];
-        let age_at = |seconds| {
-            let now = start + Duration::from_secs(seconds);
-            WillHold::of(&young, Some(&mut congestion), now).congested_ms.unwrap() / 1_000
-        };
-        assert_eq!([1, 40, 90, 151].map(age_at), [1, 40, 90, 1]);
-        assert_eq!(WillHold::of(&young, None, start).congested_ms, None);
+    fn hold(oldest_login_ms: u64) -> WillHold {
+        WillHold { oldest_login_ms: Some(oldest_login_ms), ..WillHold::default() }
     }
 
     #[test]
     fn a_will_waits_for_logins_that_began_before_it_was_due() {
-        assert!(!hold(0, 0).applies(5_000, 5_000));
-        assert!(hold(2_000, 0).applies(6_000, 5_000));
-        assert!(!hold(2_000, 0).applies(7_500, 5_000));
-        assert!(!hold(u64::MAX, 0).applies(5_000 + LOGIN_HOLD_MAX_MS, 5_000));
+        assert!(!hold(0).applies(0, 5_000, 5_000));
+        assert!(hold(2_000).applies(0, 5_000, 6_000));
+        assert!(!hold(2_000).applies(0, 5_000, 7_500));
+        assert!(!hold(u64::MAX).applies(0, 5_000, 5_000 + LOGIN_HOLD_MAX_MS));
     }
 
     #[test]
-    fn a_congestion_holds_only_earlier_wills_and_only_for_a_while() {
-        assert!(hold(0, 100_000).applies(98_000, 5_000));
-        assert!(!hold(0, 100_000).applies(6_000, 5_000));
-        assert!(!hold(0, 400_000).applies(400_000, 5_000));
+    fn a_recovery_holds_a_will_only_for_a_while() {
+        let mut hold = hold(0);
+        hold.recovery.note_returns(CROWD, 304_000);
+        assert!(hold.applies(0, 5_000, 304_000));
+        assert!(!hold.applies(0, 5_000, 305_000));
     }
 }

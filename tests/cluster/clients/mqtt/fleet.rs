@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorate::client::{Event, ScriptOptions};
 use quorate::domain::id::Position;
 use quorate::protocol::handshake::StartFrom;
@@ -77,6 +78,43 @@ async fn a_delayed_will_waits_for_an_earlier_login_on_any_node() {
     assert!(is_lost(), "its will was published");
     drop(waiting);
     assert!(watcher.receive().await.line.starts_with("state "));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_devices_of_a_failed_node_keep_their_wills_while_the_fleet_returns() {
+    let mut cluster = TestCluster::new(3, &NODES);
+    cluster.start_all().await;
+    cluster.settle().await;
+    let mut brokers = Brokers::open(&cluster);
+    let mut followers = NODES.into_iter().filter(|it| !cluster.node(it).is_leader());
+    let (failing, other) = (followers.next().unwrap(), followers.next().unwrap());
+    let (first, second) = (brokers.listen(failing).await, brokers.listen(other).await);
+    let mut watcher = Device::connect(second, FIVE).await;
+    watcher.subscribe("state/#", 0, &[]).await;
+    let connect = async |address, number: u32| {
+        let name = format!("state/{number}");
+        let will = Some((name.as_str(), false));
+        Device::connect(
+            address,
+            Login { client_id: &name, will, will_properties: DELAYED, ..LASTING },
+        )
+        .await
+    };
+    let _lost = join_all((0..22).map(|number| connect(first, number))).await;
+    // This login holds all wills until the crowd is back, however slow the machine is.
+    let waiting = cluster.node(other).waiting_clients().login();
+    brokers.gateways.close(failing).await;
+    cluster.stop(failing).await;
+    let absent = || cluster.node(other).view().sessions().wills().due(u64::MAX).count();
+    until("the devices are lost", || absent() == 22).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let _crowd = join_all((0..20).map(|number| connect(second, number))).await;
+    drop(waiting);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(absent(), 2);
+    let _straggler = connect(second, 20).await;
+    until("the will of the dead device is published", || absent() == 0).await;
+    assert_eq!(watcher.receive().await.line, "state/21 gone 0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
