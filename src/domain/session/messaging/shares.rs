@@ -1,21 +1,16 @@
 //! The groups of shared subscriptions, and the choice of the member that gets a message.
 
-use std::str::Split;
 use std::sync::Arc;
-
-use imbl::OrdMap;
 
 use super::Subscription;
 use crate::hash::{ItemKind, item};
 use crate::id::{Index, Position, SessionId};
-use crate::selector::Selector;
+use crate::selector::{SegmentTrie, Selector, TRIE_SEGMENTS, TrieKey};
 use crate::topic::path::TopicPath;
 
 /// Members that are drawn for a message before all are looked at. Without further draws, the neighbour of an absent member
 /// would get its whole share.
 const DRAWS: u64 = 4;
-/// Segments of a path by which the selectors that may select it are found.
-const INDEXED_SEGMENTS: usize = 16;
 
 /// A shared subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,15 +50,12 @@ pub(crate) struct Selecting {
 /// All groups. They follow from the subscriptions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Shares {
-    /// By [`key_of`] their selectors, and sorted by those. The keys with a common beginning form a trie, so a path is compared
-    /// only with the selectors whose literal segments it has, wherever their wildcards are.
-    by_key: OrdMap<Arc<str>, Arc<Vec<Selecting>>>,
+    /// The selectors of each key are sorted.
+    by_key: SegmentTrie<Arc<Vec<Selecting>>>,
 }
 
-/// The literal segments of a selector, each followed by a slash. A wildcard is an empty segment.
-fn key_of(selector: &Selector) -> String {
-    let segments = selector.literal_segments(INDEXED_SEGMENTS).into_iter();
-    segments.flat_map(|segment| [segment.unwrap_or(""), "/"]).collect()
+fn key_of(selector: &Selector) -> TrieKey {
+    TrieKey::of(selector.literal_segments(TRIE_SEGMENTS))
 }
 
 impl Shares {
@@ -78,7 +70,7 @@ impl Shares {
 
     /// Oldest first; none if there is no such group.
     pub(crate) fn members_of(&self, name: &str, selector: &Selector) -> &[Member] {
-        let group = self.by_key.get(key_of(selector).as_str()).and_then(|selectors| {
+        let group = self.by_key.get(&key_of(selector)).and_then(|selectors| {
             let groups = &selectors.get(place_of_selector(selectors, selector).ok()?)?.groups;
             groups.get(place_of_group(groups, name).ok()?)
         });
@@ -97,7 +89,7 @@ impl Shares {
             return;
         }
         let key = key_of(selector);
-        let selectors = Arc::make_mut(self.by_key.entry(key.as_str().into()).or_default());
+        let selectors = Arc::make_mut(self.by_key.entry(&key));
         let place = place_of_selector(selectors, selector).unwrap_or_else(|place| {
             selectors
                 .insert(place, Selecting { selector: selector.clone(), groups: Arc::default() });
@@ -113,7 +105,7 @@ impl Shares {
             selectors.remove(place);
         }
         if selectors.is_empty() {
-            self.by_key.remove(key.as_str());
+            self.by_key.remove(&key);
         }
     }
 
@@ -126,32 +118,8 @@ impl Shares {
 
     fn candidates(&self, path: &TopicPath) -> Vec<&Selecting> {
         let mut found = Vec::new();
-        self.collect(&mut String::new(), path.as_str().split('/'), &mut found);
+        self.by_key.visit(path.as_str(), |selectors, _| found.extend(selectors.iter()));
         found
-    }
-
-    /// Adds the selectors whose keys are `key`, or continue it with the next of these segments or with wildcards.
-    fn collect<'a>(
-        &'a self,
-        key: &mut String,
-        mut segments: Split<'_, char>,
-        found: &mut Vec<&'a Selecting>,
-    ) {
-        let next = self.by_key.get_next(key.as_str());
-        let Some((next, selectors)) = next.filter(|(next, _)| next.starts_with(key.as_str()))
-        else {
-            return;
-        };
-        let length = key.len();
-        if next.len() == length {
-            found.extend(selectors.iter());
-        }
-        let Some(segment) = segments.next() else { return };
-        for step in [segment, ""] {
-            key.extend([step, "/"]);
-            self.collect(key, segments.clone(), found);
-            key.truncate(length);
-        }
     }
 }
 
@@ -255,7 +223,7 @@ mod tests {
         let mut shares = Shares::default();
         for text in selectors {
             let selector = Selector::parse(&text).unwrap();
-            let selectors = shares.by_key.entry(key_of(&selector).into()).or_default();
+            let selectors = shares.by_key.entry(&key_of(&selector));
             Arc::make_mut(selectors).push(Selecting { selector, groups: Arc::default() });
         }
         shares
@@ -271,7 +239,7 @@ mod tests {
 
     #[test]
     fn the_index_finds_every_selector_of_a_path() {
-        let deep = ["a"; INDEXED_SEGMENTS + 2].join("/");
+        let deep = ["a"; TRIE_SEGMENTS + 2].join("/");
         let texts = [
             "?.*//",
             "?a/",

@@ -1,71 +1,43 @@
 //! Finds the topic filters that match a path, without comparing it with all others. Pure.
 
-use std::collections::BTreeMap;
+use quorate_domain::selector::{SegmentTrie, TRIE_SEGMENTS, TrieKey};
 
-/// Levels of a filter that are indexed. Each takes far more memory here than in its session.
-const LEVELS_MAX: usize = 12;
-/// The numbers of the wildcards `#` and `+` among the levels.
-const ALL: usize = 0;
-const ANY: usize = 1;
-
-/// A trie of filters, whose levels are the segments of paths. Its nodes are numbered, and the root is 0.
+/// Entries by their MQTT filters, whose levels are the segments of paths.
 #[derive(Debug)]
 pub(super) struct FilterTrie<T> {
-    /// The number of each literal level.
-    levels: BTreeMap<Box<str>, usize>,
-    /// By parent and level.
-    children: BTreeMap<(usize, usize), usize>,
-    /// By the node at which their filters end.
-    entries: BTreeMap<usize, Vec<T>>,
+    /// For each pattern, the filters that end with it, and the filters that also match all below it.
+    patterns: SegmentTrie<(Vec<T>, Vec<T>)>,
 }
 
 /// Whether a trie finds a filter only for the paths that it matches. It finds a deeper one for all that begin like it.
 pub(super) fn is_indexed_whole(filter: &str) -> bool {
-    filter.split('/').nth(LEVELS_MAX).is_none()
+    filter.split('/').nth(TRIE_SEGMENTS).is_none()
 }
 
-impl<T> FilterTrie<T> {
+impl<T: Clone> FilterTrie<T> {
     pub(super) fn new() -> Self {
-        Self { levels: BTreeMap::new(), children: BTreeMap::new(), entries: BTreeMap::new() }
+        Self { patterns: SegmentTrie::default() }
     }
 
     pub(super) fn insert(&mut self, filter: &str, entry: T) {
-        let mut node = 0;
-        for (depth, level) in filter.split('/').enumerate() {
-            let (next_level, next_node) = (ANY + 1 + self.levels.len(), self.children.len() + 1);
-            let level = match level {
-                _ if depth == LEVELS_MAX => ALL,
-                "#" => ALL,
-                "+" => ANY,
-                literal => *self.levels.entry(literal.into()).or_insert(next_level),
-            };
-            node = *self.children.entry((node, level)).or_insert(next_node);
-            if level == ALL {
-                break;
-            }
-        }
-        self.entries.entry(node).or_insert_with(|| Vec::with_capacity(1)).push(entry);
+        let levels = filter.split('/').take_while(|level| *level != "#");
+        let key = TrieKey::of(levels.map(|level| (level != "+").then_some(level)));
+        let (ending, open) = self.patterns.entry(&key);
+        let is_open = filter.split('/').any(|level| level == "#") || !is_indexed_whole(filter);
+        let entries = if is_open { open } else { ending };
+        // Most filters belong to one device.
+        entries.reserve_exact(usize::from(entries.is_empty()));
+        entries.push(entry);
     }
 
     /// Visits the entries of each filter that matches a path.
     pub(super) fn visit(&self, path: &str, mut visit: impl FnMut(&[T])) {
-        self.visit_from(0, Some(path), &mut visit);
-    }
-
-    /// `rest` is the part of the path below the node.
-    fn visit_from(&self, node: usize, rest: Option<&str>, visit: &mut impl FnMut(&[T])) {
-        let child = |level: usize| self.children.get(&(node, level)).copied();
-        for end in child(ALL).into_iter().chain(rest.is_none().then_some(node)) {
-            if let Some(entries) = self.entries.get(&end) {
-                visit(entries);
+        self.patterns.visit(path, |(ending, open), is_whole_path| {
+            visit(open);
+            if is_whole_path {
+                visit(ending);
             }
-        }
-        let Some(rest) = rest else { return };
-        let (level, rest) = rest.split_once('/').map_or((rest, None), |(a, b)| (a, Some(b)));
-        let literal = self.levels.get(level).copied().and_then(child);
-        for next in literal.into_iter().chain(child(ANY)) {
-            self.visit_from(next, rest, visit);
-        }
+        });
     }
 }
 
@@ -89,13 +61,13 @@ mod tests {
     }
 
     #[test]
-    fn a_deep_filter_takes_few_nodes_and_is_still_found() {
+    fn a_deep_filter_is_found_by_its_first_levels() {
         let (deep, mut trie, mut found) = (["a"; 500].join("/"), FilterTrie::new(), 0);
         trie.insert(&deep, ());
-        for path in [deep.as_str(), "a/a"] {
+        for path in [deep.as_str(), &["a"; TRIE_SEGMENTS].join("/"), "a/a"] {
             trie.visit(path, |entries| found += entries.len());
         }
-        assert_eq!((trie.children.len(), found), (LEVELS_MAX + 1, 1));
-        assert!(!is_indexed_whole(&deep) && is_indexed_whole(&["a"; LEVELS_MAX].join("/")));
+        assert_eq!(found, 2);
+        assert!(!is_indexed_whole(&deep) && is_indexed_whole(&["a"; TRIE_SEGMENTS].join("/")));
     }
 }
