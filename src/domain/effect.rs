@@ -69,6 +69,22 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// The topic that was added, removed or updated.
+    #[inline]
+    #[must_use]
+    pub fn topic(&self) -> Option<&TopicInfo> {
+        match self {
+            Self::TopicAdded(topic) | Self::TopicRemoved(topic) | Self::Value { topic, .. } => {
+                Some(topic)
+            }
+            Self::SelectionsChanged { .. }
+            | Self::Session(_)
+            | Self::LockPassed { .. }
+            | Self::Configuration
+            | Self::BranchMappings { .. } => None,
+        }
+    }
+
     /// A session has changed its selections or listeners.
     #[must_use]
     pub(crate) fn selections(session: SessionId, change: InterestChange) -> Self {

@@ -12,13 +12,15 @@ use std::time::Duration;
 use futures::task::AtomicWaker;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::worker_load::WorkerLoad;
+use super::worker_load::{DELAY_MAX, WorkerLoad};
 
 /// Between two heartbeats to an idle session. A NAT may forget a UDP flow after 30 s, and a QUIC client sends a
 /// keep-alive packet after 20 s without any other.
 const IDLE_HEARTBEAT: Duration = Duration::from_secs(10);
 /// Heartbeats in a row without activity that make a session idle.
 const QUIET_BEATS: u8 = 6;
+/// Heartbeats for which a session counts as overloaded after late events.
+const LATE_BEATS: u8 = 2;
 /// Heartbeats of idle sessions are sent at multiples of this time, so that a thread wakes once for many of them.
 const GRID_US: u64 = 100_000;
 /// The shortest reconnect timeout that leaves an idle client enough time to notice a dead node and to find another one.
@@ -43,6 +45,8 @@ pub(crate) struct Heartbeats {
     passive_beats: AtomicU8,
     /// The idle session has received events since the last heartbeat.
     has_events: AtomicBool,
+    /// Heartbeats for which the session still counts as overloaded, because its events have waited in a large fan-out.
+    late_beats: AtomicU8,
     load: Arc<WorkerLoad>,
     timer: AtomicWaker,
 }
@@ -57,6 +61,7 @@ impl Heartbeats {
             has_woken: AtomicBool::new(false),
             passive_beats: AtomicU8::new(QUIET_BEATS),
             has_events: AtomicBool::new(false),
+            late_beats: AtomicU8::new(0),
             load,
             timer: AtomicWaker::new(),
         }
@@ -82,10 +87,21 @@ impl Heartbeats {
     pub(crate) fn note_events(&self) {
         let stays_idle = self.is_idle()
             && self.load.is_crowded()
-            && (self.load.is_overloaded() || !self.has_events.swap(true, Ordering::Relaxed));
+            && (self.is_overloaded() || !self.has_events.swap(true, Ordering::Relaxed));
         if !stays_idle {
             self.activate();
         }
+    }
+
+    /// The session's events have waited this long for their turn.
+    pub(crate) fn note_delay(&self, delay: Duration) {
+        if delay > DELAY_MAX && self.load.is_crowded() {
+            self.late_beats.store(LATE_BEATS, Ordering::Relaxed);
+        }
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.late_beats.load(Ordering::Relaxed) > 0 || self.load.is_overloaded()
     }
 
     fn activate(&self) {
@@ -101,14 +117,17 @@ impl Heartbeats {
     pub(crate) fn count(&self, needs_quick_failover: impl FnOnce() -> bool) -> Option<Duration> {
         let is_passive = reaches_quiet(&self.passive_beats);
         self.has_events.store(false, Ordering::Relaxed);
+        let is_overloaded = self.is_overloaded();
+        let late_beats = self.late_beats.load(Ordering::Relaxed);
+        self.late_beats.store(late_beats.saturating_sub(1), Ordering::Relaxed);
         if !self.may_idle || needs_quick_failover() {
             self.quiet_beats.store(0, Ordering::Relaxed);
             return None;
         }
-        if is_passive && self.load.is_overloaded() {
+        if is_passive && is_overloaded {
             self.quiet_beats.store(QUIET_BEATS, Ordering::Relaxed);
         }
-        reaches_quiet(&self.quiet_beats).then(|| IDLE_HEARTBEAT + self.load.margin())
+        reaches_quiet(&self.quiet_beats).then(|| IDLE_HEARTBEAT + self.load.margin(is_overloaded))
     }
 }
 
@@ -220,7 +239,7 @@ mod tests {
         while heartbeats.count(|| false).is_none() {}
         for _ in 0..3 {
             heartbeats.note_events();
-            assert_eq!(heartbeats.count(|| false), Some(Duration::from_secs(15)));
+            assert_eq!(heartbeats.count(|| false), Some(Duration::from_secs(11)));
         }
         heartbeats.note_events();
         heartbeats.note_events();
@@ -248,6 +267,18 @@ mod tests {
         assert!(!subscriber.has_woken.load(Ordering::Relaxed));
         tokio::time::sleep(Duration::from_secs(11)).await;
         assert_eq!(are_idle(), [false; 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_fan_out_slows_only_the_heartbeats_of_its_receivers() {
+        let (load, _running) = load_of(20_000).await;
+        let intervals = [2_000, 10].map(|delay_ms| {
+            let heartbeats = Heartbeats::new(INTERVAL, true, Arc::clone(&load));
+            heartbeats.note_delay(Duration::from_millis(delay_ms));
+            heartbeats.note_events();
+            [(); 3].map(|()| heartbeats.count(|| false).unwrap_or(INTERVAL).as_secs())
+        });
+        assert_eq!(intervals, [[20, 20, 12], [2, 2, 2]]);
     }
 
     #[test]

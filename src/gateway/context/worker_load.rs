@@ -1,6 +1,6 @@
 //! Whether the workers can send heartbeats on time.
 //!
-//! A heartbeat queues behind the other sessions of its worker, for example behind one update to all of them. Clients take a
+//! A heartbeat queues behind the other sessions of its worker, for example when all of them resume. Clients take a
 //! late heartbeat for a failure and connect to other nodes, which costs far more than the heartbeats do. So a node with
 //! many sessions announces longer intervals.
 
@@ -20,10 +20,12 @@ const CROWDED_ABOVE: usize = 1_000;
 const MARGIN_PER_SESSION: Duration = Duration::from_micros(500);
 /// With this margin, an idle client still fails over within a reconnect timeout of 30 s.
 const MARGIN_MAX: Duration = Duration::from_secs(10);
+/// Without an overload, the margin only has to cover a change of the rules, which wakes all sessions at once.
+const CALM_MARGIN_DIVISOR: u32 = 5;
 /// How often a worker measures its delay.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A heartbeat waits for two turns, one of its session and one of its connection, and clients tolerate 500 ms.
-const DELAY_MAX: Duration = Duration::from_millis(250);
+pub(super) const DELAY_MAX: Duration = Duration::from_millis(250);
 /// How long a worker counts as overloaded after a longer delay.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
 
@@ -65,12 +67,13 @@ impl WorkerLoad {
     }
 
     /// By how much a heartbeat to an idle session may be late.
-    pub(super) fn margin(&self) -> Duration {
+    pub(super) fn margin(&self, is_overloaded: bool) -> Duration {
         if !self.is_crowded() {
             return Duration::ZERO;
         }
         let sessions = self.sessions_per_worker.load(Ordering::Relaxed);
-        MARGIN_PER_SESSION.saturating_mul(sessions.try_into().unwrap_or(u32::MAX)).min(MARGIN_MAX)
+        let margin = MARGIN_PER_SESSION.saturating_mul(sessions.try_into().unwrap_or(u32::MAX));
+        margin.min(MARGIN_MAX) / if is_overloaded { 1 } else { CALM_MARGIN_DIVISOR }
     }
 
     /// Measures how long the tasks of the current worker wait for a turn. The timers of sessions cannot show that, because
@@ -129,7 +132,7 @@ pub(super) mod tests {
         for (sessions, margin_ms) in
             [(1_000, 0), (2_000, 1_000), (20_000, 10_000), (usize::MAX, 10_000)]
         {
-            assert_eq!(load_of(sessions).await.0.margin().as_millis(), margin_ms);
+            assert_eq!(load_of(sessions).await.0.margin(true).as_millis(), margin_ms);
         }
     }
 

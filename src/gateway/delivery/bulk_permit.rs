@@ -5,24 +5,40 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+use crate::context::GatewayContext;
 use quorate_runtime::clock::Clock;
 
 /// A stream that takes nothing for so long loses its permit, and one that takes little has to queue for it
 /// again: permits are few, and others wait for them.
-pub const PERMIT_TIME: Duration = Duration::from_millis(250);
+const PERMIT_TIME: Duration = Duration::from_millis(250);
 
 /// The permit of a stream that is being written.
 #[derive(Debug)]
 pub struct BulkPermit<'a> {
     permits: &'a Semaphore,
     clock: Clock,
+    client_timeout: Duration,
     permit: Option<(SemaphorePermit<'a>, Instant)>,
 }
 
 impl<'a> BulkPermit<'a> {
-    /// For a stream that takes one of these when it begins to write.
-    pub fn new(permits: &'a Semaphore, clock: Clock) -> Self {
-        Self { permits, clock, permit: None }
+    /// For a stream that takes one of the node's permits when it begins to write.
+    pub(crate) fn of(context: &'a GatewayContext) -> Self {
+        Self::new(&context.permits.bulk, context.clock, context.limits.bulk_timeout)
+    }
+
+    fn new(permits: &'a Semaphore, clock: Clock, client_timeout: Duration) -> Self {
+        Self { permits, clock, client_timeout, permit: None }
+    }
+
+    /// Waits until the client has taken a part, and releases the permit if that takes long. `None` if the client does not read.
+    pub async fn await_client<T>(&mut self, sending: impl Future<Output = T>) -> Option<T> {
+        let mut sending = std::pin::pin!(sending);
+        if let Ok(sent) = tokio::time::timeout(PERMIT_TIME, sending.as_mut()).await {
+            return Some(sent);
+        }
+        self.release();
+        tokio::time::timeout(self.client_timeout, sending).await.ok()
     }
 
     /// Has a permit before more is written. One that is older than [`PERMIT_TIME`] goes to those who wait
@@ -52,7 +68,8 @@ mod tests {
     async fn a_slow_stream_lets_others_write_first() {
         const MOMENT: Duration = Duration::from_millis(1);
         let permits = Semaphore::new(1);
-        let [mut slow, mut other] = [(); 2].map(|()| BulkPermit::new(&permits, Clock::system()));
+        let [mut slow, mut other] =
+            [(); 2].map(|()| BulkPermit::new(&permits, Clock::system(), MOMENT));
         slow.renew().await;
         let mut waits = Box::pin(other.renew());
         assert!(tokio::time::timeout(MOMENT, &mut waits).await.is_err());

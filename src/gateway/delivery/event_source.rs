@@ -495,7 +495,9 @@ impl EventSource {
     fn observe_delay(&self) {
         if let Some(notified_us) = self.outbox.take_notified_at() {
             let waited = self.context.uptime.now_us().saturating_sub(notified_us);
-            self.context.deliveries.scheduling_delay.observe(Duration::from_micros(waited));
+            let waited = Duration::from_micros(waited);
+            self.context.deliveries.scheduling_delay.observe(waited);
+            self.heartbeats.note_delay(waited);
         }
     }
 

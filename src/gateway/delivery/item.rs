@@ -260,21 +260,6 @@ impl<'a> Item<'a> {
     }
 }
 
-/// The topic that an event is about, if it is about one.
-#[must_use]
-pub fn topic_of(event: &Event) -> Option<&TopicInfo> {
-    match &event.effect {
-        Effect::TopicAdded(topic) | Effect::TopicRemoved(topic) | Effect::Value { topic, .. } => {
-            Some(topic)
-        }
-        Effect::SelectionsChanged { .. }
-        | Effect::Session(_)
-        | Effect::LockPassed { .. }
-        | Effect::Configuration
-        | Effect::BranchMappings { .. } => None,
-    }
-}
-
 /// A specification as messages name it.
 #[must_use]
 pub fn wire_specification(specification: &Specification) -> WireSpecification {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::context::GatewayContext;
-use crate::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
+use crate::delivery::bulk_permit::BulkPermit;
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::BulkOrder;
-use crate::delivery::write_buffer::{BATCH_BYTES_SOFT, WriteBuffer};
+use crate::delivery::subscriber::initial_pages::InitialPages;
+use crate::delivery::write_buffer::BATCH_BYTES_SOFT;
 use crate::session::request::reads::RowsOrder;
 use quorate_domain::id::Position;
 use quorate_protocol::ErrorCode;
@@ -22,32 +23,22 @@ use quorate_transport::{CloseCode, Connection, FrameSender, Priority, SendError}
 pub(crate) async fn send_initial_values(
     context: &Arc<GatewayContext>,
     connection: &Connection,
-    mut order: BulkOrder,
+    order: BulkOrder,
     encoding: Encoding,
 ) -> Result<(), SendError> {
     let purpose = BulkPurpose::Initial(order.request);
     let begin = BulkBegin { bulk: order.bulk, purpose, position: order.position };
     let mut stream = open(context, connection, begin).await?;
-    let mut permit = BulkPermit::new(&context.permits.bulk, context.clock);
-    let mut write_buffer = WriteBuffer::new(encoding);
-    loop {
-        permit.renew().await;
-        let Ok(done) = order.write(&mut write_buffer) else {
-            give_up(connection, "initial values were read too slowly for the node's memory");
-            return stream.flush().await;
-        };
-        if done || write_buffer.is_full() {
-            for chunk in write_buffer.take() {
-                stream.queue_frames(chunk)?;
-            }
-            flush(context, connection, &mut stream, &mut permit).await?;
+    let mut pages = InitialPages::new(context, order, encoding);
+    while let Ok(page) = pages.next().await {
+        let Some(chunks) = page else { return stream.finish().await };
+        for chunk in chunks {
+            stream.queue_frames(chunk)?;
         }
-        if done {
-            return stream.finish().await;
-        }
-        // The walk itself never waits.
-        tokio::task::yield_now().await;
+        flush(connection, &mut stream, &mut pages.permit).await?;
     }
+    give_up(connection, "initial values were read too slowly for the node's memory");
+    stream.flush().await
 }
 
 /// Sends fetched rows to their end.
@@ -63,7 +54,7 @@ pub(crate) async fn send_rows(
     let purpose = BulkPurpose::Fetch(correlation);
     let begin = BulkBegin { bulk, purpose, position: Position::end_of_entry(entry) };
     let mut stream = open(context, connection, begin).await?;
-    let mut permit = BulkPermit::new(&context.permits.bulk, context.clock);
+    let mut permit = BulkPermit::of(context);
     let count = rows.len() as u64;
     let mut buffer = BytesMut::new();
     for row in rows {
@@ -71,13 +62,13 @@ pub(crate) async fn send_rows(
         if buffer.len() >= BATCH_BYTES_SOFT {
             permit.renew().await;
             stream.queue_frames(buffer.split().freeze())?;
-            flush(context, connection, &mut stream, &mut permit).await?;
+            flush(connection, &mut stream, &mut permit).await?;
         }
     }
     BulkMessage::End { count, more }.put(&mut buffer);
     permit.renew().await;
     stream.queue_frames(buffer.freeze())?;
-    flush(context, connection, &mut stream, &mut permit).await?;
+    flush(connection, &mut stream, &mut permit).await?;
     stream.finish().await
 }
 
@@ -104,16 +95,11 @@ async fn open(
 
 /// Flushes, unless the client does not read.
 async fn flush(
-    context: &GatewayContext,
     connection: &Connection,
     stream: &mut FrameSender,
     permit: &mut BulkPermit<'_>,
 ) -> Result<(), SendError> {
-    if let Ok(flushed) = tokio::time::timeout(PERMIT_TIME, stream.flush()).await {
-        return flushed;
-    }
-    permit.release();
-    if let Ok(flushed) = tokio::time::timeout(context.limits.bulk_timeout, stream.flush()).await {
+    if let Some(flushed) = permit.await_client(stream.flush()).await {
         return flushed;
     }
     give_up(connection, "a bulk stream was not read");

@@ -11,11 +11,9 @@ use crate::events::{FULL_RETRY_MS, LONG_RETRY_MS, last_event};
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_gateway::context::GatewayContext;
-use quorate_gateway::delivery::bulk_permit::BulkPermit;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
-use quorate_gateway::delivery::item::topic_of;
 use quorate_gateway::delivery::subscriber::BulkOrder;
-use quorate_gateway::delivery::write_buffer::WriteBuffer;
+use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
 use quorate_protocol::ErrorCode;
 use quorate_replication::log_state::{Block, Read};
 
@@ -93,27 +91,16 @@ impl EventWriter {
     }
 
     /// Writes initial values to their end, page by page.
-    async fn write_initial(&mut self, mut order: BulkOrder) -> Result<(), Stopped> {
+    async fn write_initial(&mut self, order: BulkOrder) -> Result<(), Stopped> {
         let context = Arc::clone(&self.context);
-        let mut permit = BulkPermit::new(&context.permits.bulk, context.clock);
-        let mut write_buffer = WriteBuffer::new(RECORDS);
-        loop {
-            permit.renew().await;
-            let is_last = order.write(&mut write_buffer).map_err(|_| Stopped::Gone)?;
-            if is_last || write_buffer.is_full() {
-                let out = self.text_of(write_buffer.take()).await?;
-                // Others write while the client reads.
-                permit.release();
-                // The state is kept in memory until all of its values have been sent.
-                let sent = tokio::time::timeout(context.limits.bulk_timeout, self.send(out));
-                sent.await.unwrap_or(Err(Stopped::Gone))?;
-            }
-            if is_last {
-                return Ok(());
-            }
-            // The walk itself never waits.
-            tokio::task::yield_now().await;
+        let mut pages = InitialPages::new(&context, order, RECORDS);
+        while let Some(chunks) = pages.next().await.map_err(|_| Stopped::Gone)? {
+            let out = self.text_of(chunks).await?;
+            // Others write while the client reads.
+            pages.permit.release();
+            pages.permit.await_client(self.send(out)).await.ok_or(Stopped::Gone)??;
         }
+        Ok(())
     }
 
     /// The events of whole records. Only the removal of an unknown topic waits, for the journal.
@@ -152,7 +139,8 @@ impl EventWriter {
             self.searched = blocks.into_iter().next();
         }
         let events = &self.searched.as_ref()?.events;
-        let info = events.iter().filter_map(topic_of).find(|info| info.id == topic)?;
+        let info =
+            events.iter().filter_map(|event| event.effect.topic()).find(|info| info.id == topic)?;
         let view = self.context.replication.view();
         let interest = self.context.interest_of(&view, view.session(self.session)?);
         Some(interest.renamed(info).unwrap_or_else(|| info.clone()))

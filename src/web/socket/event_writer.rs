@@ -1,17 +1,15 @@
 //! Takes one session's events for its socket, and writes initial values in their place among them.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use quorate_gateway::context::GatewayContext;
-use quorate_gateway::delivery::bulk_permit::{BulkPermit, PERMIT_TIME};
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
 use quorate_gateway::delivery::item::Encoding;
 use quorate_gateway::delivery::subscriber::BulkOrder;
-use quorate_gateway::delivery::write_buffer::WriteBuffer;
+use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
 
 /// Lines for the socket.
 #[derive(Debug)]
@@ -62,41 +60,15 @@ async fn send_events(pieces: &mpsc::Sender<Piece>, chunks: Vec<Bytes>) -> Result
 async fn send_values(
     context: &GatewayContext,
     pieces: &mpsc::Sender<Piece>,
-    mut order: BulkOrder,
+    order: BulkOrder,
     encoding: Encoding,
 ) -> Result<(), Ended> {
-    let mut permit = BulkPermit::new(&context.permits.bulk, context.clock);
-    let mut write_buffer = WriteBuffer::new(encoding);
-    loop {
-        permit.renew().await;
-        let done = order.write(&mut write_buffer).map_err(|_| Ended)?;
-        if done || write_buffer.is_full() {
-            for chunk in write_buffer.take() {
-                send_value(context, pieces, chunk, &mut permit).await?;
-            }
+    let mut pages = InitialPages::new(context, order, encoding);
+    while let Some(chunks) = pages.next().await.map_err(|_| Ended)? {
+        for chunk in chunks {
+            let sent = pages.permit.await_client(pieces.send(Piece::Values(chunk))).await;
+            sent.and_then(Result::ok).ok_or(Ended)?;
         }
-        if done {
-            return Ok(());
-        }
-        // The walk itself never waits.
-        tokio::task::yield_now().await;
     }
-}
-
-/// Sends a part of the initial values, unless the client does not read: what follows is kept in memory.
-async fn send_value(
-    context: &GatewayContext,
-    pieces: &mpsc::Sender<Piece>,
-    chunk: Bytes,
-    permit: &mut BulkPermit<'_>,
-) -> Result<(), Ended> {
-    let mut sending = pin!(pieces.send(Piece::Values(chunk)));
-    if let Ok(sent) = tokio::time::timeout(PERMIT_TIME, sending.as_mut()).await {
-        return sent.map_err(|_| Ended);
-    }
-    permit.release();
-    match tokio::time::timeout(context.limits.bulk_timeout, sending).await {
-        Ok(sent) => sent.map_err(|_| Ended),
-        Err(_) => Err(Ended),
-    }
+    Ok(())
 }

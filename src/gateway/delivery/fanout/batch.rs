@@ -76,6 +76,8 @@ pub struct BatchDraft {
     pieces: Vec<Piece>,
     events: usize,
     is_incomplete: bool,
+    /// The group wants an event that is part of a large fan-out.
+    pub(super) is_of_large_fanout: bool,
 }
 
 impl BlockItems {
@@ -177,7 +179,7 @@ impl BatchDraft {
     /// up to this one, with their notifications: how old the batch is in terms of the ring.
     #[must_use]
     pub fn finish(self, mark: u64, items: &Arc<BlockItems>) -> Batch {
-        let Self { runs, pieces, events, is_incomplete } = self;
+        let Self { runs, pieces, events, is_incomplete, .. } = self;
         let items = Arc::clone(items);
         let is_open_ended = runs.last().is_some_and(|run| !items.is_last(run.end - 1));
         Batch { items, mark, runs, events, is_incomplete, is_open_ended, pieces }

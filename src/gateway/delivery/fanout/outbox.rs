@@ -1,6 +1,6 @@
 //! One session's queue as the fan-out, the session and its event source share it.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -19,6 +19,8 @@ pub struct Outbox {
     /// When the fan-out first woke the event source since it last ran, in microseconds of the node's run;
     /// zero: it did not.
     notified_us: AtomicU64,
+    /// The session is in its worker's queue of wake-ups.
+    is_deferred: AtomicBool,
 }
 
 impl Outbox {
@@ -30,6 +32,7 @@ impl Outbox {
             queue: Mutex::new(queue),
             wake: Notify::new(),
             notified_us: AtomicU64::new(0),
+            is_deferred: AtomicBool::new(false),
         }
     }
 
@@ -54,6 +57,17 @@ impl Outbox {
     pub fn notify(&self, now_us: u64) {
         self.notified_us.store(now_us, Ordering::Relaxed);
         self.wake.notify_one();
+    }
+
+    /// Records a new block whose wake-up follows later; false if a wake-up is queued already.
+    pub(super) fn defer_wake(&self, now_us: u64) -> bool {
+        self.notified_us.store(now_us, Ordering::Relaxed);
+        !self.is_deferred.swap(true, Ordering::Relaxed)
+    }
+
+    pub(super) fn wake_deferred(&self) {
+        self.is_deferred.store(false, Ordering::Relaxed);
+        self.wake();
     }
 
     /// When the event source was woken for the events that it takes now.

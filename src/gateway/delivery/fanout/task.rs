@@ -27,7 +27,8 @@ pub(crate) async fn run(
     let (mut applied, mut milestones) = (journal.applied(), journal.milestones());
     let is_first = worker == 0;
     loop {
-        if !is_first && fanout.lock().pause_if_empty() {
+        let is_waking = fanout.lock().wake_queue.wake_round(|| context.uptime.now_us());
+        if !is_first && !is_waking && fanout.lock().pause_if_empty() {
             tokio::select! {
                 () = stop.stopped() => return,
                 () = fanout.resumed() => continue,
@@ -54,6 +55,10 @@ pub(crate) async fn run(
                     fanout.pass(newest);
                     fanout.live() == 0
                 };
+                if is_waking {
+                    tokio::task::yield_now().await;
+                    continue;
+                }
                 let news = if is_empty { &mut milestones } else { &mut applied };
                 tokio::select! {
                     () = stop.stopped() => return,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::delivery::fanout::batch::{BatchDraft, BlockItem};
 use crate::delivery::fanout::matching::GroupId;
+use crate::delivery::fanout::wake_queue::LARGE_ABOVE;
 use crate::delivery::fanout::{Changes, Fanout};
-use crate::delivery::item::{notified_listeners, topic_of};
+use crate::delivery::item::notified_listeners;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::specification::Conflation;
@@ -38,7 +39,7 @@ impl Fanout {
                 }
                 _ => {}
             }
-            let Some(topic) = topic_of(event) else { continue };
+            let Some(topic) = event.effect.topic() else { continue };
             if !self.places.is_empty() {
                 // Notifications come first: the item of the subscription may be the command's last.
                 self.notify(number, event, &mut items, &mut drafts, &mut notification_bytes);
@@ -110,13 +111,17 @@ impl Fanout {
         let is_kept = matches!(event.effect, Effect::Value { transient: false, .. });
         let replaceable =
             (is_kept && topic.specification.conflation() == Conflation::Always).then_some(topic.id);
+        let members = groups.iter().filter_map(|group| self.groups.get(group)).map(Vec::len);
+        let is_large = self.live() > LARGE_ABOVE && members.sum::<usize>() > LARGE_ABOVE;
         let shared = items.len();
         items.push(BlockItem::Event(number));
         for group in groups.iter().filter(|group| self.has_members(**group)) {
             let renamed = self.renamed(*group, &event.effect);
             let renamed = renamed.map(|topic| BlockItem::Renamed(number, topic));
             let item = renamed.map_or(shared, |item| number_of(item, shared, items));
-            drafts.entry(*group).or_default().add(item, replaceable);
+            let draft = drafts.entry(*group).or_default();
+            draft.add(item, replaceable);
+            draft.is_of_large_fanout |= is_large;
         }
     }
 

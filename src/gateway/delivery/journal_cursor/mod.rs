@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::interest::Interest;
-use crate::delivery::item::{Item, notified_listeners, topic_of};
+use crate::delivery::item::{Item, notified_listeners};
 use crate::delivery::journal_cursor::conflation::{Conflated, conflate};
 use crate::delivery::journal_cursor::past_edits::PastEdits;
 use crate::delivery::journal_cursor::revocation::Revocation;
@@ -101,7 +101,7 @@ impl JournalCursor {
         write_buffer: &mut WriteBuffer,
         progress: &mut Progress,
     ) {
-        let Some(topic) = topic_of(event) else { return };
+        let Some(topic) = event.effect.topic() else { return };
         let limit = self.revocation.limit(event, topic, order);
         if limit.is_none_or(|limit| limit.may_read(&topic.path)) {
             for listener in notified_listeners(event, &order.interest) {

@@ -4,6 +4,7 @@
 //! former interest, the state at that entry has the initial values, and everything after it is read from
 //! the journal with the new interest.
 
+pub mod initial_pages;
 mod past_start;
 
 pub(crate) use past_start::PastStart;

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use crate::delivery::interest::Interest;
-use crate::delivery::item::topic_of;
 use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::limits::TRANSACTION_STEPS_MAX;
@@ -73,7 +72,7 @@ impl PastStart {
 impl LaterEvent {
     fn of(event: &Event) -> Option<Self> {
         let is_value = matches!(event.effect, Effect::Value { .. });
-        Some(Self { topic: topic_of(event)?.clone(), is_value })
+        Some(Self { topic: event.effect.topic()?.clone(), is_value })
     }
 
     fn is_wanted_by(&self, interest: &Interest) -> bool {

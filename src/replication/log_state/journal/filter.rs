@@ -136,7 +136,7 @@ pub(in crate::log_state) fn branch_keys(filter: &dyn Filter) -> Option<Vec<Key>>
 
 /// Passes on the keys of an event: one for each branch above its topic, or its control key.
 pub(in crate::log_state) fn keys_of(effect: &Effect, mut each: impl FnMut(Key)) {
-    let Some(topic) = topic_of(effect) else {
+    let Some(topic) = effect.topic() else {
         return control_key(effect).into_iter().for_each(each);
     };
     let mut hasher = Hasher::default();
@@ -174,19 +174,6 @@ pub(super) fn control_key(effect: &Effect) -> Option<Key> {
 /// The two control keys of a filter. They always differ.
 pub(super) fn control_keys(filter: &dyn Filter) -> [Key; 2] {
     [CONFIGURATION_KEY, session_key(filter.session())]
-}
-
-pub(super) fn topic_of(effect: &Effect) -> Option<&TopicInfo> {
-    match effect {
-        Effect::TopicAdded(topic) | Effect::TopicRemoved(topic) | Effect::Value { topic, .. } => {
-            Some(topic)
-        }
-        Effect::SelectionsChanged { .. }
-        | Effect::Session(_)
-        | Effect::LockPassed { .. }
-        | Effect::Configuration
-        | Effect::BranchMappings { .. } => None,
-    }
 }
 
 fn session_key(session: SessionId) -> Key {

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use super::Block;
 use super::excerpt::Excerpt;
 use super::filter::{
-    Filter, FilterIdentity, Key, Pattern, Shape, control_key, control_keys, key_in, topic_of,
+    Filter, FilterIdentity, Key, Pattern, Shape, control_key, control_keys, key_in,
 };
 use crate::log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 use quorate_domain::effect::{Effect, Event};
@@ -136,7 +136,7 @@ impl IndexedBlocks {
     }
 
     fn topic(&self, index: &Index, topic: u32) -> Option<&TopicInfo> {
-        topic_of(&self.event(*index.events_of(topic).first()?)?.effect)
+        self.event(*index.events_of(topic).first()?)?.effect.topic()
     }
 
     fn is_addition_or_removal(&self, number: u32) -> bool {
@@ -160,7 +160,7 @@ impl IndexedBlocks {
     fn examine_each(&self, first: u32, filter: &dyn Filter, excerpt: &mut Excerpt) -> bool {
         let is_wanted = |number: &u32| {
             let Some(Event { effect, .. }) = self.event(*number) else { return false };
-            match topic_of(effect) {
+            match effect.topic() {
                 Some(topic) => {
                     filter.follows_other_topics() && self.is_addition_or_removal(*number)
                         || filter.wants(topic)
@@ -325,7 +325,7 @@ impl Index {
         let mut controls = Vec::new();
         let mut events = 0;
         for Event { effect, .. } in blocks.iter().flat_map(|block| &block.events) {
-            match topic_of(effect) {
+            match effect.topic() {
                 Some(topic) => with_topic.push((topic.id, events)),
                 None => controls.extend(control_key(effect).map(|key| (key, events))),
             }

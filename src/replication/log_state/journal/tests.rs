@@ -292,8 +292,7 @@ fn a_selection_has_exactly_the_wanted_events_from_every_position() {
     );
     filters.push(Branches::of(&["site/3/device/7"]).opaque());
     for filter in &filters {
-        let is_wanted =
-            |event: &&&Event| filter::topic_of(&event.effect).is_none_or(|it| filter.wants(it));
+        let is_wanted = |event: &&&Event| event.effect.topic().is_none_or(|it| filter.wants(it));
         for skipped in [0, 9_000, events.len() - 3_001, events.len() - 20, events.len() - 2] {
             let wanted = events[skipped + 1..].iter().filter(is_wanted);
             let wanted: Vec<_> = wanted.map(|event| event.position).collect();
