@@ -16,6 +16,7 @@ use crate::limits::{COMMAND_WORK_MAX, SMALL_SESSION_BYTES_MAX, SMALL_TOPIC_BYTES
 use crate::node::capacity::StateLimit;
 use crate::outcome::Rejection;
 use crate::session::record::Session;
+use crate::session::wills::Will;
 use crate::topic::path::TopicPath;
 
 /// The most that a command adds to the state beside a multiple of its length, such as by compiled expressions.
@@ -178,6 +179,20 @@ impl Machine {
             self.topics.set_stream(topic, None);
         }
         Err(Rejection::StateLimit)
+    }
+
+    /// Checks whether the limits on memory would let a session replace its will with this one.
+    ///
+    /// # Errors
+    /// The rejection that the command would get in this state.
+    pub fn check_room_for_will(&self, session: SessionId, will: Will) -> Result<(), Rejection> {
+        if self.sessions.wills().get(session).is_some_and(|former| *former.will == will) {
+            return Ok(());
+        }
+        let mut trial = self.clone();
+        trial.sessions.set_will(session, Some(will))?;
+        let fits = |limit| trial.fits(self, limit, Claim::Upkeep(session), &[]);
+        self.configuration.state_limit().is_none_or(fits).then_some(()).ok_or(Rejection::StateLimit)
     }
 
     /// Gives the views the room that the sessions leave to topics and views.

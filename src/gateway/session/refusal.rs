@@ -104,7 +104,7 @@ pub(crate) fn answer(outcome: &Outcome) -> Answer {
 
 /// The code of a rejection: the same number.
 #[must_use]
-pub(crate) fn code(reason: Rejection) -> ErrorCode {
+pub fn code(reason: Rejection) -> ErrorCode {
     ErrorCode::from(reason.code())
 }
 

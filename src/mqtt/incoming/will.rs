@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::path_for;
-use super::planner::{Planner, Publisher};
+use super::planner::{Planned, Planner, Publisher};
 use super::refusal_log::{RefusalLog, RefusedClient};
 use crate::MqttFront;
 use crate::codec::Connect;
 use crate::conversation::bridge_state;
 use crate::reasons::Refusal;
+use quorate_domain::command::{Command, SetWill};
 use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::open::precondition::Candidate;
-use quorate_gateway::session::refusal::OpenRefused;
+use quorate_gateway::session::refusal::{self, OpenRefused};
 
 /// The longest wait for the wills of former connections.
 const FORMER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -25,7 +26,7 @@ pub(crate) fn check(
     front: &MqttFront,
     log: RefusalLog,
     connect: &Connect,
-    Candidate { principal, rights, view, is_final }: Candidate<'_>,
+    Candidate { principal, rights, view, connected, is_final }: Candidate<'_>,
 ) -> Result<(), OpenRefused> {
     let Some(will) = &connect.will else { return Ok(()) };
     if bridge_state::is_dropped_for(rights, view, &will.name) {
@@ -33,7 +34,13 @@ pub(crate) fn check(
     }
     let (publisher, adding) = (Publisher::Candidate { principal, rights }, BTreeMap::new());
     let planner = Planner { context, view, publisher, adding: &adding, is_clearing: false };
-    planner.will(will, None).map(drop).map_err(|Refusal { code, text }| {
+    let check_room = |planned: Planned| match (planned.command, connected) {
+        (Command::SetWill(SetWill { will: Some(will) }), Some(session)) => view
+            .check_room_for_will(session, will)
+            .map_err(|reason| Refusal::new(refusal::code(reason), reason)),
+        _ => Ok(()),
+    };
+    planner.will(will, None).and_then(check_room).map_err(|Refusal { code, text }| {
         if is_final {
             let line = format!("the will of CONNECT: {text}");
             log.write(context, front, RefusedClient::Authenticated(connect), &line);

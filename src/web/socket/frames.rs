@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 use crate::client_stream::ClientConnection;
@@ -30,6 +30,7 @@ const KIND: u8 = 0x0f;
 const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const CONTROL: u8 = 8;
+const CLOSE: u8 = 8;
 /// In the second byte: a mask of four bytes follows the length; the length, or how many bytes it has.
 const MASKED: u8 = 0x80;
 const LENGTH: u8 = 0x7f;
@@ -118,13 +119,15 @@ pub(super) struct FrameStream<S> {
     empty_frames: RateLimiter,
     /// Nothing is read before it ends.
     pause: Option<Pin<Box<Sleep>>>,
+    /// A byte that [`Self::left`] has read, and which the next read returns.
+    peeked: Option<u8>,
 }
 
 impl<S> FrameStream<S> {
     /// That of a client without a session.
     pub(super) fn new(stream: S) -> Self {
         let (frames, empty_frames) = (Frames::default(), RateLimiter::default());
-        Self { stream, connection: None, frames, empty_frames, pause: None }
+        Self { stream, connection: None, frames, empty_frames, pause: None, peeked: None }
     }
 
     /// The same, on this connection.
@@ -135,6 +138,20 @@ impl<S> FrameStream<S> {
     /// The client has a session, or needs none: from now on each message may have so many bytes.
     pub(super) fn admit_messages(&mut self, bytes_max: usize) {
         self.frames.message_bytes_max = Some(bytes_max as u64);
+    }
+}
+
+impl<S: AsyncRead + Unpin> FrameStream<S> {
+    /// Completes if the client closes the connection before it sends anything else. It consumes nothing, and is cancel-safe.
+    pub(super) async fn left(&mut self) {
+        if self.peeked.is_none() {
+            let Ok(byte) = self.stream.read_u8().await else { return };
+            self.peeked = Some(byte);
+        }
+        let begins_frame = self.frames.rest_bytes == 0 && self.frames.head.is_empty();
+        if !begins_frame || self.peeked != Some(LAST | CLOSE) {
+            std::future::pending::<()>().await;
+        }
     }
 }
 
@@ -149,7 +166,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameStream<S> {
             self.pause = None;
         }
         let (before, room) = (buffer.filled().len(), buffer.remaining());
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        match self.peeked.take_if(|_| room > 0) {
+            Some(byte) => buffer.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?,
+        }
         let come = buffer.filled().get(before..).unwrap_or_default();
         if let Some(connection) = &self.connection
             && come.is_empty()

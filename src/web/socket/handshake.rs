@@ -8,6 +8,7 @@ use crate::encode::JSON;
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
+use quorate_gateway::tcp::ABANDONED_AFTER;
 use quorate_protocol::handshake::{
     CALLS, Credentials, HEADERS, Hello, IDLE_HEARTBEATS, LATER_VALUES,
 };
@@ -47,7 +48,16 @@ pub(super) async fn open(
         (hello.credentials, user, redeemed) = (content.credentials, content.user, Some(ticket));
     }
     let front = Front { encoding: JSON, message_bytes_max: MESSAGE_BYTES_MAX };
-    let left = Box::pin(std::future::pending());
+    let left = Box::pin(async {
+        // A script may send its hello and its commands, and close at once.
+        if hello.resume.is_none() {
+            tokio::time::sleep(ABANDONED_AFTER).await;
+        }
+        match lines.is_empty() {
+            true => socket.left().await,
+            false => std::future::pending().await,
+        }
+    });
     let opening = async {
         match &user {
             Some(user) => Box::pin(user.open(web, client, &hello, front, deadline)).await,

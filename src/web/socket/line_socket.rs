@@ -107,6 +107,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
         self.socket.get_mut().admit_messages(MESSAGE_BYTES_MAX);
     }
 
+    /// Completes if the client closes the connection before it sends anything else.
+    pub(super) async fn left(&mut self) {
+        self.socket.get_mut().left().await;
+    }
+
     /// More answers may be sent.
     pub(super) fn takes_answers(&self) -> bool {
         !self.has_answers
@@ -263,6 +268,25 @@ mod tests {
         let mut socket = socket_on(stream).await;
         drop(client);
         assert!(matches!(socket.next(true).await, SocketEvent::Closed));
+    }
+
+    #[tokio::test]
+    async fn watching_for_a_client_to_leave_consumes_nothing() {
+        use futures::FutureExt as _;
+        let text = [0x81, 0x82, 0, 0, 0, 0, b'h', b'i'];
+        for (sent, has_left) in [(&text[..], false), (&[0x88, 0x80, 0, 0, 0, 0], true), (&[], true)]
+        {
+            let (mut client, stream) = tokio::io::duplex(1_024);
+            let mut socket = socket_on(stream).await;
+            assert!(socket.left().now_or_never().is_none());
+            client.write_all(sent).await.unwrap();
+            client.shutdown().await.unwrap();
+            assert_eq!(socket.left().now_or_never().is_some(), has_left);
+            match socket.next(true).await {
+                SocketEvent::Message(lines) => assert!(!has_left && lines.eq(["hi"])),
+                other => assert!(has_left && matches!(other, SocketEvent::Closed)),
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

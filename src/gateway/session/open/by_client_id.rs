@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::precondition::{self, Precondition};
 use super::{
     Admitted, Claimed, ClientAddress, Front, Opened, admit, attach, catch_up, check_host,
-    check_node, handover, open_new, outcome_of, propose,
+    check_node, client_left, handover, open_new, outcome_of, propose,
 };
 use crate::context::GatewayContext;
 use crate::delivery::journal_cursor::queued::{is_about_to_begin, is_queued};
@@ -97,9 +97,9 @@ pub async fn open(
         Box::pin(admit(context, client, hello, Box::pin(identity.abandoned()))).await?;
     // After a restart, the passwords of many devices wait for their checks. A device whose turn came late is still served.
     let deadline = deadline + context.clock.since(since);
-    precondition::check(context, &admitted, check, deadline).await?;
     let prefix = if admitted.principal.is_empty() { ANONYMOUS } else { "" };
     let client_id = identity.client_id.map(|id| format!("{prefix}{id}"));
+    precondition::check(context, &admitted, client_id.as_deref(), check, deadline).await?;
     let former = match &client_id {
         Some(id) => former_session(context, id, &admitted.principal, identity, deadline).await?,
         None => None,
@@ -109,8 +109,7 @@ pub async fn open(
         let resumes = identity.resumes && is_resumable(context, former, deadline).await?;
         // A client that has given up here may be the one that is connected.
         if took_over && identity.has_left.load(Ordering::Relaxed) {
-            let text = "the client closed the connection";
-            return Err(OpenRefused::new(ErrorCode::NotConnected, text));
+            return Err(client_left());
         }
         if resumes {
             let (claimed, at) = resume(context, client, former, admitted, deadline).await?;

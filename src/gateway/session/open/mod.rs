@@ -1,9 +1,11 @@
 //! Opens a session, or moves one to this connection: credentials or secret in, a [`Session`] and its
 //! [`Inbox`] out.
 
+mod attach;
 pub mod by_client_id;
 pub mod handover;
 pub mod precondition;
+mod properties;
 mod rebalance;
 
 pub use rebalance::open_movable;
@@ -13,37 +15,31 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use tokio::sync::mpsc;
+use futures::future::{BoxFuture, poll_immediate};
 use tokio::time::Instant;
 
+use self::attach::attach;
+use self::properties::properties;
 use crate::certificates::ClientCertificate;
-use crate::context::heartbeats::{HeartbeatTimer, Heartbeats};
-use crate::context::{GatewayContext, HEARTBEAT, HEARTBEAT_MAX, HEARTBEAT_MIN, READS_MAX};
+use crate::context::GatewayContext;
 use crate::delivery::item::Encoding;
-use crate::delivery::subscriber::{StartMode, Subscriber};
-use crate::log::Log;
+use crate::delivery::subscriber::StartMode;
 use crate::session::credentials::authenticate::{Authenticated, authenticate_proposing};
 use crate::session::credentials::secret::{self, Secret};
 use crate::session::detach;
 use crate::session::inbox::Inbox;
-use crate::session::local_log::{self, AttachedLocally, SessionCommands};
+use crate::session::local_log;
 use crate::session::refusal::{self, OpenRefused};
 use crate::session::resume::{start_in_the_past, start_resumed, wait_for};
-use crate::session::service::{Attached, Events, Session};
+use crate::session::service::Session;
 use quorate_domain::command::{Command, MoveSession, OpenSession};
 use quorate_domain::effect::CloseReason;
 use quorate_domain::id::{Lineage, SessionId};
-use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
-use quorate_domain::session::delivery_settings::DeliverySettings;
 use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID, granted};
 use quorate_protocol::ErrorCode;
-use quorate_protocol::handshake::{
-    CALLS, CONTINUES, Credentials, Hello, IDLE_HEARTBEATS, LOCAL_LOGS, Resume, SessionLimits,
-    Verdict, Welcome,
-};
+use quorate_protocol::handshake::{Credentials, Hello, LOCAL_LOGS, Resume, Verdict, Welcome};
 use quorate_runtime::clock::milliseconds;
 
 /// Where a client connects from.
@@ -126,7 +122,7 @@ async fn open_unless(
     let login = context.replication.waiting_clients().login();
     // The steps are boxed, so that the futures of the fronts stay small.
     let claimed = match &hello.resume {
-        Some(resume) => Box::pin(take_over(context, resume, hello, deadline)).await,
+        Some(resume) => Box::pin(take_over(context, resume, hello, deadline, left)).await,
         None => {
             let admitted = Box::pin(admit(context, &client, hello, left)).await?;
             let timeout_max = context.limits.configured.session_reconnect_timeout_max;
@@ -235,8 +231,12 @@ async fn admit(
         who = authenticate_proposing(context, client, &hello.credentials, &hello.properties) => {
             Ok(Admitted::of(context, who?))
         }
-        () = left => Err(OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")),
+        () = left => Err(client_left()),
     }
+}
+
+fn client_left() -> OpenRefused {
+    OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")
 }
 
 async fn open_new(
@@ -336,6 +336,7 @@ async fn take_over(
     resume: &Resume,
     hello: &Hello,
     deadline: Instant,
+    left: BoxFuture<'_, ()>,
 ) -> Result<Claimed, OpenRefused> {
     let member = context.replication.member();
     if let Some(seen) = resume.seen
@@ -347,6 +348,10 @@ async fn take_over(
     let secret_hash = Secret::shown(resume.secret).hash();
     let from_epoch = epoch_to_claim(context, resume.session, &secret_hash, deadline).await?;
     check_host(context, resume.session)?;
+    // A client that has given up here may be connected to another node by now.
+    if poll_immediate(left).await.is_some() {
+        return Err(client_left());
+    }
     let command = Command::MoveSession(MoveSession {
         session: resume.session,
         secret_hash,
@@ -450,152 +455,6 @@ async fn outcome_of(
         let (code, retry_ms) = refusal::propose_error(error);
         OpenRefused::passing(code, error, retry_ms)
     })
-}
-
-/// Fixed properties that a client may choose if a rule trusts it.
-const PLACE: [&str; 4] = ["$Country", "$Language", "$Latitude", "$Longitude"];
-
-/// Fixed properties, and those of the client's that it may choose.
-fn properties(
-    context: &GatewayContext,
-    hello: &Hello,
-    principal: &str,
-) -> Result<BTreeMap<String, String>, OpenRefused> {
-    let view = context.replication.view();
-    let store = view.configuration().security().store();
-    // A client must not fill in for a claim that its token lacks.
-    let issuer = store.split_external(principal).map(|(issuer, _)| issuer);
-    let is_own = |key: &str, value: &str| {
-        if issuer.is_some_and(|name| store.property_mappings(name).any(|(_, it)| it == key)) {
-            return false;
-        }
-        let is_free = !key.starts_with('$') || key == CLIENT_ID || DeliverySettings::has(key);
-        let may_be_trusted = !key.starts_with('$') || PLACE.contains(&key);
-        match store.trusts(key, value) {
-            Some(is_trusted) if may_be_trusted => is_trusted,
-            _ => is_free,
-        }
-    };
-    let own = hello.properties.iter().filter(|(key, value)| is_own(key, value));
-    let mut properties: BTreeMap<_, _> =
-        own.map(|(key, value)| (key.clone(), value.clone())).collect();
-    for (key, value) in &properties {
-        DeliverySettings::check(key, value)
-            .map_err(|error| OpenRefused::new(ErrorCode::InvalidSessionChange, error))?;
-    }
-    if let Some(id) = properties.get(CLIENT_ID) {
-        // Otherwise an anonymous client could end the sessions of others.
-        let text = match principal.is_empty() {
-            true => Some("a client identifier needs a principal and its password".to_owned()),
-            false => (!(1..=CLIENT_ID_BYTES_MAX).contains(&id.len()))
-                .then(|| format!("a client identifier has 1 to {CLIENT_ID_BYTES_MAX} bytes")),
-        };
-        if let Some(text) = text {
-            return Err(OpenRefused::new(ErrorCode::InvalidSessionChange, text));
-        }
-    }
-    properties.insert("$Principal".to_owned(), principal.to_owned());
-    let client: String = hello.client.chars().take(128).collect();
-    properties.insert("$Client".to_owned(), client);
-    Ok(properties)
-}
-
-/// Makes the claimed session this connection's.
-fn attach(
-    context: &Arc<GatewayContext>,
-    client: &ClientAddress,
-    hello: &Hello,
-    front: Front,
-    local: Option<AttachedLocally>,
-    claimed: Claimed,
-) -> Result<Opened, OpenRefused> {
-    let Claimed { session, epoch, secret, start, mut verdict, lineage, selected_by_others } =
-        claimed;
-    let taken_over = || OpenRefused::new(ErrorCode::TakenOver, "the session has moved on");
-    let registration = context.registry.register(session, epoch).ok_or_else(taken_over)?;
-    if has_feature(hello, CALLS) {
-        registration.take_calls();
-    }
-    let view = context.replication.view();
-    let record = view.session(session).filter(|record| record.epoch() == epoch);
-    let record = record.ok_or_else(taken_over)?;
-    // The connection is notified only of a detachment after its registration.
-    if record.detached_at_ms().is_some() {
-        let text = "the session was detached while it was claimed";
-        return Err(OpenRefused::new(ErrorCode::NotReady, text));
-    }
-    let (proposer, answers) = context.replication.attach(session, epoch, view.authority(record));
-    proposer.set_principal(record.principal());
-    let events =
-        Events { selected_by_others, ..events(context, session, start, hello, front.encoding) };
-    if let Verdict::Reset { position, .. } = &mut verdict {
-        *position = events.subscriber.outbox().lock().cursor();
-    }
-    registration.set_outbox(events.subscriber.outbox());
-    let last_request = record.answered().last();
-    let heartbeat = HeartbeatTimer::new(Arc::clone(&events.heartbeats), context.uptime.started());
-    let member = context.replication.member();
-    let welcome = Welcome {
-        session,
-        epoch,
-        secret: secret.reveal(),
-        last_request,
-        lineage,
-        cluster: member.cluster,
-        node: member.name.to_string(),
-        nodes: context.node_addresses(),
-        limits: SessionLimits {
-            in_flight_max: context.limits.configured.session_in_flight,
-            reads_max: READS_MAX as u32,
-            value_bytes_max: VALUE_BYTES_MAX as u32,
-            payload_bytes_max: front.message_bytes_max as u32,
-            reconnect_timeout_ms: record.reconnect_timeout_ms(),
-            beat_ms: u32::try_from(milliseconds(events.heartbeats.interval())).unwrap_or(u32::MAX),
-        },
-        verdict,
-        local: local.as_ref().map(|local| local.branches.clone()),
-    };
-    let (local, local_answers) = local.map(|local| (local.part, local.answers)).unzip();
-    let (done, reads) = mpsc::channel(2 * READS_MAX);
-    let commands = SessionCommands::new(proposer, last_request);
-    let attached = Attached { client: Arc::new(client.clone()), commands, local, done, events };
-    let session = Session::new(context, &view, record, attached);
-    let inbox =
-        Inbox::new(context, lineage, registration, answers, local_answers, reads, heartbeat);
-    Ok(Opened { session, inbox, welcome })
-}
-
-/// The session's subscriptions to the cluster's log, as its client has asked for them.
-fn events(
-    context: &Arc<GatewayContext>,
-    session: SessionId,
-    start: StartMode,
-    hello: &Hello,
-    encoding: Encoding,
-) -> Events {
-    let past = match &start {
-        StartMode::Past(start) => Some(start.clone()),
-        _ => None,
-    };
-    let load = context.watch_load();
-    Events {
-        subscriber: Arc::new(
-            Subscriber::new(context, Log::Cluster, session, start).encoded_as(encoding),
-        ),
-        past,
-        continues: has_feature(hello, CONTINUES),
-        have_begun: false,
-        selected_by_others: 0,
-        heartbeats: Arc::new(match hello.beat_ms {
-            0 => Heartbeats::new(HEARTBEAT, has_feature(hello, IDLE_HEARTBEATS), load),
-            wanted => {
-                let wanted = Duration::from_millis(wanted.into());
-                Heartbeats::new(wanted.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX), false, load)
-            }
-        }),
-        is_announced_idle: false,
-        encoding,
-    }
 }
 
 pub(super) fn has_feature(hello: &Hello, feature: u32) -> bool {

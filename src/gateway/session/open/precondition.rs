@@ -5,6 +5,7 @@ use tokio::time::Instant;
 use super::{Admitted, catch_up};
 use crate::context::GatewayContext;
 use crate::session::refusal::OpenRefused;
+use quorate_domain::id::SessionId;
 use quorate_domain::machine::Machine;
 use quorate_domain::security::identity::Identity;
 use quorate_domain::security::rights::Rights;
@@ -18,6 +19,8 @@ pub struct Candidate<'a> {
     pub rights: &'a Rights,
     /// The state of this node.
     pub view: &'a Machine,
+    /// The connected session that the client would take over.
+    pub connected: Option<SessionId>,
     /// Whether a refusal is final. Otherwise the node may be behind, and asks again when it has caught up.
     pub is_final: bool,
 }
@@ -28,6 +31,7 @@ pub type Precondition<'a> = &'a (dyn Fn(Candidate<'_>) -> Result<(), OpenRefused
 pub(super) async fn check(
     context: &GatewayContext,
     admitted: &Admitted,
+    client_id: Option<&str>,
     precondition: Precondition<'_>,
     deadline: Instant,
 ) -> Result<(), OpenRefused> {
@@ -36,7 +40,9 @@ pub(super) async fn check(
         let principal = admitted.principal.as_str();
         let identity = Identity::granted(principal, &admitted.roles, &admitted.given);
         let rights = context.credentials.rights.of_identity(&view, identity);
-        precondition(Candidate { principal, rights: &rights, view: &view, is_final })
+        let former = client_id.and_then(|id| view.sessions().of_client(id, principal));
+        let connected = former.filter(|it| it.detached_at_ms().is_none()).map(|it| it.id());
+        precondition(Candidate { principal, connected, rights: &rights, view: &view, is_final })
     };
     if ask(false).is_ok() {
         return Ok(());

@@ -380,6 +380,18 @@ async fn a_full_cluster_refuses_new_retained_messages_and_delivers_all_others() 
 }
 
 #[tokio::test]
+async fn a_will_that_a_full_cluster_refuses_takes_nothing_from_the_connected_device() {
+    let node = full_node().await;
+    let address = serve_mqtt(&node).await;
+    let mut device = Device::connect(address, Login { client_id: "pump", ..THREE }).await;
+    let fields = ["pump", "will", &"x".repeat(60_000), "admin", "secret"].map(text).concat();
+    let mut other = TcpStream::connect(address).await.unwrap();
+    other.write_all(&packet(0x10, &[&text("MQTT"), &[4, 0xc6, 0, 0], &fields])).await.unwrap();
+    assert_eq!(soon(other.read_u32()).await.unwrap().to_be_bytes(), [0x20, 2, 0, 3]);
+    device.expect_nothing().await;
+}
+
+#[tokio::test]
 async fn a_full_cluster_admits_devices_with_wills_and_delivers_the_wills() {
     let node = full_node().await;
     let address = serve_mqtt(&node).await;
