@@ -46,7 +46,8 @@ impl<T: Clone + Default> SegmentTrie<T> {
         self.by_key.entry(key.0.as_str().into()).or_default()
     }
 
-    pub(crate) fn remove(&mut self, key: &TrieKey) {
+    /// Removes a pattern with its value.
+    pub fn remove(&mut self, key: &TrieKey) {
         self.by_key.remove(key.0.as_str());
     }
 

@@ -3,15 +3,15 @@
 //! Sessions of equal interest form a group, and a group's interest never changes: a session that
 //! changes its mind joins another group. So what was found once about a topic and a group stays
 //! true, and is remembered as "all groups up to this number have been asked"; an update of a topic
-//! asks only the groups that are newer. Groups are found by the literal prefixes of their selectors,
+//! asks only the groups that are newer. Groups are found by the literal segments of their selectors,
 //! so neither idle sessions nor other branches cost an update anything.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::delivery::interest::Interest;
 use quorate_domain::id::TopicId;
+use quorate_domain::selector::{SegmentTrie, TrieKey};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path::TopicPath;
 use quorate_runtime::entropy::HashMap;
@@ -31,18 +31,18 @@ const SET_MEMBERS_MAX: usize = 4 * 1024 * 1024;
 pub struct SubscriberIndex {
     interests: HashMap<GroupId, Arc<Interest>>,
     /// By what they have selected.
-    selecting: ByPrefix,
+    selecting: ByPattern,
     /// By what their topic notification listeners listen to.
-    listening: ByPrefix,
+    listening: ByPattern,
     topics: HashMap<TopicId, Memo>,
     sets: Sets,
     newest: u64,
 }
 
-/// Groups by the literal prefixes of their selectors, for each prefix in rising order. All groups may share a prefix, so
+/// Groups by the literal segments of their selectors, for each pattern in rising order. All groups may share a pattern, so
 /// removing one must not move the others.
 #[derive(Debug, Default)]
-struct ByPrefix(HashMap<Box<str>, BTreeSet<GroupId>>);
+struct ByPattern(SegmentTrie<BTreeSet<GroupId>>);
 
 /// What is remembered about a topic: 16 bytes, since there may be millions.
 #[derive(Debug, Clone, Copy)]
@@ -67,8 +67,8 @@ impl SubscriberIndex {
     pub fn add(&mut self, interest: &Arc<Interest>) -> GroupId {
         self.newest += 1;
         let group = GroupId(self.newest);
-        self.selecting.add(group, interest.wanted_prefixes());
-        self.listening.add(group, interest.listened_prefixes());
+        self.selecting.add(group, interest.wanted_keys());
+        self.listening.add(group, interest.listened_keys());
         self.interests.insert(group, Arc::clone(interest));
         group
     }
@@ -76,8 +76,8 @@ impl SubscriberIndex {
     /// Forgets a group.
     pub fn remove(&mut self, group: GroupId) {
         let Some(interest) = self.interests.remove(&group) else { return };
-        self.selecting.remove(group, interest.wanted_prefixes());
-        self.listening.remove(group, interest.listened_prefixes());
+        self.selecting.remove(group, interest.wanted_keys());
+        self.listening.remove(group, interest.listened_keys());
     }
 
     /// The groups that want this topic. Removed groups may still be among them.
@@ -107,10 +107,7 @@ impl SubscriberIndex {
     /// Groups with a listener that may be notified of a topic with this path, in rising order.
     #[must_use]
     pub fn listening(&self, path: &TopicPath) -> Vec<GroupId> {
-        let mut groups: Vec<GroupId> = self.listening.at(path).flatten().copied().collect();
-        groups.sort_unstable();
-        groups.dedup();
-        groups
+        self.listening.at(path, 0)
     }
 
     /// What a group wants.
@@ -138,39 +135,36 @@ impl SubscriberIndex {
 
     /// Groups newer than `asked` that want the topic.
     fn ask(&self, topic: &TopicInfo, asked: u64) -> Vec<GroupId> {
-        let mut found = Vec::new();
-        for groups in self.selecting.at(&topic.path) {
-            for group in groups.iter().rev().take_while(|group| group.0 > asked) {
-                if self.interests.get(group).is_some_and(|interest| interest.wants(topic)) {
-                    found.push(*group);
-                }
-            }
-        }
+        let mut found = self.selecting.at(&topic.path, asked);
+        found.retain(|group| self.interests.get(group).is_some_and(|it| it.wants(topic)));
         found
     }
 }
 
-impl ByPrefix {
-    fn add(&mut self, group: GroupId, prefixes: BTreeSet<Cow<'_, str>>) {
-        for prefix in prefixes {
-            self.0.entry(prefix.into()).or_default().insert(group);
+impl ByPattern {
+    fn add(&mut self, group: GroupId, keys: Vec<TrieKey>) {
+        for key in keys {
+            self.0.entry(&key).insert(group);
         }
     }
 
-    fn remove(&mut self, group: GroupId, prefixes: BTreeSet<Cow<'_, str>>) {
-        for prefix in prefixes {
-            if let Some(groups) = self.0.get_mut(&*prefix) {
-                groups.remove(&group);
-                if groups.is_empty() {
-                    self.0.remove(&*prefix);
-                }
+    fn remove(&mut self, group: GroupId, keys: Vec<TrieKey>) {
+        for key in keys {
+            let groups = self.0.entry(&key);
+            groups.remove(&group);
+            if groups.is_empty() {
+                self.0.remove(&key);
             }
         }
     }
 
-    /// The groups at each prefix of a path.
-    fn at<'a>(&'a self, path: &'a TopicPath) -> impl Iterator<Item = &'a BTreeSet<GroupId>> {
-        path.prefixes().filter_map(move |prefix| self.0.get(prefix))
+    /// The groups newer than `asked` with a pattern that covers a path, in rising order.
+    fn at(&self, path: &TopicPath, asked: u64) -> Vec<GroupId> {
+        let mut found = Vec::new();
+        self.0.visit(path.as_str(), |groups, _| found.extend(groups.range(GroupId(asked + 1)..)));
+        found.sort_unstable();
+        found.dedup();
+        found
     }
 }
 
@@ -252,6 +246,35 @@ mod tests {
         subscriber_index.forget(TopicId(3));
         assert_eq!(*subscriber_index.of(&topic(3, "b")), [all, later]);
         assert_eq!(*subscriber_index.of(&topic(4, "a!")), [all]);
+    }
+
+    #[test]
+    fn a_topic_of_one_device_is_not_compared_with_the_selectors_of_the_others() {
+        for form in ["?site/.*/NUMBER//", "?.*/.*/NUMBER", "#>site/hall/NUMBER////>all"] {
+            let mut index = SubscriberIndex::default();
+            let of_device = |it: u32| interest(&[(true, &form.replace("NUMBER", &it.to_string()))]);
+            let groups: Vec<_> = (0..100).map(|device| index.add(&of_device(device))).collect();
+            let own = topic(1, "site/hall/7");
+            assert_eq!(index.selecting.at(&own.path, 0), [groups[7]], "{form}");
+            assert_eq!(*index.of(&own), [groups[7]]);
+            groups.into_iter().for_each(|group| index.remove(group));
+            assert_eq!(index.selecting.0, SegmentTrie::default());
+        }
+    }
+
+    #[test]
+    fn sets_beyond_their_share_of_keys_are_found_by_their_common_prefix() {
+        let set =
+            |set: u32| (0..200).map(|it| format!(">a/{set}/{it}")).collect::<Vec<_>>().join("////");
+        let sets: Vec<_> = (0..6).map(|number| format!("#{}", set(number))).collect();
+        let entries: Vec<_> = sets.iter().map(|set| (true, set.as_str())).collect();
+        for (count, keys) in [(5, 1_000), (6, 6)] {
+            let mut index = SubscriberIndex::default();
+            let interest = interest(&entries[..count]);
+            assert_eq!(interest.wanted_keys().len(), keys);
+            let group = index.add(&interest);
+            assert_eq!(*index.of(&topic(1, "a/4/199")), [group]);
+        }
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The interest of a session: its selections and listeners, as one value that sessions of equal interest
 //! share.
 
+mod patterns;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
@@ -19,7 +21,6 @@ use quorate_domain::session::trees::{SessionTree, TreeParts};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::path_range::PathRange;
-use quorate_replication::log_state::{INDEXED_DEPTH, Patterns};
 
 /// The selections and listeners of a session. It shares memory with the session's record: every change
 /// makes a new one, and many may be kept.
@@ -359,35 +360,6 @@ impl Interest {
         wanted
     }
 
-    /// Patterns that cover every topic of which the session is sent an event, or a notification.
-    #[must_use]
-    pub(crate) fn patterns(&self) -> Patterns {
-        let mut patterns = Patterns::default();
-        self.listened_prefixes().iter().for_each(|prefix| patterns.add_branch(prefix));
-        if self.former.is_some() {
-            patterns.add_branch("");
-        } else if self.tree.is_some() || self.selections.are_many() {
-            self.wanted_prefixes().iter().for_each(|prefix| patterns.add_branch(prefix));
-        } else {
-            let entries = self.selections.scopes().flat_map(|(_, entries)| entries);
-            for Selection { selector, .. } in entries.filter(|entry| entry.select) {
-                self.add_patterns(selector, &mut patterns);
-            }
-        }
-        patterns.distinct()
-    }
-
-    fn add_patterns(&self, selector: &Selector, patterns: &mut Patterns) {
-        let prefix = selector.prefix().map_or("", TopicPath::as_str);
-        match self.readable.as_ref().and_then(|rights| rights.readable_branches_in(prefix)) {
-            Some(branches) => branches.into_iter().for_each(|branch| patterns.add_branch(branch)),
-            None if selector.prefixes().nth(1).is_some() => {
-                selector.prefixes().for_each(|member| patterns.add_branch(&member));
-            }
-            None => patterns.add(selector.literal_segments(INDEXED_DEPTH)),
-        }
-    }
-
     /// Literal paths that all topics are at or below of which the listeners are notified.
     #[must_use]
     pub fn listened_prefixes(&self) -> BTreeSet<Cow<'_, str>> {
@@ -487,7 +459,8 @@ fn prefixes_of<'a>(
 /// often the root, under which the session would be asked about every topic.
 fn member_prefixes(selector: &Selector, limit: usize) -> Vec<Cow<'_, str>> {
     if selector.kind() == SelectorKind::Set {
-        let members: Vec<_> = selector.prefixes().take(limit + 1).map(Cow::Owned).collect();
+        let members: Vec<_> =
+            selector.prefixes().take(limit.saturating_add(1)).map(Cow::Owned).collect();
         if members.len() <= limit {
             return members;
         }
