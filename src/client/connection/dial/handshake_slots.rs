@@ -19,17 +19,22 @@ type Route = (Id, IpAddr, SocketAddr);
 /// The routes with handshakes in progress.
 static SLOTS: Mutex<Vec<(Route, Weak<Semaphore>)>> = Mutex::new(Vec::new());
 
+/// The turn for one handshake, which lasts until this is dropped.
+#[derive(Debug)]
+pub(super) struct Slot {
+    _permit: OwnedSemaphorePermit,
+    /// Many other clients are dialling the node, so its answers are slow.
+    pub(super) has_waited: bool,
+}
+
 /// Waits for the turn to dial a node. `None` if it has not come within `patience`.
-pub(super) async fn take(
-    from: IpAddr,
-    to: SocketAddr,
-    patience: Duration,
-) -> Option<OwnedSemaphorePermit> {
+pub(super) async fn take(from: IpAddr, to: SocketAddr, patience: Duration) -> Option<Slot> {
     let slots = slots_of((Handle::current().id(), from, to));
-    match Arc::clone(&slots).try_acquire_owned() {
-        Ok(slot) => Some(slot),
-        Err(_) => tokio::time::timeout(patience, slots.acquire_owned()).await.ok()?.ok(),
+    if let Ok(permit) = Arc::clone(&slots).try_acquire_owned() {
+        return Some(Slot { _permit: permit, has_waited: false });
     }
+    let permit = tokio::time::timeout(patience, slots.acquire_owned()).await.ok()?.ok()?;
+    Some(Slot { _permit: permit, has_waited: true })
 }
 
 fn slots_of(route: Route) -> Arc<Semaphore> {
@@ -59,8 +64,8 @@ mod tests {
         let mut running = join_all((0..HANDSHAKES_PER_NODE_MAX).map(|_| dial(1))).await;
         assert!(running.iter().all(Option::is_some));
         assert!(dial(1).await.is_none());
-        assert!(dial(2).await.is_some());
+        assert!(!dial(2).await.unwrap().has_waited);
         let (next, ()) = tokio::join!(dial(1), async { drop(running.pop()) });
-        assert!(next.is_some());
+        assert!(next.unwrap().has_waited);
     }
 }

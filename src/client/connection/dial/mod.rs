@@ -3,9 +3,11 @@
 mod handshake_slots;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::socket::{ClientEndpoint, UsedSocket};
 use super::stagger::first_of;
@@ -51,6 +53,7 @@ pub(crate) struct Reached {
     address: String,
     connection: Connection,
     socket: Option<UsedSocket>,
+    attempt: Option<OwnedSemaphorePermit>,
 }
 
 /// Dials with one client's settings.
@@ -58,6 +61,8 @@ pub(crate) struct Reached {
 pub(crate) struct Dialer {
     endpoint: ClientEndpoint,
     tls: ClientTls,
+    /// Has one permit, which an attempt over QUIC holds from its handshake until its welcome.
+    attempt: Arc<Semaphore>,
     pub(crate) resolver: Resolver,
     #[cfg(feature = "websocket")]
     web_socket: WebSocketDialer,
@@ -76,6 +81,7 @@ impl Dialer {
         Ok(Self {
             endpoint,
             tls,
+            attempt: Arc::new(Semaphore::new(1)),
             resolver: Resolver::system(),
             #[cfg(feature = "websocket")]
             web_socket: WebSocketDialer::new(&config.authority, config.patience.silence)?,
@@ -148,14 +154,16 @@ impl Dialer {
             if is_web_socket {
                 let patience = config.patience.attempt;
                 let dialed = self.web_socket.connect(to, name, address, patience).await;
-                return dialed.map(|connection| (connection, None)).map_err(|error| (to, error));
+                return dialed
+                    .map(|connection| (connection, None, None))
+                    .map_err(|error| (to, error));
             }
             let dialed = self.dial(to, name, config.patience.attempt).await;
             dialed
-                .map(|(connection, socket)| (connection, Some(socket)))
+                .map(|(connection, socket, attempt)| (connection, Some(socket), attempt))
                 .map_err(|error| (to, error))
         };
-        let (connection, socket) = first_of(found, dial).await.map_err(|failures| {
+        let (connection, socket, attempt) = first_of(found, dial).await.map_err(|failures| {
             let is_final = failures.iter().all(|(_, error)| is_final(error));
             let reasons = failures.iter().map(|(to, error)| match is_name {
                 true => format!("{to}: {}", reason(error)),
@@ -164,7 +172,7 @@ impl Dialer {
             let reason = reasons.collect::<Vec<_>>().join(", ");
             AttemptFailed::NoConnection { address: address.to_owned(), reason, is_final }
         })?;
-        Ok(Reached { address: address.to_owned(), connection, socket })
+        Ok(Reached { address: address.to_owned(), connection, socket, attempt })
     }
 
     /// Dials until the node answers. QUIC repeats the first packet of a handshake after ever longer
@@ -175,11 +183,18 @@ impl Dialer {
         to: SocketAddr,
         name: &str,
         patience: Duration,
-    ) -> Result<(Connection, UsedSocket), ConnectError> {
+    ) -> Result<(Connection, UsedSocket, Option<OwnedSemaphorePermit>), ConnectError> {
         // The wait does not shorten the handshake: in a long queue, every client would start with too little time left.
         let slot = handshake_slots::take(self.endpoint.own_address(), to, patience).await;
-        let _slot = slot.ok_or(ConnectError::TimedOut { address: to })?;
-        let (mut limit, mut left, mut is_second) = (HANDSHAKE_TIME, patience, false);
+        let slot = slot.ok_or(ConnectError::TimedOut { address: to })?;
+        let attempt = Arc::clone(&self.attempt).try_acquire_owned().ok();
+        // In a crowd, the nodes are busy rather than silent. A second handshake, with this node or another one, would only
+        // take the turn of another client.
+        if slot.has_waited && attempt.is_none() {
+            return Err(ConnectError::TimedOut { address: to });
+        }
+        let first_limit = if slot.has_waited { patience } else { HANDSHAKE_TIME };
+        let (mut limit, mut left, mut is_second) = (first_limit, patience, false);
         loop {
             let time = limit.min(left);
             let used = UsedSocket { owner: self.endpoint.clone(), socket: self.endpoint.socket() };
@@ -189,7 +204,7 @@ impl Dialer {
             }
             left -= time;
             if !matches!(dialed, Err(ConnectError::TimedOut { .. })) || left.is_zero() {
-                return dialed.map(|connection| (connection, used));
+                return dialed.map(|connection| (connection, used, attempt));
             }
             // The limit doubles after every second try, so that a handshake on a slow network can
             // finish.
@@ -240,7 +255,7 @@ impl Reached {
         resume: Option<Resume>,
     ) -> Result<Link, AttemptFailed> {
         let patience = config.patience.attempt;
-        let Self { address, connection, socket } = self;
+        let Self { address, connection, socket, attempt: _attempt } = self;
         let greeting =
             greet(address.clone(), connection.clone(), socket.clone(), hello(config, resume));
         let result = match tokio::time::timeout(patience, greeting).await {
@@ -264,7 +279,7 @@ impl Reached {
         frame: Bytes,
         patience: Duration,
     ) -> Result<ReadReply, AttemptFailed> {
-        let Self { address, connection, socket } = self;
+        let Self { address, connection, socket, attempt: _attempt } = self;
         let no_welcome = || AttemptFailed::NoWelcome { address: address.clone() };
         let asking = async {
             let (mut sender, mut receiver) =
