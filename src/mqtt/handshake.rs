@@ -154,9 +154,10 @@ pub(super) async fn open(
 }
 
 /// Sets `has_left` if the client stops waiting for its CONNACK. It may have connected again, perhaps to another node, and this
-/// CONNECT would end that connection and publish both wills. A client that has sent further packets is served.
+/// CONNECT would end that connection and publish both wills. A client that has also sent a message is served, because some
+/// scripts publish and close without waiting.
 async fn watch(socket: &mut Socket, has_left: &AtomicBool) -> Infallible {
-    if socket.next_byte().is_none() {
+    while !socket.has_ended() && !socket.may_hold_message() {
         socket.next(true).await;
         has_left.store(socket.has_ended(), Ordering::Relaxed);
     }
@@ -235,7 +236,7 @@ async fn accept(
         }
     });
     let Identified { opened, resumed_at, took_over } = opened.map_err(refused)?;
-    will::await_former(context, &connect).await;
+    will::publish_former(context, &connect, opened.welcome.session, resumed_at.is_some()).await;
     if took_over {
         metrics::mqtt_taken_over();
     }

@@ -14,6 +14,10 @@ use quorate_gateway::stream_front::Stream;
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
+/// How much input is searched for a message before the client has a session.
+const SEARCHED_BYTES_MAX: usize = 2 * 1024;
+/// The packet type in the upper four bits of the first byte.
+const PUBLISH: u8 = 3;
 /// What is read and dropped in a wait for the client to close.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
@@ -85,6 +89,16 @@ impl Socket {
     /// The first byte that no packet has taken.
     pub(super) fn next_byte(&self) -> Option<u8> {
         self.input.first().copied()
+    }
+
+    /// Whether the input has a PUBLISH packet, or is too long to be searched.
+    pub(super) fn may_hold_message(&self) -> bool {
+        if self.input.len() > SEARCHED_BYTES_MAX {
+            return true;
+        }
+        let mut rest = self.input.clone();
+        let mut packets = std::iter::from_fn(|| take_packet(&mut rest, SEARCHED_BYTES_MAX).ok()?);
+        packets.any(|(first, _)| first >> 4 == PUBLISH)
     }
 
     /// Writes, and reads if `reads`, until either has made progress. Cancel-safe.

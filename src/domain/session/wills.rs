@@ -87,7 +87,8 @@ impl Will {
     }
 
     /// Whether it is for the subscribers of its path, whichever topic is there by then. Other wills have no options.
-    pub(crate) fn is_message(&self) -> bool {
+    #[must_use]
+    pub fn is_message(&self) -> bool {
         self.options.always || self.options.transient
     }
 
@@ -207,16 +208,19 @@ impl WillTable {
     /// none if many devices share the path.
     #[must_use]
     pub fn of_device(&self, path: &TopicPath, own: Option<SessionId>) -> Vec<SessionId> {
+        let mut others = self.few_at(path, own);
+        others.retain(|session| self.get(*session).is_some_and(|it| it.will.is_message()));
+        others
+    }
+
+    /// The sessions other than `own` with a will for this path; none if many devices share the path.
+    pub(super) fn few_at(&self, path: &TopicPath, own: Option<SessionId>) -> Vec<SessionId> {
         let first = (path.clone(), false, SessionId(0));
         let last = (path.clone(), true, SessionId(u64::MAX));
         let all = self.by_path.range(first..=last).map(|(_, _, session)| *session);
         let others = all.filter(|session| Some(*session) != own);
-        let mut others: Vec<SessionId> = others.take(DEVICE_WILLS_MAX + 1).collect();
-        if others.len() > DEVICE_WILLS_MAX {
-            return Vec::new();
-        }
-        others.retain(|session| self.get(*session).is_some_and(|it| it.will.is_message()));
-        others
+        let others: Vec<SessionId> = others.take(DEVICE_WILLS_MAX + 1).collect();
+        if others.len() > DEVICE_WILLS_MAX { Vec::new() } else { others }
     }
 
     pub(super) fn mark(&self, session: SessionId) -> Option<WillMark> {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use super::path_for;
 use super::planner::{Planned, Planner, Publisher};
 use super::refusal_log::{RefusalLog, RefusedClient};
@@ -10,12 +12,14 @@ use crate::MqttFront;
 use crate::codec::Connect;
 use crate::conversation::bridge_state;
 use crate::reasons::Refusal;
-use quorate_domain::command::{Command, SetWill};
+use quorate_domain::command::{Command, PublishWill, SetWill};
 use quorate_domain::id::SessionId;
-use quorate_domain::machine::Machine;
+use quorate_domain::outcome::Outcome;
+use quorate_domain::session::wills::{PendingWill, Will};
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::open::precondition::Candidate;
 use quorate_gateway::session::refusal::{self, OpenRefused};
+use quorate_runtime::telemetry::metrics;
 
 /// The longest wait for the wills of former connections.
 const FORMER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -49,28 +53,36 @@ pub(crate) fn check(
     })
 }
 
-/// Waits until the leader has published the wills that are due at the topic of the client's will. One of them may be of the
-/// same device under another identifier, and must not follow what the device publishes next.
-pub(crate) async fn await_former(context: &GatewayContext, connect: &Connect) {
+/// Publishes the wills that are due at the topic of the client's will. One of them may be of the same device under another
+/// identifier, and must not follow what the device publishes next.
+///
+/// The leader may be holding delayed wills back. These stay held if they are of another device: the client has resumed its own
+/// session, or has another principal.
+pub(crate) async fn publish_former(
+    context: &GatewayContext,
+    connect: &Connect,
+    session: SessionId,
+    is_resumed: bool,
+) {
     let Some(Ok(path)) = connect.will.as_ref().map(path_for) else { return };
-    let is_due = |view: &Machine, session: SessionId| {
-        let due_ms = view.sessions().wills().get(session).and_then(|will| will.due_ms);
-        due_ms.is_some_and(|due_ms| due_ms <= view.log_time_ms())
-    };
-    let mut former = context.replication.view().sessions().wills().of_device(&path, None);
-    let until = context.clock.now() + FORMER_WAIT_MAX;
-    loop {
-        let applied = {
-            let view = context.replication.view();
-            former.retain(|session| is_due(&view, *session));
-            view.applied()
+    let commands: Vec<Command> = {
+        let view = context.replication.shared_view();
+        let wills = view.sessions().wills();
+        let principal_of = |id| view.session(id).map(|it| it.principal());
+        let command_of = |former: SessionId| {
+            let PendingWill { will, due_ms } = wills.get(former)?;
+            let is_of_another = principal_of(former)
+                .is_some_and(|it| is_resumed || Some(it) != principal_of(session));
+            ((*due_ms)? <= view.log_time_ms() && (will.delay_ms == 0 || !is_of_another)).then(
+                || Command::PublishWill(PublishWill { session: former, will: Will::clone(will) }),
+            )
         };
-        let patience = until.saturating_duration_since(context.clock.now());
-        if former.is_empty()
-            || patience.is_zero()
-            || !context.replication.applied(applied + 1, patience).await
-        {
-            return;
+        wills.of_device(&path, None).into_iter().filter_map(command_of).collect()
+    };
+    let proposals = commands.iter().map(|it| context.replication.propose(it, FORMER_WAIT_MAX));
+    for proposed in join_all(proposals).await {
+        if matches!(proposed, Ok((Outcome::Done, _))) {
+            metrics::will_published();
         }
     }
 }

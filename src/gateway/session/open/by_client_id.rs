@@ -48,7 +48,7 @@ pub struct Identity<'a> {
     pub client_id: Option<&'a str>,
     /// False: a former session ends.
     pub resumes: bool,
-    /// Set when the client has closed this connection without another packet.
+    /// Set when the client has closed this connection without sending a message.
     pub has_left: &'a AtomicBool,
     /// From this time on, a client that has left is not served.
     pub abandoned_at: Instant,

@@ -21,10 +21,13 @@ impl ClusterDuties {
         self.update_hold(hold, silent, now_ms).await;
         let wills: Vec<_> = {
             let machine = self.core.log_state.state.view();
+            // Before this level, only MQTT keeps a late will from overwriting what a restarted device has published.
+            let may_hold_all = machine.configuration().feature_level() >= FeatureLevel::FLEETS;
             let is_held = |session, will: &Will| {
                 let lost_ms = machine.session(session).and_then(Session::detached_at_ms);
                 will.delay_ms > 0
-                    && lost_ms.is_some_and(|it| hold.applies(it, will.delay_ms, now_ms))
+                    && (may_hold_all || will.is_message())
+                    && lost_ms.is_some_and(|it| hold.applies(session, it, will.delay_ms, now_ms))
             };
             let due = machine.sessions().wills().due(now_ms);
             let due = due.filter(|(session, will)| !is_held(*session, will)).take(PAGE_ITEMS_MAX);

@@ -104,9 +104,17 @@ async fn acknowledgements_that_a_busy_node_has_not_read_are_recorded_before_a_ta
 async fn a_connect_that_its_device_has_abandoned_ends_no_live_connection() {
     let mut scene = Scene::new().await;
     let clean = Login { client_id: "valve", will: WILL, ..FIVE };
-    for login in [clean, Login { will: WILL, ..LASTING }, Login { client_id: "fan", ..FIVE }] {
+    let (disconnect, subscribe) = ([0xe0, 0], [0x82, 7, 0, 1, 0, 0, 1, b'a', 0]);
+    for (login, packet) in [
+        (clean, &[][..]),
+        (Login { will: WILL, ..LASTING }, &[]),
+        (Login { client_id: "fan", ..FIVE }, &[]),
+        (Login { client_id: "door", ..clean }, &disconnect),
+        (Login { client_id: "lamp", ..clean }, &subscribe),
+    ] {
         let paused = pause(&scene.worker).await;
         let mut abandoned = Device::send_connect(scene.busy, login).await;
+        abandoned.send(packet).await;
         abandoned.stream.shutdown().await.unwrap();
         let mut device = Device::connect(scene.free, login).await;
         drop(paused);

@@ -294,3 +294,34 @@ fn the_search_for_spent_topics_continues_page_by_page() {
     let (second, end) = RemoveSpentTopics::search(topics, sessions, next, 0, false);
     assert_eq!((first.topics.len(), second.topics.len(), end), (PAGE_ITEMS_MAX, 100, None));
 }
+
+#[test]
+fn a_restarted_client_deletes_only_its_equal_overdue_will() {
+    let set = |value: &[u8]| {
+        let will = Will {
+            path: path("state"),
+            value: binary(value),
+            delay_ms: 1_000,
+            options: UpdateOptions::default(),
+            removes_topic: false,
+        };
+        Command::SetWill(SetWill { will: Some(will) })
+    };
+    let (former, newer) = (SessionId(71), SessionId(72));
+    for (level, principal, value, away_ms, is_kept) in [
+        (FeatureLevel::FLEETS, "pump", b"off", 2_000, false),
+        (FeatureLevel::FLEETS, "pump", b"off", 500, true),
+        (FeatureLevel::FLEETS, "pump", b"out", 2_000, true),
+        (FeatureLevel::FLEETS, "fan", b"off", 2_000, true),
+        (FeatureLevel::BUDGETS, "pump", b"off", 2_000, true),
+    ] {
+        let mut fixture = cluster(level);
+        open(&mut fixture, former, "pump", NodeId(1));
+        assert_eq!(fixture.send(former, set(b"off")).0, Outcome::Done);
+        fixture.cluster(lose(former));
+        fixture.log_time_ms += away_ms;
+        open(&mut fixture, newer, principal, NodeId(1));
+        assert_eq!(fixture.send(newer, set(value)).0, Outcome::Done);
+        assert_eq!(fixture.machine.sessions().wills().get(former).is_some(), is_kept);
+    }
+}
