@@ -107,6 +107,11 @@ impl Replication {
         Box::pin(member_events::first_readable(&self.core, wanted)).await
     }
 
+    /// The oldest position after which another member has all events, including members that have been absent for a few minutes.
+    pub async fn recent_members_remember_after(&self) -> Option<Position> {
+        Box::pin(member_events::first_awaited(&self.core)).await
+    }
+
     /// How many events and topics the sessions of this run have examined in order to catch up with the cluster's log.
     #[must_use]
     pub fn events_examined(&self) -> u64 {

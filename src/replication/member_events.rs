@@ -10,6 +10,7 @@
 //!
 //! A member of another lineage, or one whose state is known to be wrong, does not answer.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use crate::log_state::replay::journal_reader::MemberLogs;
 use crate::log_state::replay::outline::transfer::ANSWER_BYTES_MAX;
 use crate::status::NodeState;
 use quorate_domain::id::{Index, NodeId, Position};
+use quorate_domain::node::feature_level::FeatureLevel;
 
 /// How long a member may take to say where its log begins.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,6 +35,10 @@ const STARTS_VALID: Duration = Duration::from_secs(1);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the members are asked before events count as gone, while a member that may have them does not answer.
 const ATTEMPTS: usize = 3;
+/// How often the members are asked without a reader, so that the start of a member's log is known when the member fails.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long after its last answer the events of a member are awaited. This covers a reboot.
+const ABSENCE_MAX: Duration = Duration::from_secs(300);
 
 /// The entries after which the other members have all events.
 #[derive(Debug, Default)]
@@ -44,6 +50,8 @@ struct Answers {
     starts: Vec<(NodeId, Position)>,
     /// No connected member has been too slow to answer.
     are_complete: bool,
+    /// The last answer of each member that is still awaited, with its time.
+    last_starts: BTreeMap<NodeId, (Position, Instant)>,
 }
 
 /// Answers the other members from now on.
@@ -87,6 +95,24 @@ pub(crate) async fn first_readable(core: &Arc<Core>, wanted: Position) -> Option
         }
     }
     first
+}
+
+/// The oldest position after which a member had all events, by the last answers of the members.
+pub(crate) async fn first_awaited(core: &Arc<Core>) -> Option<Position> {
+    answers(core).await?.last_starts.into_values().map(|(start, _)| start).min()
+}
+
+/// Keeps the answers of the members recent. A member that has not answered yet is asked again soon.
+pub(crate) async fn refresh(core: Arc<Core>) {
+    loop {
+        let level = core.log_state.state.view().configuration().feature_level();
+        let known = if level >= FeatureLevel::FLEETS { answers(&core).await } else { None };
+        let knows_all = known.is_some_and(|known| {
+            let is_known = |id| id == core.member.id || known.last_starts.contains_key(&id);
+            core.peers.roster().voters().all(|voter| is_known(voter.id))
+        });
+        tokio::time::sleep(if knows_all { REFRESH_INTERVAL } else { STARTS_VALID }).await;
+    }
 }
 
 /// The access of a journal reader to the other members.
@@ -146,13 +172,16 @@ async fn answers(core: &Arc<Core>) -> Option<Answers> {
         let mut known = shared.member_starts.0.lock().await;
         match recent(&shared, &known) {
             Some(answers) => answers,
-            None => known.insert(ask_members(&shared).await).clone(),
+            None => {
+                let answers = ask_members(&shared, known.as_ref()).await;
+                known.insert(answers).clone()
+            }
         }
     };
     core.rpc_server.supervisor.complete("starts of the members' logs", asking).await.ok()
 }
 
-async fn ask_members(core: &Core) -> Answers {
+async fn ask_members(core: &Core, former: Option<&Answers>) -> Answers {
     let request = core.lineage().0.to_le_bytes();
     let ask = |member| async move {
         (member, core.calls.call(member, CallPurpose::Events, &request, START_TIMEOUT).await)
@@ -162,6 +191,13 @@ async fn ask_members(core: &Core) -> Answers {
     let start = |(member, answer): (NodeId, Result<Bytes, PeerFault>)| {
         Some((member, Position::end_of_entry(answer.ok()?.try_get_u64_le().ok()?)))
     };
-    let starts = answers.into_iter().filter_map(start).collect();
-    Answers { at: core.clock.now(), starts, are_complete }
+    let starts: Vec<_> = answers.into_iter().filter_map(start).collect();
+    let at = core.clock.now();
+    let roster = core.peers.roster();
+    let mut last_starts = former.map(|it| it.last_starts.clone()).unwrap_or_default();
+    last_starts.extend(starts.iter().map(|(member, start)| (*member, (*start, at))));
+    last_starts.retain(|member, (_, answered)| {
+        roster.name(*member).is_some() && at < *answered + ABSENCE_MAX
+    });
+    Answers { at, starts, are_complete, last_starts }
 }

@@ -387,12 +387,9 @@ impl EventSource {
         if order.after >= began || !is_of_cluster || !self.encoding().is_stateless() {
             return None;
         }
-        let mut until = queued::readable_after(&self.context.replication, order.after, oldest);
-        // The queue may lack messages that the log of another member has. If that member has just failed to send them, the
-        // client is disconnected and tries again.
-        if let Some(of_members) = self.context.replication.members_remember_after(order.after).await
-        {
-            until = Some(until.min(of_members)).filter(|_| of_members > order.after)?;
+        let until = queued::end_of_gap(&self.context.replication, order.after, oldest).await?;
+        if until == order.after {
+            return Some(until);
         }
         let session = self.outbox.session();
         queued::read(&self.context, session, order, until.min(began), &mut self.write_buffer).await

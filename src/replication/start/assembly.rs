@@ -132,6 +132,9 @@ impl Assembly {
         self.spawn_proposer(&core, &voting.pace, contact, forwarded);
         Self::spawn_feed(&core);
         self.spawn_snapshotter(&core);
+        core.groups
+            .consensus
+            .spawn_until_stop("member logs", member_events::refresh(Arc::clone(&core)));
         self.spawn_scrubber(&core, restored.log_repairer.clone());
         self.spawn_lifecycle(&core, &voting, quarantine, is_diverged);
         let Restored { committed, lineage_over, .. } = restored;

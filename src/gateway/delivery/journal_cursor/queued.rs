@@ -16,6 +16,8 @@ use quorate_replication::Replication;
 /// How long a session waits for its messages to reach the queue. Its client is disconnected afterwards, so that it tries another
 /// node.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause before a session looks again for an absent member that has its messages.
+const ABSENT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The message of an event that publishes a value.
 #[must_use]
@@ -80,6 +82,28 @@ pub fn readable_after(replication: &Replication, gone: Position, oldest: u64) ->
         *if is_kept { &mut kept } else { &mut gone } = middle;
     }
     Position::end_of_entry(kept)
+}
+
+/// The position up to which no member's log has the events after `gone`. The queue serves only this gap, because it may lack
+/// messages that a log has.
+///
+/// While an absent member has the next events, this is `gone` itself, after a pause. It is `None` if a connected member has
+/// failed to send them; the client is then disconnected, and tries again.
+pub(crate) async fn end_of_gap(
+    replication: &Replication,
+    gone: Position,
+    oldest: u64,
+) -> Option<Position> {
+    let of_connected = replication.members_remember_after(gone).await;
+    if of_connected.is_some_and(|start| start <= gone) {
+        return None;
+    }
+    let of_recent = replication.recent_members_remember_after().await;
+    if of_recent.is_some_and(|start| start <= gone) {
+        tokio::time::sleep(ABSENT_PAUSE).await;
+        return Some(gone);
+    }
+    of_recent.into_iter().chain([readable_after(replication, gone, oldest)]).min()
 }
 
 /// Carries out an order up to `until` at most, until the buffer is full. Gives the position that it has reached; `None` if the

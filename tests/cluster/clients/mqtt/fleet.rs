@@ -81,6 +81,26 @@ async fn a_delayed_will_waits_for_an_earlier_login_on_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_held_will_precedes_the_messages_of_the_restarted_device() {
+    let cluster = cluster().await;
+    let brokers = Brokers::open(&cluster);
+    let address = brokers.listen("n1").await;
+    let mut watcher = Device::connect(address, FIVE).await;
+    watcher.subscribe("state", 0, &[]).await;
+    let login = Login { will: Some(("state", false)), will_properties: DELAYED, ..LASTING };
+    let _waiting = cluster.node("n1").waiting_clients().login();
+    drop(Device::connect(address, login).await);
+    let is_lost = || cluster.node("n1").view().sessions().wills().due(u64::MAX).count() == 1;
+    until("the device is lost", is_lost).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let mut restarted = Device::connect(address, Login { client_id: "restarted", ..login }).await;
+    restarted.publish("state", "online", false).await;
+    for line in ["state gone 0", "state online 0"] {
+        assert_eq!(watcher.receive().await.line, line);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_devices_of_a_failed_node_keep_their_wills_while_the_fleet_returns() {
     let mut cluster = TestCluster::new(3, &NODES);
     cluster.start_all().await;
@@ -149,13 +169,16 @@ async fn receipts_and_an_unchanged_will_need_no_command_of_the_session() {
 /// More messages than the queue of a session takes.
 const MISSED: u16 = 1_100;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
+/// Only n1 has the messages that the lasting session has missed since the position.
+async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
     let mut cluster = cluster().await;
     let keeps_all = cluster.retention;
     cluster.retention = Retention { retain_bytes: 0, journal_bytes: 1 << 16, ..keeps_all };
-    cluster.restart("n3").await;
-    cluster.settle().await;
+    for node in ["n2", "n3"] {
+        cluster.restart(node).await;
+        cluster.settle().await;
+    }
+    cluster.retention = keeps_all;
     let brokers = Brokers::open(&cluster);
     let address = brokers.listen("n1").await;
     let mut device = Device::connect(address, LASTING).await;
@@ -171,17 +194,46 @@ async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
         assert_eq!(sender.acknowledgement(0x40, number + 1).await, 0);
     }
     let end = Position::end_of_entry(cluster.node("n1").view().applied());
-    while cluster.node("n3").remembers(end) {
+    while cluster.node("n2").remembers(end) || cluster.node("n3").remembers(end) {
         assert_eq!(sender.publish("other", &"x".repeat(600_000), false).await, 0);
         cluster.snapshot_all().await;
     }
+    (cluster, brokers, position)
+}
 
-    let mut device = Device::connect(brokers.listen("n3").await, LASTING).await;
+async fn receive_missed(mut device: Device) {
     for number in 0..MISSED {
         let message = device.receive().await;
         assert_eq!(message.line, format!("orders {number} 1"));
         device.answer(0x40, message.packet_id).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_waits_for_the_restart_of_the_member_that_has_its_messages() {
+    let (mut cluster, mut brokers, position) = with_one_long_log().await;
+    // n3 has only just started, and may not have heard of n1's log yet.
+    soon(async {
+        while !cluster.node("n3").cluster_remembers(position).await {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    })
+    .await;
+    brokers.gateways.close("n1").await;
+    cluster.stop("n1").await;
+    cluster.settle().await;
+    let mut device = Device::connect(brokers.listen("n3").await, LASTING).await;
+    assert!(tokio::time::timeout(Duration::from_secs(6), device.receive()).await.is_err());
+    device.leave().await;
+    cluster.start(&["n1"]).await;
+    cluster.settle().await;
+    receive_missed(Device::connect(brokers.listen("n3").await, LASTING).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
+    let (_cluster, brokers, position) = with_one_long_log().await;
+    receive_missed(Device::connect(brokers.listen("n3").await, LASTING).await).await;
     let from =
         |config: quorate::client::ClientConfig| config.from(StartFrom { lineage: None, position });
     let reader = brokers.gateways.client_with(&["n3"], from).await.unwrap();
