@@ -296,7 +296,7 @@ async fn a_session_joins_the_fan_out_while_entries_keep_coming() {
         (">quiet", 1, None),
         (">quiet", 70, None),
         (">busy", 1, None),
-        (">busy", 1, Some("100000")),
+        (">busy", 1, Some("20")),
     ] {
         let remote = "127.0.0.1:1".parse().unwrap();
         let client = ClientAddress { remote, network: None, certificate: None };
