@@ -60,10 +60,10 @@ const COLUMNS: &[Column] = &[
 #[command(
     after_help = "Each device has its own client identifier and a delayed will, and subscribes to its own topic and to one \
 shared topic. Before a kill or a pause, all devices connect to the node that fails. The fleet is current again when all \
-devices are connected and no message arrives more than a second late. The CPU time is that of the remaining nodes, until two \
+devices are connected and no message arrives more than a second late. The CPU time is the sum over the remaining nodes, until two \
 seconds after the fleet is current. No device ever leaves, so every will is a false will. MQTT may repeat messages.
 
-The exit code is 1 if the fleet does not recover in time, or if a message is lost.
+The exit code is 1 if the fleet does not recover in time, or if a message is lost. False wills do not change the exit code.
 
 Examples:
   quorate bench fleet --devices 10000
@@ -71,7 +71,7 @@ Examples:
   quorate bench fleet --devices 2000 --own-passwords --json"
 )]
 pub(crate) struct Arguments {
-    /// The number of devices.
+    /// The number of devices, at most 50,000.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=50_000))]
     devices: u32,
     /// How the devices connect. MQTT and WebSocket use no TLS.
@@ -80,7 +80,7 @@ pub(crate) struct Arguments {
     /// What happens to the nodes.
     #[arg(long, value_enum, default_value_t = Fault::Kill)]
     fault: Fault,
-    /// Kill or pause the leader instead of a follower.
+    /// Kill or pause the leader instead of a follower. A restart includes the leader anyway.
     #[arg(long)]
     leader: bool,
     /// Give each device its own principal and password. Hashing and first checking 1,000 passwords takes about a minute.
@@ -92,14 +92,14 @@ pub(crate) struct Arguments {
     /// Seconds between two messages on the shared topic.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     shared_interval: Duration,
-    /// The delay of the wills in seconds. The default is 5, or 20 for a pause, which devices notice only after their Keep Alive
-    /// of 10 seconds.
+    /// The delay of the wills in seconds. The default is 5, or 20 for a pause, which devices notice only after up to 15 seconds.
+    /// Real MQTT libraries can take twice their Keep Alive.
     #[arg(long, value_name = "SECONDS")]
     will_delay: Option<u32>,
     /// Seconds that the fleet may take to recover.
     #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
     timeout: Duration,
-    /// The number of nodes in the temporary cluster.
+    /// The number of nodes in the temporary cluster, from 3 to 7.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
     #[command(flatten)]

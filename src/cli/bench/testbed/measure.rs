@@ -210,7 +210,8 @@ impl Machine {
 /// The type of the file system that a directory is on.
 pub(in crate::bench) fn file_system(dir: &Path) -> String {
     let mounts = MountInfos::from_file("/proc/self/mountinfo").map_or_else(|_| vec![], |all| all.0);
-    mount_of(&mounts, dir).map_or_else(|| "unknown".to_owned(), |mount| mount.fs_type.clone())
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    mount_of(&mounts, &dir).map_or_else(|| "unknown".to_owned(), |mount| mount.fs_type.clone())
 }
 
 /// The one mounted at the longest prefix of the path; of several at the same mount point the last.
