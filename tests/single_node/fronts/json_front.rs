@@ -292,12 +292,9 @@ async fn a_session_joins_the_fan_out_while_entries_keep_coming() {
     let publisher = node.client().await;
     soon(publisher.add_topic("busy", TopicType::String)).await.unwrap();
     // A session with a rate stays with the journal, where its waiting values are replaced by newer ones.
-    for (selector, entries, rate) in [
-        (">quiet", 1, None),
-        (">quiet", 70, None),
-        (">busy", 1, None),
-        (">busy", 1, Some("20")),
-    ] {
+    for (selector, entries, rate) in
+        [(">quiet", 1, None), (">quiet", 70, None), (">busy", 1, None), (">busy", 1, Some("20"))]
+    {
         let remote = "127.0.0.1:1".parse().unwrap();
         let client = ClientAddress { remote, network: None, certificate: None };
         let mut hello = hello(r#"{ "password": "secret" }"#);

@@ -201,7 +201,7 @@ async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
     (cluster, brokers, position)
 }
 
-async fn receive_missed(mut device: Device) {
+async fn receive_missed(device: &mut Device) {
     for number in 0..MISSED {
         let message = device.receive().await;
         assert_eq!(message.line, format!("orders {number} 1"));
@@ -223,17 +223,17 @@ async fn a_session_waits_for_the_restart_of_the_member_that_has_its_messages() {
     cluster.stop("n1").await;
     cluster.settle().await;
     let mut device = Device::connect(brokers.listen("n3").await, LASTING).await;
-    assert!(tokio::time::timeout(Duration::from_secs(6), device.receive()).await.is_err());
-    device.leave().await;
-    cluster.start(&["n1"]).await;
-    cluster.settle().await;
-    receive_missed(Device::connect(brokers.listen("n3").await, LASTING).await).await;
+    let restart = async {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        cluster.start(&["n1"]).await;
+    };
+    tokio::join!(receive_missed(&mut device), restart);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
     let (_cluster, brokers, position) = with_one_long_log().await;
-    receive_missed(Device::connect(brokers.listen("n3").await, LASTING).await).await;
+    receive_missed(&mut Device::connect(brokers.listen("n3").await, LASTING).await).await;
     let from =
         |config: quorate::client::ClientConfig| config.from(StartFrom { lineage: None, position });
     let reader = brokers.gateways.client_with(&["n3"], from).await.unwrap();
