@@ -211,7 +211,7 @@ async fn receive_missed(device: &mut Device) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_waits_for_the_restart_of_the_member_that_has_its_messages() {
-    let (mut cluster, mut brokers, position) = with_one_long_log().await;
+    let (mut cluster, mut brokers, position) = Box::pin(with_one_long_log()).await;
     // n3 has only just started, and may not have heard of n1's log yet.
     soon(async {
         while !cluster.node("n3").cluster_remembers(position).await {
@@ -232,7 +232,7 @@ async fn a_session_waits_for_the_restart_of_the_member_that_has_its_messages() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
-    let (_cluster, brokers, position) = with_one_long_log().await;
+    let (_cluster, brokers, position) = Box::pin(with_one_long_log()).await;
     receive_missed(&mut Device::connect(brokers.listen("n3").await, LASTING).await).await;
     let from =
         |config: quorate::client::ClientConfig| config.from(StartFrom { lineage: None, position });
