@@ -6,6 +6,8 @@ import { Connection } from './connection.mjs';
 
 /** Then the next address is tried in parallel. */
 const STAGGER_MS = 300;
+/** A resume waits between this time and twice as long instead. It tries the failed node last, and the others may be busy with a fleet. */
+const RESUME_STAGGER_MS = 1_000;
 /** How long the next address is not tried while a hello is unanswered. */
 const HELLO_STAGGER_MS = 2_000;
 const PAUSE_MS_MIN = 50;
@@ -71,7 +73,8 @@ export class Search {
         connection.opened.then(() => (this.#turn = this.#turn.then(greet, greet))).then(resolve, reject);
       });
       attempts.push(attempt);
-      await Promise.race([sleep(STAGGER_MS), attempt.catch(() => {})]);
+      const stagger = this.#channel.id ? RESUME_STAGGER_MS * (1 + Math.random()) : STAGGER_MS;
+      await within(stagger, attempt.catch(() => {}));
       // A node that has a hello is alive, however busy. Another connection could only wait, and would add to the load.
       await within(HELLO_STAGGER_MS, this.#turn.catch(() => {}));
       if (!this.#channel.needsNode) return [];

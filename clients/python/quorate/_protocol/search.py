@@ -13,6 +13,8 @@ from .encoding import Json, error_of
 from .link import Link, url_of
 
 STAGGER_S = 0.3
+# A resume tries the failed node last, and the others may be busy with a fleet.
+RESUME_STAGGER_S_MIN, RESUME_STAGGER_S_MAX = 1.0, 2.0
 HELLO_STAGGER_S = 2.0  # How long the next address is not tried while a hello is unanswered.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 1.0
 ADDRESSES_MAX = 64
@@ -43,10 +45,14 @@ class Search:
                     # A welcome replaces the list, and so ends the round.
                     if is_free and self.is_needed.is_set() and urls is self.urls:
                         attempts[url] = group.create_task(self._attempt(url))
-                        await asyncio.wait([attempts[url]], timeout=STAGGER_S)
+                        await asyncio.wait([attempts[url]], timeout=self._stagger())
                         await self._await_answer()
                 pause = min(2 * pause, PAUSE_S_MAX) if self.is_needed.is_set() else PAUSE_S_MIN
                 await asyncio.sleep(random.uniform(pause / 2, pause))
+
+    def _stagger(self) -> float:
+        """The time after which the next address is tried in parallel."""
+        return random.uniform(RESUME_STAGGER_S_MIN, RESUME_STAGGER_S_MAX) if self.welcome else STAGGER_S
 
     async def _await_answer(self) -> None:
         """A node that has a hello is alive, however busy. Another connection would only add to the load."""
