@@ -33,8 +33,8 @@ use std::time::Duration;
 pub(crate) use apply::{Content, Ordered};
 pub use error::{Outdated, ProposeError, Refusal};
 pub use journal::{
-    Block, Excerpt, Filter, FilterIdentity, INDEXED_DEPTH, IndexedBlocks, Journal, Patterns,
-    RING_BYTES_DEFAULT, Read, Selected, SessionChanges,
+    Block, Excerpt, Filter, FilterIdentity, IndexedBlocks, Journal, Patterns, RING_BYTES_DEFAULT,
+    Read, Selected, SessionChanges,
 };
 pub use log_health::{DiskTrouble, LogHealth};
 pub use pending::{NumberedCommand, PERMITS, SessionProposer};

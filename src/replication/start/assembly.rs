@@ -232,6 +232,7 @@ impl Assembly {
             damage,
             damage_reports,
         );
+        group.spawn_until_stop("summaries of the journal", history.clone().follow_ring());
         Ok(Restored { log_state, history, index, log_repairer, committed, known, lineage_over })
     }
 

@@ -11,7 +11,7 @@ use quorate_domain::topic::info::TopicInfo;
 use quorate_domain::topic::path::TopicPath;
 
 /// The number of leading segments by which topics are indexed. Readers compare deeper segments themselves.
-pub const INDEXED_DEPTH: usize = 12;
+const INDEXED_DEPTH: usize = 12;
 
 /// The key of the events that change the configuration or the branch mappings.
 const CONFIGURATION_KEY: Key = 0;

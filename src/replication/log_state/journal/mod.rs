@@ -16,10 +16,10 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub use self::excerpt::{Excerpt, Selected};
-pub use self::filter::{Filter, FilterIdentity, INDEXED_DEPTH, Patterns, SessionChanges};
+pub use self::filter::{Filter, FilterIdentity, Patterns, SessionChanges};
 pub use self::indexed_blocks::IndexedBlocks;
 
 use self::ring_pages::RingPages;
@@ -133,6 +133,7 @@ pub struct Journal {
     ring: Arc<Mutex<Ring>>,
     applied: Arc<watch::Sender<u64>>,
     milestones: Arc<watch::Sender<u64>>,
+    quarter_filled: Arc<Notify>,
     bytes_max: usize,
     written: Arc<AtomicU64>,
     outline: Outline,
@@ -177,6 +178,7 @@ impl Journal {
             ring: Arc::new(Mutex::new(Ring::after(applied, 0))),
             applied: Arc::new(watch::Sender::new(applied)),
             milestones: Arc::new(watch::Sender::new(applied)),
+            quarter_filled: Arc::default(),
             bytes_max,
             written: Arc::default(),
             outline: Outline::default(),
@@ -276,8 +278,11 @@ impl Journal {
 
     /// Appends the events of an entry and wakes the readers. Entries come in log order.
     pub(crate) fn push(&self, entry: u64, block: Option<Arc<Block>>) {
+        let fills_quarter = block.as_ref().is_some_and(|block| self.fills_quarter(block));
+        let mut events = block.iter().flat_map(|block| &block.events);
         let is_milestone = entry.is_multiple_of(MILESTONE_EVERY)
-            || block.as_ref().is_some_and(|block| self.makes_milestone(block));
+            || fills_quarter
+            || events.any(|event| !matches!(event.effect, Effect::Value { .. }));
         let mut gone = Vec::new();
         let mut gone_pages = {
             let mut ring = self.lock();
@@ -302,6 +307,9 @@ impl Journal {
         if is_milestone {
             self.milestones.send_replace(entry);
         }
+        if fills_quarter {
+            self.quarter_filled.notify_one();
+        }
         if gone.iter().map(|block| block.events.len()).sum::<usize>() > FREED_IN_PLACE_MAX {
             offload(|| {
                 gone.clear();
@@ -314,11 +322,15 @@ impl Journal {
         }
     }
 
-    /// Whether the entry of the next block is a milestone because of its events.
-    fn makes_milestone(&self, block: &Block) -> bool {
+    /// Whether the next block completes a quarter of the ring.
+    fn fills_quarter(&self, block: &Block) -> bool {
         let (written, quarter) = (self.written(), (self.bytes_max as u64 / 4).max(1));
         written % quarter + block.bytes as u64 >= quarter
-            || block.events.iter().any(|event| !matches!(event.effect, Effect::Value { .. }))
+    }
+
+    /// Waits until another quarter of the ring has been filled. Only one task may wait here.
+    pub(super) async fn quarter_filled(&self) {
+        self.quarter_filled.notified().await;
     }
 
     /// Drops the events of `entry` and of all entries below it, as if the ring had no room for them.

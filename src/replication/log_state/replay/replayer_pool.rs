@@ -35,6 +35,9 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const WAITING_MANY: usize = 16;
 /// Pages that are kept for readers that need them a little later.
 const PAGES_KEPT: usize = 4;
+/// Further pages of one entry are kept up to these totals. A fleet reads each message of a common topic as such a page.
+const SMALL_PAGES_KEPT: usize = 128;
+const SMALL_PAGES_BYTES: usize = 4 << 20;
 
 /// All blocks of a range of entries.
 #[derive(Debug, Clone, Default)]
@@ -43,6 +46,12 @@ pub(super) struct Page {
     pub(super) blocks: Arc<IndexedBlocks>,
     /// Counts the page in the readers' budget. `None` if that has no room: no reader may keep the page between its reads.
     pub(super) charge: Option<Arc<Charge>>,
+}
+
+impl Page {
+    fn bytes(&self) -> usize {
+        self.blocks.blocks().iter().map(|block| block.bytes).sum()
+    }
 }
 
 /// What a reader receives when it is its turn.
@@ -150,9 +159,9 @@ impl<M> ReplayerPool<M> {
         drop(surplus);
     }
 
-    /// Whether a page is being made, so that further readers wait.
-    pub(super) fn is_busy(&self) -> bool {
-        self.lock().used > 0
+    /// The first entry after `start` for which a reader waits.
+    pub(super) fn first_waiting_after(&self, start: u64) -> Option<u64> {
+        self.lock().waiting.values().map(|one| one.start).filter(|other| *other > start).min()
     }
 
     /// A recent page with the entry `start`.
@@ -208,9 +217,16 @@ impl<M> State<M> {
 
     fn keep(&mut self, page: Page) {
         self.pages.push_back(page);
-        if self.pages.len() > PAGES_KEPT {
+        while self.pages.len() > PAGES_KEPT && !self.are_pages_small() {
             self.pages.pop_front();
         }
+    }
+
+    fn are_pages_small(&self) -> bool {
+        let longer = self.pages.iter().filter(|page| page.entries.end > page.entries.start + 1);
+        longer.count() <= PAGES_KEPT
+            && self.pages.len() <= SMALL_PAGES_KEPT
+            && self.pages.iter().map(Page::bytes).sum::<usize>() <= SMALL_PAGES_BYTES
     }
 
     /// Among many readers, the first that a replayer passes from the entry `next` to `start`.

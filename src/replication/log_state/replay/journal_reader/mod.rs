@@ -6,6 +6,7 @@
 //! The reader of a session also gets pages from another member, if this node's log lacks them.
 
 mod members;
+mod ring_summaries;
 mod summaries;
 
 use std::io;
@@ -20,7 +21,7 @@ use tokio::sync::{Semaphore, oneshot};
 pub(crate) use self::members::MemberLogs;
 
 use self::summaries::Summaries;
-use crate::log_state::journal::filter::branch_keys;
+use crate::log_state::journal::filter::{Key, branch_keys};
 use crate::log_state::journal::{Block, Excerpt, Filter, IndexedBlocks, Journal, Read, Selected};
 use crate::log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
 use crate::log_state::replay::damage_reports::{DamageHandler, DamageReports};
@@ -42,7 +43,7 @@ const BLOCKS_PER_TURN: usize = 1_024;
 const BYTES_PER_TURN: usize = 1024 * 1024;
 /// Commands after which a turn with the outline takes no further entry. Their events fill a page.
 const COMMANDS_PER_TURN: usize = 8_192;
-/// A reader whose next event is more than so many entries away reads only the one entry that it needs now.
+/// A page does not reach out for a needed entry that is more than so many entries away.
 const SPARSE_ENTRIES: u64 = 256;
 /// Pages from disk that one selection passes without an event, before the reader lets other tasks run.
 const PAGES_PER_SELECTION: usize = 16;
@@ -135,6 +136,11 @@ impl History {
         self.forgotten.load(Ordering::Relaxed) + self.journal.resets()
     }
 
+    /// The first entry from `start` on that may have an event with one of the keys. `None` means all keys.
+    fn next_wanted(&self, keys: Option<&[Key]>, start: u64) -> u64 {
+        keys.map_or(start, |keys| self.summaries.next(keys, start, self.generation()))
+    }
+
     /// The events and topics that all selections of this run have examined.
     pub(crate) fn examined(&self) -> u64 {
         self.examined.load(Ordering::Relaxed)
@@ -177,6 +183,21 @@ struct TooLarge {
     failed: AtomicU64,
 }
 
+/// The entries that a reader needs from disk.
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    start: u64,
+    /// The first entry after `start` that the reader may need.
+    next: u64,
+    last: u64,
+}
+
+impl Span {
+    fn whole(start: u64, last: u64) -> Self {
+        Self { start, next: start + 1, last }
+    }
+}
+
 /// The first entry that may hold events after `position`.
 fn first_entry(position: Position) -> u64 {
     let entry = position.index.entry();
@@ -204,7 +225,13 @@ impl JournalReader {
         let budget = self.history.journal.outline().budget();
         let mut excerpt = Excerpt::after(position);
         let mut pages_from_disk = 0;
+        let keys = branch_keys(filter);
         while !excerpt.is_full() {
+            let start = first_entry(excerpt.until());
+            let wanted = self.history.next_wanted(keys.as_deref(), start);
+            if wanted > start {
+                excerpt.pass(Position::end_of_entry(wanted - 1));
+            }
             match self.history.journal.page_after(excerpt.until(), &budget) {
                 Ok(Some(page)) => {
                     self.page = Page::default();
@@ -237,8 +264,7 @@ impl JournalReader {
         Selected::Events(excerpt)
     }
 
-    /// Continues an excerpt with one page, or passes entries that are known to have nothing for it. The ring begins after the
-    /// entry `oldest`. False: the next events are gone.
+    /// Continues an excerpt with one page. The ring begins after the entry `oldest`. False: the next events are gone.
     async fn select_from_disk(
         &mut self,
         oldest: u64,
@@ -247,21 +273,8 @@ impl JournalReader {
     ) -> bool {
         let start = first_entry(excerpt.until());
         if !self.page.entries.contains(&start) {
-            let keys = branch_keys(filter);
-            let generation = self.history.generation();
-            let next = |start| match &keys {
-                Some(keys) => self.history.summaries.next(keys, start, generation),
-                None => start,
-            };
-            let wanted = next(start);
-            if wanted > start {
-                excerpt.pass(Position::end_of_entry(wanted - 1));
-                return true;
-            }
-            // While others wait for the disk, a whole page probably serves them too.
-            let is_alone = !self.history.derivations.is_busy();
-            let is_sparse = is_alone && next(start + 1) > start + SPARSE_ENTRIES;
-            if !self.make(start, if is_sparse { start } else { oldest }).await {
+            let next = self.history.next_wanted(branch_keys(filter).as_deref(), start + 1);
+            if !self.make(Span { start, next, last: oldest }).await {
                 return false;
             }
         }
@@ -287,7 +300,7 @@ impl JournalReader {
                 }
             };
             let start = first_entry(position);
-            if !self.page.entries.contains(&start) && !self.make(start, oldest).await {
+            if !self.page.entries.contains(&start) && !self.make(Span::whole(start, oldest)).await {
                 return Read::Gone { oldest };
             }
             let is_unread = |block: &&Arc<Block>| {
@@ -307,9 +320,9 @@ impl JournalReader {
         }
     }
 
-    /// Reads the blocks of a page of entries from `start` on, no further than `last`; false when
-    /// the log does not reach that far, or there is no memory to apply it again.
-    async fn make(&mut self, start: u64, last: u64) -> bool {
+    /// Reads the blocks of a page of entries; false when the log does not reach that far, or there is no memory to apply it again.
+    async fn make(&mut self, span: Span) -> bool {
+        let Span { start, last, .. } = span;
         let recent = [&self.history.derivations, &self.history.transfers];
         // The previous page is dropped before the next is read.
         self.page = recent.into_iter().find_map(|pool| pool.recent(start)).unwrap_or_default();
@@ -322,7 +335,7 @@ impl JournalReader {
         // In a task, because other readers may wait for the same turn on disk while this one is not polled.
         let making = async move {
             let making = async {
-                match history.page_of_own_log(start, last).await {
+                match history.page_of_own_log(span).await {
                     Some(page) => Some(page),
                     None => history.page_of_members(members.as_ref()?, start, last).await,
                 }
@@ -344,9 +357,10 @@ impl JournalReader {
 }
 
 impl History {
-    async fn page_of_own_log(&self, start: u64, last: u64) -> Option<Page> {
+    async fn page_of_own_log(&self, span: Span) -> Option<Page> {
+        let start = span.start;
         loop {
-            let error = match self.page(start, last).await? {
+            let error = match self.page(span).await? {
                 Ok(page) => return Some(page),
                 Err(error) => error,
             };
@@ -366,7 +380,8 @@ impl History {
     }
 
     /// Waits for a turn on disk, and reads a page in it. `None` when the node stops.
-    async fn page(&self, start: u64, last: u64) -> Option<Result<Page, ReplayError>> {
+    async fn page(&self, span: Span) -> Option<Result<Page, ReplayError>> {
+        let Span { start, last, .. } = span;
         if let Some(page) = self.pool.recent(start) {
             return Some(Ok(page));
         }
@@ -378,7 +393,7 @@ impl History {
             let history = self.clone();
             let turn = move || {
                 let generation = history.generation();
-                let page = history.derive(start, last)?;
+                let page = history.derive(span)?;
                 Ok(page.inspect(|page| history.share(lease, page, generation)))
             };
             let derived = self.supervisor.blocking("journal on disk", turn).await.ok()?;
@@ -416,7 +431,10 @@ impl History {
     }
 
     /// Reads a page with the outline; `None` if that lacks something for it. Reads the disk.
-    fn derive(&self, start: u64, last: u64) -> Result<Option<Page>, ReplayError> {
+    fn derive(&self, Span { start, next, last }: Span) -> Result<Option<Page>, ReplayError> {
+        // If nobody needs a further entry that a page could reach, the one entry makes the page.
+        let next = self.derivations.first_waiting_after(start).map_or(next, |it| it.min(next));
+        let last = if next > start + SPARSE_ENTRIES { start } else { last };
         let records = self.log.read(start..last.saturating_add(1), BYTES_PER_TURN);
         let records = records.map_err(io::Error::other)?;
         let Some(view) = self.journal.view() else { return Ok(None) };
@@ -431,6 +449,9 @@ impl History {
             if commands >= COMMANDS_PER_TURN {
                 break;
             }
+        }
+        if next >= start + payloads.len() as u64 {
+            payloads.truncate(1);
         }
         let mut blocks = Blocks::default();
         let next =

@@ -1,6 +1,6 @@
-//! Which entries on disk have events in which branches, so that a reader passes the others without reading them.
+//! Which entries have events in which branches, so that a reader passes the others without reading them.
 //!
-//! Each page that is read from disk leaves a summary, so only the first reader of a part of the log pays for all of it. When
+//! Events are summarised while they are in the ring, or else when the first reader gets them from disk. When
 //! the summaries exceed their memory, the oldest one absorbs its neighbour and keeps only the newest entries of each branch. A
 //! device that rarely gets a message then still finds it directly, and a busy branch is read page by page.
 
