@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 
 use super::connection::flapping::Flapping;
 use super::connection::grouping::Grouping;
+use super::connection::suspension::Suspension;
 use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::advances::Advances;
 use super::outgoing::{RETAINED_PER_TURN, queue};
@@ -26,6 +27,7 @@ pub struct MqttFront {
     gateway: Weak<GatewayContext>,
     pub(super) flapping: Flapping,
     pub(super) grouping: Grouping,
+    pub(super) suspension: Arc<Suspension>,
     pub(super) advances: Arc<Advances>,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
     pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
@@ -48,6 +50,7 @@ impl MqttFront {
             gateway: Arc::downgrade(context),
             flapping: Flapping::default(),
             grouping: Grouping::default(),
+            suspension: Arc::default(),
             advances: Advances::start(context),
             publish_rates: settings.publish_rate_max.map(limiters),
             retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -28,7 +27,7 @@ use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use quorate_domain::session::delivery_settings::CONFLATION;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX};
 use quorate_gateway::session::credentials::secret::draw_session_id;
-use quorate_gateway::session::open::by_client_id::{self, Identified, Identity};
+use quorate_gateway::session::open::by_client_id::{self, Departure, Identified, Identity};
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
@@ -139,11 +138,11 @@ pub(super) async fn open(
         );
         return Err(refusal);
     }
-    let has_left = AtomicBool::new(false);
+    let departure = OnceLock::new();
     let accepted = tokio::select! {
         biased;
-        never = watch(socket, &has_left) => match never {},
-        accepted = accept(context, front, client, format, connect, deadline, &has_left) => accepted,
+        never = watch(socket, &departure) => match never {},
+        accepted = accept(context, front, client, format, connect, deadline, &departure) => accepted,
     };
     let mut accepted = accepted.map_err(|(reason, refusal)| {
         refuse(socket, version, reason, refusal, format.packet_bytes_max)
@@ -153,13 +152,17 @@ pub(super) async fn open(
     Ok(accepted)
 }
 
-/// Sets `has_left` if the client stops waiting for its CONNACK. It may have connected again, perhaps to another node, and this
-/// CONNECT would end that connection and publish both wills. A client that has also sent a message is served, because some
-/// scripts publish and close without waiting.
-async fn watch(socket: &mut Socket, has_left: &AtomicBool) -> Infallible {
-    while !socket.has_ended() && !socket.may_hold_message() {
+/// Sets `departure` if the client stops waiting for its CONNACK. It may have connected again, perhaps to another node, and this
+/// CONNECT would end that connection and publish both wills.
+async fn watch(socket: &mut Socket, departure: &OnceLock<Departure>) -> Infallible {
+    while !socket.has_ended() && socket.is_searchable() {
         socket.next(true).await;
-        has_left.store(socket.has_ended(), Ordering::Relaxed);
+    }
+    if socket.has_ended() {
+        departure.get_or_init(|| match socket.may_hold_message() {
+            true => Departure::AfterMessage,
+            false => Departure::WithoutMessage,
+        });
     }
     std::future::pending().await
 }
@@ -171,7 +174,7 @@ async fn accept(
     format: Format,
     connect: Box<Connect>,
     deadline: Instant,
-    has_left: &AtomicBool,
+    departure: &OnceLock<Departure>,
 ) -> Result<Accepted, (Reason, OpenRefused)> {
     let refused = |refusal: OpenRefused| (reasons::of_connect(refusal.code), refusal);
     let asked_ms = match format.version {
@@ -213,22 +216,26 @@ async fn accept(
     let client_id = Some(assigned_id.as_deref().unwrap_or(&connect.client_id));
     // A client of version 3.1.1 does not learn its identifier.
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
-    let abandoned_at = context.clock.now() + ABANDONED_AFTER;
+    let now = context.clock.now();
+    let abandoned_at = if front.suspension.is_recent(now) { now } else { now + ABANDONED_AFTER };
     let resumes = !connect.is_clean;
-    let identity = Identity { protocol: "MQTT", client_id, resumes, has_left, abandoned_at };
-    let is_abandoned = || has_left.load(Ordering::Relaxed) && context.clock.now() >= abandoned_at;
+    let identity = Identity { protocol: "MQTT", client_id, resumes, departure, abandoned_at };
+    let is_abandoned = || identity.has_left() && context.clock.now() >= abandoned_at;
     let check = |it: Candidate<'_>| match is_abandoned() {
         true => Err(OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")),
         false => will::check(context, front, refusal_log, &connect, it),
     };
     let opened = open_session(context, client, &hello, identity, &check, deadline).await;
     let opened = opened.inspect_err(|OpenRefused { code, text, .. }| {
-        use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken};
+        use ErrorCode::{AnonymousRefused, BadCredentials, ClientIdTaken, NotConnected};
         match code {
             BadCredentials if code.is_replaced_by(text) => log(text),
             // The text quotes the user name.
             BadCredentials => log(&code.to_string()),
             AnonymousRefused => log(text),
+            NotConnected if departure.get() == Some(&Departure::AfterMessage) => {
+                log("the client has given up, and is connected again; its messages were not published");
+            }
             ClientIdTaken => {
                 refusal_log.write(context, front, RefusedClient::Authenticated(&connect), text);
             }

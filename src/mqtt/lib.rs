@@ -88,6 +88,10 @@ impl MqttListener {
             "the MQTT listener is open"
         );
         let context = gateway.context();
+        if tls.is_none() {
+            let watching = Arc::clone(&front.suspension).watch(context.clock);
+            context.supervisor.spawn_until_stop("MQTT suspension", watching);
+        }
         let mqtt = &context.limits.mqtt;
         let tls = tls.map(|tls| tls.for_devices(context));
         let tls = tls.map(|tls| tls.acceptor(mqtt.tls_version_min, mqtt.tls_record_bytes));

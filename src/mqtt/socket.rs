@@ -91,9 +91,14 @@ impl Socket {
         self.input.first().copied()
     }
 
+    /// Whether the input is short enough to be searched for messages.
+    pub(super) fn is_searchable(&self) -> bool {
+        self.input.len() <= SEARCHED_BYTES_MAX
+    }
+
     /// Whether the input has a PUBLISH packet, or is too long to be searched.
     pub(super) fn may_hold_message(&self) -> bool {
-        if self.input.len() > SEARCHED_BYTES_MAX {
+        if !self.is_searchable() {
             return true;
         }
         let mut rest = self.input.clone();

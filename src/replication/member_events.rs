@@ -102,17 +102,18 @@ pub(crate) async fn first_awaited(core: &Arc<Core>) -> Option<Position> {
     answers(core).await?.last_starts.into_values().map(|(start, _)| start).min()
 }
 
-/// Keeps the answers of the members recent. A member that has not answered yet is asked again soon.
+/// Keeps the answers of the members recent.
 pub(crate) async fn refresh(core: Arc<Core>) {
     loop {
-        let level = core.log_state.state.view().configuration().feature_level();
-        let known = if level >= FeatureLevel::FLEETS { answers(&core).await } else { None };
-        let knows_all = known.is_some_and(|known| {
-            let is_known = |id| id == core.member.id || known.last_starts.contains_key(&id);
-            core.peers.roster().voters().all(|voter| is_known(voter.id))
-        });
-        tokio::time::sleep(if knows_all { REFRESH_INTERVAL } else { STARTS_VALID }).await;
+        if do_all_members_answer(&core) {
+            answers(&core).await;
+        }
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
+}
+
+fn do_all_members_answer(core: &Core) -> bool {
+    core.log_state.state.shared_view().configuration().feature_level() >= FeatureLevel::FLEETS
 }
 
 /// The access of a journal reader to the other members.
@@ -195,6 +196,11 @@ async fn ask_members(core: &Core, former: Option<&Answers>) -> Answers {
     let at = core.clock.now();
     let roster = core.peers.roster();
     let mut last_starts = former.map(|it| it.last_starts.clone()).unwrap_or_default();
+    if former.is_none() && do_all_members_answer(core) {
+        // A voter that has been absent since this node started may have any event.
+        let others = roster.voters().filter(|voter| voter.id != core.member.id);
+        last_starts.extend(others.map(|voter| (voter.id, (Position::START, at))));
+    }
     last_starts.extend(starts.iter().map(|(member, start)| (*member, (*start, at))));
     last_starts.retain(|member, (_, answered)| {
         roster.name(*member).is_some() && at < *answered + ABSENCE_MAX

@@ -264,6 +264,12 @@ impl TestCluster {
         let nodes: Vec<String> = self.ports.keys().cloned().collect();
         let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
         self.start(&nodes).await;
+        // A node refuses sessions for a moment after its start, and not every client tries again. Some tests keep a node unready.
+        for running in self.up.values() {
+            let mut state = running.node.state();
+            let ready = state.wait_for(|state| *state == NodeState::Ready);
+            drop(tokio::time::timeout(Duration::from_secs(3), ready).await);
+        }
     }
 
     /// Stops a node gracefully.

@@ -28,6 +28,7 @@ pub(super) mod edit_event;
 pub(super) mod expire_sessions;
 #[cfg(test)]
 pub(super) mod fixture;
+pub(super) mod late_wills;
 pub(super) mod listen;
 pub(super) mod move_session;
 pub(super) mod node_lost;
@@ -46,6 +47,7 @@ pub(super) mod put_view;
 pub(super) mod queue_messages;
 pub(super) mod reauthenticate;
 pub(super) mod record_audit;
+pub(super) mod record_overflows;
 pub(super) mod record_receipts;
 pub(super) mod refused;
 pub(super) mod register_handler;
@@ -153,6 +155,7 @@ macro_rules! table {
             130 = transact::Transact(topics, sessions, configuration, context, effects),
             140 = resume_session::ResumeSession(topics, sessions, configuration, effects),
             141 = advance_receipts::AdvanceReceipts(sessions),
+            142 = record_overflows::RecordOverflows(sessions),
         }
     };
 }

@@ -172,9 +172,6 @@ impl SetWill {
             return Err(Rejection::ValueTooLarge);
         }
         sessions.set_will(context.origin.session, will)?;
-        if context.feature_level >= FeatureLevel::FLEETS {
-            sessions.succeed_wills(context.origin.session, context.log_time_ms);
-        }
         Ok(Outcome::Done)
     }
 }

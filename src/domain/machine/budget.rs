@@ -106,6 +106,7 @@ impl Claim {
             | Command::ReleaseMessage(_)
             | Command::RecordReceipts(_)
             | Command::AdvanceReceipts(_)
+            | Command::RecordOverflows(_)
             | Command::QueueMessages(_)
             | Command::SetReconnectTimeout(_)
             | Command::SettleRemainder(_)

@@ -2,6 +2,7 @@
 
 use super::{LogClock, Machine, cost};
 use crate::apply::deal::deal;
+use crate::apply::late_wills::superseded_wills;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
 use crate::apply::withdraw::withdraw_wills_of_ended;
 use crate::command::authorize::authorize;
@@ -149,9 +150,13 @@ impl Machine {
             _ => CatchUp::Nothing,
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
+        let superseded = superseded_wills(&self.sessions, &command, &self.topics, context);
         let decision =
             self.apply_within_limits(command, proposal.command.len(), context, &mut effects);
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
+        if decision.as_ref().is_ok_and(|outcome| !outcome.is_rejected()) {
+            superseded.into_iter().for_each(|former| self.sessions.delete_will(former));
+        }
         if let Ok(outcome) = &decision
             && !self.views.is_empty()
             && !outcome.is_rejected()

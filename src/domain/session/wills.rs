@@ -188,6 +188,11 @@ impl WillTable {
         due.filter_map(|(_, session)| Some((*session, &*self.wills.get(session)?.will)))
     }
 
+    /// Whether a will was due before this log time.
+    pub(crate) fn is_any_overdue(&self, log_time_ms: u64) -> bool {
+        self.by_due.get_min().is_some_and(|(due_ms, _)| *due_ms < log_time_ms)
+    }
+
     /// The sessions whose wills for this path are due at once: all that have ended, and hardly any other.
     pub(super) fn due_at_once(&self, path: &TopicPath) -> Vec<SessionId> {
         if self.at_once.is_empty() {
@@ -214,7 +219,7 @@ impl WillTable {
     }
 
     /// The sessions other than `own` with a will for this path; none if many devices share the path.
-    pub(super) fn few_at(&self, path: &TopicPath, own: Option<SessionId>) -> Vec<SessionId> {
+    pub(crate) fn few_at(&self, path: &TopicPath, own: Option<SessionId>) -> Vec<SessionId> {
         let first = (path.clone(), false, SessionId(0));
         let last = (path.clone(), true, SessionId(u64::MAX));
         let all = self.by_path.range(first..=last).map(|(_, _, session)| *session);

@@ -114,7 +114,7 @@ impl EventSource {
     ) -> Self {
         // Positions in a node's local log say nothing about the time at which the cluster opened the session.
         if subscriber.delivery().log() == Log::Cluster {
-            let view = context.replication.view();
+            let view = context.replication.shared_view();
             let opened = view.session(subscriber.outbox().session()).map(Session::opened_at);
             // Of a session that has just ended, everything is past.
             cursor.past = PastEdits::before(opened.unwrap_or(Index(u64::MAX)));
@@ -335,7 +335,7 @@ impl EventSource {
                 if self.cursor.past.concern(order.after) {
                     self.prepare_past(order, &excerpt).await;
                 }
-                let view = self.subscriber.delivery().view();
+                let view = self.subscriber.delivery().shared_view();
                 if !self.prepare_revocation(order, &view) {
                     drop((excerpt, view, turn));
                     return self.await_change().await;
@@ -387,11 +387,12 @@ impl EventSource {
         if order.after >= began || !is_of_cluster || !self.encoding().is_stateless() {
             return None;
         }
-        let until = queued::end_of_gap(&self.context.replication, order.after, oldest).await?;
+        let session = self.outbox.session();
+        let until =
+            queued::end_of_gap(&self.context.replication, order.after, oldest, session).await?;
         if until == order.after {
             return Some(until);
         }
-        let session = self.outbox.session();
         queued::read(&self.context, session, order, until.min(began), &mut self.write_buffer).await
     }
 
@@ -428,7 +429,7 @@ impl EventSource {
     /// Finds out what the session may receive of these events, which begin before it was opened.
     async fn prepare_past(&mut self, order: &ReadOrder, excerpt: &Excerpt) {
         let rights = {
-            let view = self.context.replication.view();
+            let view = self.context.replication.shared_view();
             let record = view.session(self.outbox.session());
             record
                 .map(|record| self.context.credentials.rights.of(&view, record))

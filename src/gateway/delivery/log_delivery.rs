@@ -64,6 +64,14 @@ impl LogDelivery {
         }
     }
 
+    /// The same state for frequent readers, as in [`Replication::shared_view`].
+    pub(crate) fn shared_view(&self) -> Arc<Machine> {
+        match &self.source {
+            Source::Replicated(replication) => replication.shared_view(),
+            Source::Local(local) => Arc::new(local.view()),
+        }
+    }
+
     /// The events that the applied entries caused.
     pub(crate) fn journal(&self) -> &Journal {
         match &self.source {

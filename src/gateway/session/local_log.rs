@@ -67,7 +67,7 @@ pub fn session_rights(replication: &Replication) -> SessionRights {
         newest: Box::new(move || newest.view()),
         may_send: Box::new(move |session, command, local| {
             let topics = local.topics();
-            let view = replication.view();
+            let view = replication.shared_view();
             view.session(session).is_some_and(|record| {
                 let (rights, principal) = (rights.of(&view, record), record.principal());
                 let permitted = match command {
@@ -94,7 +94,7 @@ pub(super) async fn attach(
 ) -> Option<AttachedLocally> {
     let local = context.local()?;
     let principal = {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         view.session(session).map(|session| session.principal().to_owned()).unwrap_or_default()
     };
     let (proposer, answers, last_request) = local.attach(session, &principal).await;
@@ -108,7 +108,7 @@ pub(super) async fn attach(
 
 /// Where the events of a resumed session begin: where it was on this node, or anew, since other nodes have other values.
 fn start(context: &GatewayContext, local: &LocalLog, resume: &Resume) -> StartMode {
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let session = view.session(resume.session);
     let by_others = session.map_or(0, |session| view.changes_by_others(session));
     // Its selections have not changed since the client's position.
@@ -146,7 +146,7 @@ pub(crate) async fn forget_ended(
 }
 
 fn served_elsewhere(context: &GatewayContext, local: &LocalLog) -> BTreeSet<SessionId> {
-    let (own, view) = (context.replication.member().id, context.replication.view());
+    let (own, view) = (context.replication.member().id, context.replication.shared_view());
     let is_mine = |id| view.session(id).is_some_and(|session| session.host() == own);
     let known = local.view();
     let known = known.sessions().iter().map(|session| session.id());

@@ -105,7 +105,7 @@ pub(super) async fn start_resumed(
         },
         Err(reason) => (StartMode::Reset(reason), reset_here(&context.replication, reason)),
     };
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let selects = view.session(resume.session).is_some_and(|session| {
         !session.selections().is_empty() || session.listeners().next().is_some()
     });
@@ -143,7 +143,7 @@ async fn continuous(
     position: Position,
     deadline: Instant,
 ) -> Result<Result<StartMode, ResetReason>, OpenRefused> {
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let session = view.session(resume.session);
     let by_others = session.map_or(0, |session| view.changes_by_others(session));
     let is_finished = !resume.initial_missing && !resume.replaying;
@@ -231,7 +231,7 @@ async fn find(
 /// Whether branch mappings have changed after a position: a client that continues there in another session may see other
 /// topics than before.
 async fn have_mappings_changed(context: &GatewayContext, mut after: Position) -> bool {
-    if context.replication.view().configuration().trees().version() == 0 {
+    if context.replication.shared_view().configuration().trees().version() == 0 {
         return false;
     }
     let mut journal = context.replication.cluster_journal_reader();
@@ -302,7 +302,7 @@ async fn selections_changed(
     position: Position,
     session: SessionId,
 ) -> Result<Changed, ResetReason> {
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let record = view.session(session);
     let (opened, now, by_others) = record
         .map(|record| (record.opened_at(), record.selected(), view.changes_by_others(record)))

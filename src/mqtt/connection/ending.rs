@@ -64,7 +64,7 @@ impl Connection {
         let wait = violator.and_then(|it| self.front.flapping.violated(it, context.clock.now()));
         if let Some((pause, _)) = wait {
             // That time runs already, and the client needs most of it.
-            let most = self.conversation.time_to_resume(&context.replication.view()) / 10;
+            let most = self.conversation.time_to_resume(&context.replication.shared_view()) / 10;
             self.socket.linger(context.shutdown.pause(pause.min(most))).await;
         }
         if let Some((reason, text)) = reason {

@@ -7,6 +7,7 @@ pub(crate) mod grouping;
 mod phase;
 mod responses;
 mod settling;
+pub(crate) mod suspension;
 mod timers;
 
 use std::net::IpAddr;
@@ -231,7 +232,7 @@ impl Connection {
         if self.input(now) != Some(Input::Buffered) {
             return Ok(());
         }
-        let view = self.context.replication.view();
+        let view = self.context.replication.shared_view();
         let now_ms = self.context.clock.wall_ms();
         let mut counted = PacketCounts::default();
         for _ in 0..PACKETS_PER_TURN {

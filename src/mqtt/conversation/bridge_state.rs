@@ -15,7 +15,7 @@ pub(crate) fn is_dropped(context: &GatewayContext, session: SessionId, name: &st
     if !names::is_bridge_state(name) {
         return false;
     }
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let Some(session) = view.session(session) else { return false };
     is_dropped_for(&context.credentials.rights.of(&view, session), &view, name)
 }

@@ -50,7 +50,7 @@ pub(super) fn selector_for(
 pub(super) fn is_unreadable(context: &GatewayContext, session: SessionId, filter: &str) -> bool {
     // The figures below `$SYS` are no topics.
     let wanted = names::without_share(filter).filter(|it| !it.starts_with("$SYS"));
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let Some((wanted, session)) = wanted.zip(view.session(session)) else { return false };
     let rights = context.credentials.rights.of(&view, session);
     let read = PathPermission::ReadTopic;

@@ -86,7 +86,8 @@ impl Conversation {
     }
 
     fn subscribe_to(&mut self, filters: impl Iterator<Item = (String, FilterOptions)>) {
-        let (view, session) = (self.incoming.context().replication.view(), self.incoming.session());
+        let (view, session) =
+            (self.incoming.context().replication.shared_view(), self.incoming.session());
         let mut changed = BTreeSet::new();
         for (filter, mut options) in filters {
             if self.format.dialect.is_bridge {

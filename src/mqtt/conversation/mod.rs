@@ -122,7 +122,7 @@ impl Conversation {
         front: &Arc<MqttFront>,
         accepted: &Accepted,
     ) -> Self {
-        let (view, welcome) = (context.replication.view(), &accepted.opened.welcome);
+        let (view, welcome) = (context.replication.shared_view(), &accepted.opened.welcome);
         let nothing = Messaging::default();
         let lasting = (welcome.limits.reconnect_timeout_ms > 0)
             .then(|| view.sessions().messaging(welcome.session).unwrap_or(&nothing));

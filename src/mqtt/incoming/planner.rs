@@ -141,11 +141,18 @@ impl Planner<'_> {
         })?;
         let command = command(path.clone(), value, topic)?;
         // A message may remove the topic of a will until the log has that will.
-        let may_vanish =
-            matches!((&command, topic), (Command::SetWill(_), TopicAction::Add { .. }));
+        let may_vanish = matches!(topic, TopicAction::Add { .. }) && self.replaces_will(&command);
         let addition =
             (missing == MissingTopic::Create || may_vanish).then_some((path, topic_type));
         Ok(Planned { addition, command })
+    }
+
+    /// Whether a command sets a will, other than the delayed will that the session keeps from its former connection.
+    fn replaces_will(&self, command: &Command) -> bool {
+        let Command::SetWill(SetWill { will: Some(will) }) = command else { return false };
+        let Publisher::Session(session) = self.publisher else { return true };
+        let former = self.view.sessions().wills().get(session);
+        will.delay_ms == 0 || former.is_none_or(|former| *former.will != *will)
     }
 
     /// The type of a message whose topic has this one now.

@@ -189,7 +189,7 @@ impl Outgoing {
     /// Whether the log has no receipt for the retained messages of a subscription with these options.
     pub(super) fn awaits_retained(&self, filter: &str, options: FilterOptions) -> bool {
         let options = FilterOptions { retain_handling: RetainHandling::Always, ..options };
-        let view = self.recipient.context.replication.view();
+        let view = self.recipient.context.replication.shared_view();
         let Some(messaging) = view.sessions().messaging(self.recipient.session) else {
             return false;
         };
@@ -289,7 +289,8 @@ impl Outgoing {
     /// Has the receipts recorded together with those of other sessions. False: they need a command of this session.
     pub(super) fn advance_receipts(&mut self, epoch: u32) -> bool {
         let Recipient { context, front, session } = &self.recipient;
-        if context.replication.view().configuration().feature_level() < FeatureLevel::FLEETS {
+        if context.replication.shared_view().configuration().feature_level() < FeatureLevel::FLEETS
+        {
             return false;
         }
         let Some(Receipts { position, sent, retained, .. }) =

@@ -83,7 +83,7 @@ fn put(copy: &RetainedCopy, batch: &mut Batch<'_>) -> Option<Ticket> {
         return None;
     }
     let recipient = batch.recipient;
-    let view = recipient.context.replication.view();
+    let view = recipient.context.replication.shared_view();
     let access = recipient.context.interest_of(&view, view.session(recipient.session)?);
     let is_sent = access.may_read(&names::path_of(addressed.name)?)
         && batch.sender.put(batch.output, addressed, ticket, batch.now_ms);

@@ -131,7 +131,9 @@ impl Peers {
                 "a leader{obstacle}; {seen} of {voters} members seem to be connected, missing: {away}"
             );
         }
-        format!("{seen} of {voters} members connected, missing: {away}; a quorum needs {quorum}")
+        format!(
+            "a quorum; {seen} of {voters} members connected, missing: {away}; a quorum needs {quorum}"
+        )
     }
 
     /// The newest hello of a member.

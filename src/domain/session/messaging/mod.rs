@@ -62,6 +62,7 @@ pub struct Messaging {
     /// Numbers of messages from the client that have been published, and that it may send again.
     unreleased: OrdSet<u16>,
     receipts: Arc<Receipts>,
+    pub(super) overflows_until: Option<u64>,
     /// Of the subscriptions and the unreleased messages.
     sum: ItemSum,
     subscription_bytes: usize,
@@ -149,6 +150,12 @@ impl Messaging {
         self.subscriptions.has_queued().then_some(self.receipts.position)
     }
 
+    /// The entry up to which the queue may lack messages of the session, because it had no room for them. From feature level 8 on.
+    #[must_use]
+    pub fn overflows_until(&self) -> Option<u64> {
+        self.overflows_until
+    }
+
     pub(crate) fn is_unreleased(&self, number: u16) -> bool {
         self.unreleased.contains(&number)
     }
@@ -193,7 +200,9 @@ impl Messaging {
     }
 
     pub(super) fn item(&self, session: SessionId) -> u64 {
-        item(ItemKind::Messaging, [session.0, self.receipts.digest(), self.sum.value()])
+        let plain =
+            item(ItemKind::Messaging, [session.0, self.receipts.digest(), self.sum.value()]);
+        self.overflows_until.map_or(plain, |entry| item(ItemKind::Messaging, [plain, entry]))
     }
 
     /// The same, computed from nothing.

@@ -290,6 +290,14 @@ impl SessionTable {
         }
     }
 
+    /// Raises the entry up to which the queue may lack messages of a session; false if the session has no receipts.
+    pub(crate) fn record_overflow(&mut self, id: SessionId, entry: u64) -> bool {
+        let Some(mut next) = self.messaging(id).cloned() else { return false };
+        next.overflows_until = next.overflows_until.max(Some(entry));
+        self.set_messaging(id, next, None);
+        true
+    }
+
     /// Adds a subscription of a snapshot; false if there is one of its name, or its session has no receipts.
     pub(crate) fn restore_subscription(
         &mut self,

@@ -40,7 +40,7 @@ impl SessionTable {
         is_due
     }
 
-    fn delete_will(&mut self, id: SessionId) {
+    pub(crate) fn delete_will(&mut self, id: SessionId) {
         self.wills.set(id, None);
         self.change(id, |session| session.will_bytes = 0);
     }
@@ -67,26 +67,6 @@ impl SessionTable {
                 self.delete_will(id);
             }
         }
-    }
-
-    /// A session has set its will. An overdue equal will of an older session of its principal is deleted: the device has restarted
-    /// while the leader held that will back, which must not overwrite what the device publishes now.
-    pub(crate) fn succeed_wills(&mut self, id: SessionId, log_time_ms: u64) {
-        let Some((newer, own)) = self.get(id).zip(self.wills.get(id)) else { return };
-        if own.will.delay_ms == 0 || own.will.is_message() {
-            return;
-        }
-        let is_overdue = |it: &PendingWill| {
-            it.will == own.will && it.due_ms.is_some_and(|due_ms| due_ms < log_time_ms)
-        };
-        let mut former = self.wills.few_at(&own.will.path, Some(id));
-        former.retain(|other| {
-            self.wills.get(*other).is_some_and(is_overdue)
-                && self.get(*other).is_some_and(|it| {
-                    it.principal() == newer.principal() && it.opened_at() < newer.opened_at()
-                })
-        });
-        former.into_iter().for_each(|other| self.delete_will(other));
     }
 
     /// A session is about to be detached because its node has failed.

@@ -10,6 +10,7 @@ use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_replication::Replication;
 
@@ -87,23 +88,34 @@ pub fn readable_after(replication: &Replication, gone: Position, oldest: u64) ->
 /// The position up to which no member's log has the events after `gone`. The queue serves only this gap, because it may lack
 /// messages that a log has.
 ///
-/// While an absent member has the next events, this is `gone` itself, after a pause. It is `None` if a connected member has
-/// failed to send them; the client is then disconnected, and tries again.
+/// While an absent member has the next events and the queue may lack messages of the session, this is `gone` itself, after a
+/// pause. It is `None` if a connected member has failed to send them; the client is then disconnected, and tries again.
 pub(crate) async fn end_of_gap(
     replication: &Replication,
     gone: Position,
     oldest: u64,
+    session: SessionId,
 ) -> Option<Position> {
     let of_connected = replication.members_remember_after(gone).await;
     if of_connected.is_some_and(|start| start <= gone) {
         return None;
     }
-    let of_recent = replication.recent_members_remember_after().await;
+    let is_complete = is_complete(&replication.shared_view(), session, gone);
+    let of_recent = match is_complete {
+        true => of_connected,
+        false => replication.recent_members_remember_after().await,
+    };
     if of_recent.is_some_and(|start| start <= gone) {
         tokio::time::sleep(ABSENT_PAUSE).await;
         return Some(gone);
     }
     of_recent.into_iter().chain([readable_after(replication, gone, oldest)]).min()
+}
+
+/// Whether the queue has the next messages of a session after a position, without leaving any out.
+fn is_complete(view: &Machine, session: SessionId, after: Position) -> bool {
+    let overflows_until = view.sessions().messaging(session).and_then(Messaging::overflows_until);
+    is_reached(view, session, after) == Some(true) && overflows_until < Some(after.index.entry())
 }
 
 /// Carries out an order up to `until` at most, until the buffer is full. Gives the position that it has reached; `None` if the

@@ -197,7 +197,7 @@ async fn reconsider(
 
 impl Rules {
     fn of(context: &GatewayContext) -> Self {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let store = view.configuration().security().store().clone();
         let is_served = |handler: &&str| {
             *handler == SYSTEM_HANDLER || control_handler::is_served(context, handler)

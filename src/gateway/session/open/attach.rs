@@ -39,7 +39,7 @@ pub(super) fn attach(
     if has_feature(hello, CALLS) {
         registration.take_calls();
     }
-    let view = context.replication.view();
+    let view = context.replication.shared_view();
     let record = view.session(session).filter(|record| record.epoch() == epoch);
     let record = record.ok_or_else(taken_over)?;
     // The connection is notified only of a detachment after its registration.

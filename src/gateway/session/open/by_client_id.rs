@@ -1,8 +1,7 @@
 //! Opens or resumes the session of a client that keeps neither a secret nor a position: it shows its credentials and its
 //! identifier with each connection, and the session has its receipts.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -48,17 +47,32 @@ pub struct Identity<'a> {
     pub client_id: Option<&'a str>,
     /// False: a former session ends.
     pub resumes: bool,
-    /// Set when the client has closed this connection without sending a message.
-    pub has_left: &'a AtomicBool,
+    /// Set when the client has closed this connection.
+    pub departure: &'a OnceLock<Departure>,
     /// From this time on, a client that has left is not served.
     pub abandoned_at: Instant,
 }
 
+/// How a client has closed its connection before the answer to its login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// It has given up.
+    WithoutMessage,
+    /// It has given up, or is a script that publishes without waiting.
+    AfterMessage,
+}
+
 impl Identity<'_> {
+    /// Whether the client has certainly given up.
+    #[must_use]
+    pub fn has_left(self) -> bool {
+        self.departure.get() == Some(&Departure::WithoutMessage)
+    }
+
     /// Completes when the client has given up.
     async fn abandoned(self) {
         tokio::time::sleep_until(self.abandoned_at).await;
-        while !self.has_left.load(Ordering::Relaxed) {
+        while !self.has_left() {
             tokio::time::sleep(ABANDONED_POLL_INTERVAL).await;
         }
     }
@@ -107,8 +121,7 @@ pub async fn open(
     let took_over = former.as_ref().is_some_and(|former| former.detached_at_ms().is_none());
     if let Some(former) = &former {
         let resumes = identity.resumes && is_resumable(context, former, deadline).await?;
-        // A client that has given up here may be the one that is connected.
-        if took_over && identity.has_left.load(Ordering::Relaxed) {
+        if took_over && is_stale(context, former, identity, deadline).await? {
             return Err(client_left());
         }
         if resumes {
@@ -131,6 +144,25 @@ pub async fn open(
     let claimed = open_new(context, client, hello, admitted, timeout_max, deadline).await?;
     let opened = attach(context, client, hello, front, None, claimed)?;
     Ok(Identified { opened, resumed_at: None, took_over })
+}
+
+/// Whether the client has given this login up, and may be the one that is connected to its session.
+async fn is_stale(
+    context: &Arc<GatewayContext>,
+    former: &Session,
+    identity: Identity<'_>,
+    deadline: Instant,
+) -> Result<bool, OpenRefused> {
+    let replication = &context.replication;
+    let may_have_retried = context.clock.now() >= identity.abandoned_at;
+    if identity.departure.get() != Some(&Departure::AfterMessage) || !may_have_retried {
+        return Ok(identity.has_left());
+    }
+    // The connection of a script's previous run ends here, whereas a device stays connected.
+    Box::pin(handover::await_former(context, former, deadline)).await?;
+    let stays = |it: &Session| it.epoch() == former.epoch() && it.detached_at_ms().is_none();
+    Ok(replication.shared_view().session(former.id()).is_some_and(stays)
+        && replication.is_up(former.host(), former.incarnation()))
 }
 
 fn has_will(context: &GatewayContext, session: SessionId) -> bool {

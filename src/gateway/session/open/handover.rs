@@ -96,7 +96,7 @@ async fn ask_host(context: &GatewayContext, former: &Session, deadline: Instant)
 
 async fn settle(context: &GatewayContext, session: SessionId) -> u64 {
     context.registry.settle(session).await;
-    context.replication.view().applied()
+    context.replication.shared_view().applied()
 }
 
 /// Lets the other members have a connection of this node settled.

@@ -201,7 +201,7 @@ struct Admitted {
 impl Admitted {
     fn of(context: &GatewayContext, who: Authenticated) -> Self {
         let Authenticated { principal, roles, properties: given, seen } = who;
-        let cluster = context.replication.view().configuration().feature_level();
+        let cluster = context.replication.shared_view().configuration().feature_level();
         let given = if cluster >= FeatureLevel::CORRECTIONS { granted(given) } else { given };
         Self { principal, roles, given, seen }
     }
@@ -215,7 +215,7 @@ async fn admit(
 ) -> Result<Admitted, OpenRefused> {
     let may_skip = || {
         let Credentials::Password { principal, .. } = &hello.credentials else { return false };
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let stored = view.configuration().security().store().principal(principal);
         context.credentials.passwords.may_skip(stored.map(|stored| &*stored.password))
     };
@@ -247,7 +247,7 @@ async fn open_new(
     timeout_max: Duration,
     deadline: Instant,
 ) -> Result<Claimed, OpenRefused> {
-    let cluster = context.replication.view().configuration().feature_level();
+    let cluster = context.replication.shared_view().configuration().feature_level();
     let mut properties = properties(context, hello, &principal)?;
     properties.extend(given);
     let entropy = |error| OpenRefused::new(ErrorCode::Internal, error);
@@ -316,11 +316,11 @@ async fn await_former_wills(
     deadline: Instant,
 ) -> Result<(), OpenRefused> {
     // A clone takes constant time, and so does each check while one of the former wills is still first in line.
-    let former = context.replication.view().sessions().wills().clone();
+    let former = context.replication.shared_view().sessions().wills().clone();
     let was_due = |id: SessionId| former.get(id).is_some_and(|will| will.due_ms == Some(0));
     loop {
         let (is_waiting, applied) = {
-            let view = context.replication.view();
+            let view = context.replication.shared_view();
             let mut due = view.sessions().wills().due(0);
             (due.any(|(id, _)| was_due(id) && view.session(id).is_none()), view.applied())
         };
@@ -378,7 +378,7 @@ async fn epoch_to_claim(
     deadline: Instant,
 ) -> Result<u32, OpenRefused> {
     let find = || {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let session = view.session(session).ok_or(Rejection::NoSuchSession)?;
         if session.admits(secret_hash) { Ok(session.epoch()) } else { Err(Rejection::WrongSecret) }
     };
@@ -401,7 +401,7 @@ async fn catch_up(context: &GatewayContext, deadline: Instant) -> Result<(), Ope
 
 /// Refuses a session that another node or run has served, if sessions are not replicated.
 fn check_host(context: &Arc<GatewayContext>, id: SessionId) -> Result<(), OpenRefused> {
-    let (replication, view) = (&context.replication, context.replication.view());
+    let (replication, view) = (&context.replication, context.replication.shared_view());
     let Some(session) = view.session(id).filter(|_| !replication.switches().sessions) else {
         return Ok(());
     };

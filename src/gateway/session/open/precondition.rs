@@ -36,7 +36,7 @@ pub(super) async fn check(
     deadline: Instant,
 ) -> Result<(), OpenRefused> {
     let ask = |is_final| {
-        let view = context.replication.view();
+        let view = context.replication.shared_view();
         let principal = admitted.principal.as_str();
         let identity = Identity::granted(principal, &admitted.roles, &admitted.given);
         let rights = context.credentials.rights.of_identity(&view, identity);

@@ -25,7 +25,7 @@ impl Session {
         let estimate = |prices| asked.as_ref().map_or(0, |it| translate::parsing_work(it, prices));
         let price = estimate(Prices::Current);
         if price > 0 {
-            let work = self.context.replication.view().command_work();
+            let work = self.context.replication.shared_view().command_work();
             if !may_compile(work, estimate) {
                 return Err(translate::too_expensive(work));
             }

@@ -46,7 +46,7 @@ impl Session {
         if self.suspended.is_some() || self.awaits_answers() {
             return true;
         }
-        let view = self.context.replication.view();
+        let view = self.context.replication.shared_view();
         let record = view.session(self.session);
         record.is_none_or(|record| !survives_idle_failover(record.reconnect_timeout_ms()))
             || view.sessions().is_depended_on(self.session)

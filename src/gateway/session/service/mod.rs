@@ -240,7 +240,7 @@ impl Session {
     /// Takes on what others may have changed: the roles, the delivery and the selections that the session has
     /// in the newest state.
     fn read_record(&mut self, out: &mut Vec<Response>) {
-        let view = self.context.replication.view();
+        let view = self.context.replication.shared_view();
         let Some(record) = view.session(self.session) else { return };
         self.rights = self.context.credentials.rights.of(&view, record);
         self.permitted.clear();

@@ -91,7 +91,7 @@ impl Session {
             return Ok(Permission::Final);
         }
         // The session may not know its newest rights yet.
-        let view = self.context.replication.view();
+        let view = self.context.replication.shared_view();
         let newest = view
             .session(self.session)
             .map(|record| self.context.credentials.rights.of(&view, record));

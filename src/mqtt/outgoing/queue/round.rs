@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::waiters::{Offer, Overflow, Waiters};
-use quorate_domain::command::{Command, QueueMessages};
+use quorate_domain::command::{Command, QueueMessages, RecordOverflows};
 use quorate_domain::id::Position;
 use quorate_domain::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_SOFT, PAGE_ITEMS_MAX};
+use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::messaging::queue::{Queue, QueuedMessage};
 use quorate_gateway::context::GatewayContext;
@@ -204,8 +205,25 @@ impl<'a> Round<'a> {
         if command == QueueMessages::default() {
             return Ok(());
         }
-        let command = Command::QueueMessages(command);
-        let proposed = self.context.replication.propose(&command, COMMAND_TIMEOUT).await;
+        self.record_overflows().await?;
+        self.apply(&Command::QueueMessages(command)).await
+    }
+
+    /// The record precedes the command that leaves the messages out, so that no session takes its queue for complete.
+    async fn record_overflows(&mut self) -> Result<(), Interruption> {
+        let all: Vec<_> = std::mem::take(&mut self.waiters.unrecorded).into_iter().collect();
+        let level = self.context.replication.shared_view().configuration().feature_level();
+        if level >= FeatureLevel::FLEETS {
+            for page in all.chunks(PAGE_ITEMS_MAX) {
+                let overflows = page.to_vec();
+                self.apply(&Command::RecordOverflows(RecordOverflows { overflows })).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, command: &Command) -> Result<(), Interruption> {
+        let proposed = self.context.replication.propose(command, COMMAND_TIMEOUT).await;
         self.proposed_at = self.context.clock.now();
         match proposed {
             Ok((Outcome::Done | Outcome::Unchanged, _)) => Ok(()),

@@ -41,6 +41,8 @@ pub(super) struct Waiters {
     /// The places in `all` of those that wait for the message at hand.
     wanting: Vec<usize>,
     pub(super) overflow: Overflow,
+    /// The overflows of sessions that the log does not have yet.
+    pub(super) unrecorded: BTreeMap<SessionId, u64>,
     pub(super) work: usize,
 }
 
@@ -69,6 +71,7 @@ struct Waiter {
 struct Reader {
     session: SessionId,
     is_detached: bool,
+    overflows_until: Option<u64>,
     interest: Interest,
 }
 
@@ -100,6 +103,7 @@ impl Waiters {
             room: Room::new(view.configuration().state_limit(), other_bytes),
             wanting: Vec::new(),
             overflow: Overflow::default(),
+            unrecorded: BTreeMap::new(),
             work: 0,
         }
     }
@@ -140,7 +144,8 @@ impl Waiters {
             }
         }
         let is_detached = session.detached_at_ms().is_some();
-        let reader = Reader { session: id, is_detached, interest };
+        let overflows_until = messaging.overflows_until();
+        let reader = Reader { session: id, is_detached, overflows_until, interest };
         self.add(Some(reader), session.principal(), messaging.receipts().clone());
     }
 
@@ -196,6 +201,7 @@ impl Waiters {
                 self.overflow.session = self.overflow.session.or(absent);
                 self.overflow.messages += 1;
             }
+            self.note_overflows(message.position.index.entry());
             return false;
         };
         self.room.charge(bytes, principal);
@@ -206,6 +212,20 @@ impl Waiters {
             }
         }
         true
+    }
+
+    /// The sessions that want the message at hand will not find it in the queue. A record reaches as far ahead as its session
+    /// is behind, so a session that stays away needs ever fewer records.
+    fn note_overflows(&mut self, entry: u64) {
+        for place in &self.wanting {
+            if let Some(Waiter { reader: Some(reader), receipts, .. }) = self.all.get_mut(*place)
+                && reader.overflows_until < Some(entry)
+            {
+                let until = entry + entry.saturating_sub(receipts.position.index.entry());
+                reader.overflows_until = Some(until);
+                self.unrecorded.insert(reader.session, until);
+            }
+        }
     }
 
     /// Finds those that have not acknowledged a message and would be sent it.

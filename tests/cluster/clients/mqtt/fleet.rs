@@ -8,6 +8,7 @@ use quorate::client::{Event, ScriptOptions};
 use quorate::domain::id::Position;
 use quorate::protocol::handshake::StartFrom;
 use quorate::replica::Retention;
+use quorate::replication::NodeState;
 
 use super::device::{Device, FIVE, Login};
 use super::{Brokers, LASTING, soon};
@@ -139,9 +140,15 @@ async fn the_last_devices_of_a_failed_node_keep_their_wills_while_the_fleet_retu
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn receipts_and_an_unchanged_will_need_no_command_of_the_session() {
+    for is_retained in [false, true] {
+        Box::pin(resume_with_an_unchanged_will(is_retained)).await;
+    }
+}
+
+async fn resume_with_an_unchanged_will(is_retained: bool) {
     let cluster = cluster().await;
     let brokers = Brokers::open(&cluster);
-    let login = Login { will: Some(("state", false)), will_properties: DELAYED, ..LASTING };
+    let login = Login { will: Some(("state", is_retained)), will_properties: DELAYED, ..LASTING };
     let mut device = Device::connect(brokers.listen("n1").await, login).await;
     device.subscribe("orders", 1, &[]).await;
     let mut sender = Device::connect(brokers.listen("n1").await, FIVE).await;
@@ -169,7 +176,10 @@ async fn receipts_and_an_unchanged_will_need_no_command_of_the_session() {
 /// More messages than the queue of a session takes.
 const MISSED: u16 = 1_100;
 
-/// Only n1 has the messages that the lasting session has missed since the position.
+/// A session that misses one message, which its queue takes.
+const QUIET: Login<'static> = Login { client_id: "quiet", ..LASTING };
+
+/// Only the log of n1 has the messages that the two lasting sessions have missed since the position.
 async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
     let mut cluster = cluster().await;
     let keeps_all = cluster.retention;
@@ -181,11 +191,14 @@ async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
     cluster.retention = keeps_all;
     let brokers = Brokers::open(&cluster);
     let address = brokers.listen("n1").await;
-    let mut device = Device::connect(address, LASTING).await;
-    device.subscribe("orders", 1, &[]).await;
-    device.leave().await;
+    for (login, filter) in [(LASTING, "orders"), (QUIET, "rare")] {
+        let mut device = Device::connect(address, login).await;
+        device.subscribe(filter, 1, &[]).await;
+        device.leave().await;
+    }
     let position = Position::end_of_entry(cluster.node("n1").view().applied());
     let mut sender = Device::connect(address, FIVE).await;
+    sender.publish("rare", "only", false).await;
     for number in 0..MISSED {
         let message = sender.message(2, number + 1, "orders", &[], &number.to_string());
         sender.send(&message).await;
@@ -201,39 +214,50 @@ async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
     (cluster, brokers, position)
 }
 
-async fn receive_missed(device: &mut Device) {
-    for number in 0..MISSED {
+async fn receive_orders(device: &mut Device, numbers: std::ops::Range<u16>) {
+    for number in numbers {
         let message = device.receive().await;
-        assert_eq!(message.line, format!("orders {number} 1"));
+        assert!(message.line.starts_with(&format!("orders {number} 1")), "{}", message.line);
         device.answer(0x40, message.packet_id).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_waits_for_the_restart_of_the_member_that_has_its_messages() {
-    let (mut cluster, mut brokers, position) = Box::pin(with_one_long_log()).await;
-    // n3 has only just started, and may not have heard of n1's log yet.
-    soon(async {
-        while !cluster.node("n3").cluster_remembers(position).await {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+async fn only_a_session_with_a_full_queue_waits_for_the_member_that_has_its_messages() {
+    let (mut cluster, mut brokers, _) = Box::pin(with_one_long_log()).await;
+    // The queue shrinks, and no longer shows that it was full.
+    let mut device = Device::connect(brokers.listen("n1").await, LASTING).await;
+    receive_orders(&mut device, 0..900).await;
+    until("the queue shrinks", || {
+        let view = cluster.node("n1").view();
+        view.sessions().queue().messages_after(Position::START).count() <= 101
     })
     .await;
-    brokers.gateways.close("n1").await;
+    drop(device);
+    for node in ["n1", "n3"] {
+        brokers.gateways.close(node).await;
+    }
     cluster.stop("n1").await;
-    cluster.settle().await;
+    // The new run of n3 has never heard where the log of n1 begins.
+    cluster.restart("n3").await;
+    let is_ready = |node| *cluster.node(node).state().borrow() == NodeState::Ready;
+    until("both nodes serve clients", || is_ready("n2") && is_ready("n3")).await;
+    brokers.reopen(&cluster, "n3");
+    let mut quiet = Device::connect(brokers.listen("n2").await, QUIET).await;
+    assert_eq!(quiet.receive().await.line, "rare only 1");
     let mut device = Device::connect(brokers.listen("n3").await, LASTING).await;
     let restart = async {
         tokio::time::sleep(Duration::from_secs(6)).await;
         cluster.start(&["n1"]).await;
     };
-    tokio::join!(receive_missed(&mut device), restart);
+    tokio::join!(receive_orders(&mut device, 900..MISSED), restart);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
     let (_cluster, brokers, position) = Box::pin(with_one_long_log()).await;
-    receive_missed(&mut Device::connect(brokers.listen("n3").await, LASTING).await).await;
+    receive_orders(&mut Device::connect(brokers.listen("n3").await, LASTING).await, 0..MISSED)
+        .await;
     let from =
         |config: quorate::client::ClientConfig| config.from(StartFrom { lineage: None, position });
     let reader = brokers.gateways.client_with(&["n3"], from).await.unwrap();
@@ -246,4 +270,29 @@ async fn a_node_gets_the_events_that_it_lacks_from_another_member() {
             _ => {}
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_session_that_returns_reads_no_foreign_events_from_disk() {
+    const FOREIGN: u64 = 20_000;
+    let mut cluster = TestCluster::new(3, &NODES);
+    cluster.retention.journal_bytes = 1 << 19;
+    cluster.start_all().await;
+    cluster.settle().await;
+    let brokers = Brokers::open(&cluster);
+    let address = brokers.listen("n1").await;
+    let mut device = Device::connect(address, LASTING).await;
+    device.subscribe("orders", 1, &[]).await;
+    device.leave().await;
+    let mut sender = Device::connect(address, FIVE).await;
+    for _ in 0..FOREIGN / 100 {
+        let message = sender.message(0, 0, "other", &[], "21.5");
+        sender.send(&message.repeat(99)).await;
+        sender.publish("other", "21.5", false).await;
+    }
+    sender.publish("orders", "last", false).await;
+    let mut device = Device::connect(address, LASTING).await;
+    assert_eq!(device.receive().await.line, "orders last 1");
+    let examined = cluster.node("n1").events_examined();
+    assert!(examined < FOREIGN / 3, "{examined}");
 }

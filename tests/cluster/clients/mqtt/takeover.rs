@@ -105,8 +105,11 @@ async fn a_connect_that_its_device_has_abandoned_ends_no_live_connection() {
     let mut scene = Scene::new().await;
     let clean = Login { client_id: "valve", will: WILL, ..FIVE };
     let (disconnect, subscribe) = ([0xe0, 0], [0x82, 7, 0, 1, 0, 0, 1, b'a', 0]);
+    let publish = [0x30, 5, 0, 1, b'b', 0, b'x'];
     for (login, packet) in [
         (clean, &[][..]),
+        (Login { client_id: "gate", ..clean }, &publish),
+        (Login { client_id: "hatch", ..FIVE }, &publish),
         (Login { will: WILL, ..LASTING }, &[]),
         (Login { client_id: "fan", ..FIVE }, &[]),
         (Login { client_id: "door", ..clean }, &disconnect),
@@ -117,10 +120,27 @@ async fn a_connect_that_its_device_has_abandoned_ends_no_live_connection() {
         abandoned.send(packet).await;
         abandoned.stream.shutdown().await.unwrap();
         let mut device = Device::connect(scene.free, login).await;
+        if packet == publish {
+            tokio::time::sleep(2 * BUSY_TIME).await;
+        }
         drop(paused);
         assert_ne!(abandoned.connack().await, 0, "{login:?}");
         assert_eq!(scene.wills_before(&mut device).await, 0, "{login:?}");
         device.leave().await;
     }
+    scene.worker.shutdown_background();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_publishes_without_waiting_although_its_former_connection_is_still_open() {
+    let mut scene = Scene::new().await;
+    let login = Login { client_id: "script", ..FIVE };
+    // The first check of the password on a node can take seconds.
+    Device::connect(scene.busy, FIVE).await.leave().await;
+    let _silent = Device::connect(scene.free, login).await;
+    let mut script = Device::send_connect(scene.busy, login).await;
+    script.send(&script.message(0, 0, "state", &[], "sent")).await;
+    script.stream.shutdown().await.unwrap();
+    assert_eq!(scene.watcher.receive().await.line, "state sent 0");
     scene.worker.shutdown_background();
 }

@@ -150,6 +150,7 @@ impl Reader {
             kind::REMOTE => self.remote(body),
             kind::PASSING => self.passing(body),
             kind::UNUSED => self.unused(body),
+            kind::OVERFLOW => self.overflow(body),
             kind::MESSAGING => self.messaging(body),
             kind::SUBSCRIPTION => self.subscription(body),
             kind::ENDED_MEMBER => self.ended_member(body),
@@ -206,7 +207,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         // A security store ends with a revision.
         kind::AUDIT | kind::END if matches!(after, kind::SECURITY | kind::RULE) => return false,
         kind::AUDIT => (WITH_SECURITY, kind::HEAD..=kind),
-        kind::WILL_MARK | kind::ENDED_MEMBER => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::WILL_MARK..=kind::OVERFLOW => (WITH_VIEWS, kind::HEAD..=kind),
         kind::KEY_SET..=kind::LOGOUT => (WITH_VIEWS, kind::HEAD..=kind),
         kind::HANDLER
         | kind::VIEWS

@@ -160,6 +160,13 @@ impl Reader {
         }
     }
 
+    pub(super) fn overflow(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        match self.machine.sessions.record_overflow(SessionId(body.u64()?), body.u64()?) {
+            true => Ok(()),
+            false => Err(body.illegal("session")),
+        }
+    }
+
     pub(super) fn will_mark(&mut self, body: &mut Body) -> Result<(), RestoreError> {
         let (session, mark) = (SessionId(body.u64()?), WillMark::of_word(body.u64()?));
         match self.machine.sessions.restore_will_mark(session, mark) {

@@ -72,6 +72,7 @@ pub(super) enum Item<'a> {
     Queue(&'a Queue),
     Queued(&'a QueuedMessage),
     WillMark(SessionId, WillMark),
+    Overflow(SessionId, u64),
     EndedMember(EndedMember),
     KeySet(&'a str, &'a KeySet),
     Revocation(&'a str, Revocation),
@@ -120,6 +121,7 @@ impl Item<'_> {
             Self::Queue(_) => kind::QUEUE,
             Self::Queued(_) => kind::QUEUED,
             Self::WillMark(..) => kind::WILL_MARK,
+            Self::Overflow(..) => kind::OVERFLOW,
             Self::EndedMember(_) => kind::ENDED_MEMBER,
             Self::KeySet(..) => kind::KEY_SET,
             Self::Revocation(..) => kind::REVOCATION,
@@ -202,6 +204,10 @@ impl Item<'_> {
             Self::WillMark(session, mark) => {
                 record.put_u64_le(session.0);
                 record.put_u64_le(mark.word());
+            }
+            Self::Overflow(session, entry) => {
+                record.put_u64_le(session.0);
+                record.put_u64_le(*entry);
             }
             Self::EndedMember(member) => body::put_ended_member(record, member),
             Self::KeySet(issuer, set) => body::put_key_set(record, issuer, set),

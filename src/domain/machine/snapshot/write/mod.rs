@@ -63,6 +63,7 @@ impl<'a> Records<'a> {
             .chain(queue_items(machine))
             .chain(machine.sessions().wills().marks().map(|(id, mark)| Item::WillMark(id, mark)))
             .chain(machine.sessions().ended_members().map(Item::EndedMember))
+            .chain(overflow_items(machine))
             .chain(login_items(configuration.security()))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
@@ -149,6 +150,11 @@ fn messaging_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
         messaging.subscriptions().map(move |(name, one)| Item::Subscription(session, name, one))
     });
     all().map(|(session, messaging)| Item::Messaging(session, messaging)).chain(subscriptions)
+}
+
+fn overflow_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {
+    let all = machine.sessions().all_messaging();
+    all.filter_map(|(session, it)| Some(Item::Overflow(session, it.overflows_until()?)))
 }
 
 fn queue_items(machine: &Machine) -> impl Iterator<Item = Item<'_>> {

@@ -296,7 +296,7 @@ fn the_search_for_spent_topics_continues_page_by_page() {
 }
 
 #[test]
-fn a_restarted_client_deletes_only_its_equal_overdue_will() {
+fn a_restarted_client_deletes_its_overdue_will_with_an_equal_will_or_a_write() {
     let set = |value: &[u8]| {
         let will = Will {
             path: path("state"),
@@ -309,19 +309,30 @@ fn a_restarted_client_deletes_only_its_equal_overdue_will() {
     };
     let (former, newer) = (SessionId(71), SessionId(72));
     for (level, principal, value, away_ms, is_kept) in [
-        (FeatureLevel::FLEETS, "pump", b"off", 2_000, false),
-        (FeatureLevel::FLEETS, "pump", b"off", 500, true),
-        (FeatureLevel::FLEETS, "pump", b"out", 2_000, true),
-        (FeatureLevel::FLEETS, "fan", b"off", 2_000, true),
-        (FeatureLevel::BUDGETS, "pump", b"off", 2_000, true),
+        (FeatureLevel::FLEETS, "pump", b"off", 2_000, [false, false]),
+        (FeatureLevel::FLEETS, "pump", b"off", 500, [true, true]),
+        (FeatureLevel::FLEETS, "pump", b"out", 2_000, [true, false]),
+        (FeatureLevel::FLEETS, "fan", b"off", 2_000, [true, true]),
+        (FeatureLevel::BUDGETS, "pump", b"off", 2_000, [true, true]),
     ] {
         let mut fixture = cluster(level);
         open(&mut fixture, former, "pump", NodeId(1));
         assert_eq!(fixture.send(former, set(b"off")).0, Outcome::Done);
+        let neighbour = SessionId(73);
+        open(&mut fixture, neighbour, "pump", NodeId(1));
+        fixture.send(neighbour, set(b"neighbour off"));
+        fixture.log_time_ms += 100;
         fixture.cluster(lose(former));
         fixture.log_time_ms += away_ms;
+        assert_eq!(fixture.send(neighbour, retain("state", string("up"), &[])).0, Outcome::Done);
         open(&mut fixture, newer, principal, NodeId(1));
         assert_eq!(fixture.send(newer, set(value)).0, Outcome::Done);
-        assert_eq!(fixture.machine.sessions().wills().get(former).is_some(), is_kept);
+        let kept_after_write = ["other", "state"].map(|at| {
+            fixture.send(newer, add(at));
+            let write = Command::SetByPath(SetByPath { path: path(at), value: string("on") });
+            assert!(!fixture.send(newer, write).0.is_rejected());
+            fixture.machine.sessions().wills().get(former).is_some()
+        });
+        assert_eq!(kept_after_write, is_kept);
     }
 }
