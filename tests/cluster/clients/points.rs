@@ -88,9 +88,7 @@ async fn point_7_a_session_that_returns_to_its_node_receives_every_event_once() 
     let node = gateways.by_node["n2"].local_address();
     let cut = Cut { what: "value", nth: 3, after: false };
     let line = Line::open(&gateways.ca, node, cut, Breaks::Soon);
-    let addresses = line.addresses_with(&[node]);
-    let config =
-        ClientConfig::new(addresses, gateways.authority.clone()).password("admin", "secret");
+    let config = line.config_with(&[node], &gateways.authority);
     let client = soon(Client::connect(config)).await.unwrap();
     let mut events = soon(client.subscribe(">count")).await.unwrap();
     while !matches!(soon(events.next()).await, Some(Event::Current { .. })) {}

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
 use quorate::client::{
-    Client, ClientConfig, ErrorCode, Event, EventStream, ReadLevel, ReadOptions, SessionEnded,
-    Target, Value,
+    Client, ErrorCode, Event, EventStream, ReadLevel, ReadOptions, SessionEnded, Target, Value,
 };
 use quorate::config::{NodeSettings, RunFlags};
 use quorate::domain::topic::replicated::ReplicatedTopics;
@@ -370,9 +369,7 @@ async fn sessions_that_are_not_replicated_end_with_their_node() {
     // The connection breaks, and both nodes can be reached: the session continues on its own.
     let cut = Cut { what: "acknowledged", nth: 1, after: false };
     let line = Line::open(&gateways.ca, node("n1"), cut, Breaks::Soon);
-    let addresses = line.addresses_with(&[node("n2"), node("n1")]);
-    let config =
-        ClientConfig::new(addresses, gateways.authority.clone()).password("admin", "secret");
+    let config = line.config_with(&[node("n2"), node("n1")], &gateways.authority);
     let client = soon(Client::connect(config)).await.unwrap();
     let mut events = soon(client.subscribe(">flights")).await.unwrap();
     assert!(line.is_dead());

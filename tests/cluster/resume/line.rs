@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use quorate::client::{ClientConfig, Patience};
 use quorate::protocol::delivery::{Event, EventMessage, NotifiedChange, UnsubscribeReason};
 use quorate::protocol::frame::put_frame;
 use quorate::protocol::kind;
@@ -120,6 +121,13 @@ impl Line {
             relay::start(&self.supervisor, *node, move || gate.is_used.load(Ordering::Relaxed))
         });
         std::iter::once(self.address).chain(relayed).map(|address| address.to_string()).collect()
+    }
+
+    /// The settings of a client with these addresses that stays on a slow line until the line breaks.
+    pub(crate) fn config_with(&self, later: &[SocketAddr], authority: &Authority) -> ClientConfig {
+        ClientConfig::new(self.addresses_with(later), authority.clone())
+            .password("admin", "secret")
+            .patience(Patience { unanswered: PATIENCE, ..Patience::default() })
     }
 
     /// Whether it has stalled.

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use quorate::client::{
-    Client, ClientConfig, ConnectionState, ErrorCode, Event, History, Position, ReadOptions,
-    RequestError, SessionControl, StartFrom, Target, Value,
+    Client, ConnectionState, ErrorCode, Event, History, Position, ReadOptions, RequestError,
+    SessionControl, StartFrom, Target, Value,
 };
 use quorate::domain::id::SessionId;
 use quorate::domain::topic::replicated::ReplicatedTopics;
@@ -80,9 +80,7 @@ async fn a_session_that_returns_to_its_node_loses_and_repeats_no_command() {
         Line::open(&gateways.ca, node, cut, Breaks::Soon)
     };
     let lines = [line(2), line(1)];
-    let addresses = lines[0].addresses_with(&[lines[1].address(), node]);
-    let config =
-        ClientConfig::new(addresses, gateways.authority.clone()).password("admin", "secret");
+    let config = lines[0].config_with(&[lines[1].address(), node], &gateways.authority);
     let client = soon(Client::connect(config)).await.unwrap();
     let off = Specification::new(TopicType::Int64, [("CONFLATION", "off")]).unwrap();
     let topic = soon(client.add_topic(&path("count"), &off)).await.unwrap().topic;
