@@ -355,7 +355,7 @@ async fn open_session(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,
-    identity: Identity<'_>,
+    mut identity: Identity<'_>,
     check: Precondition<'_>,
     mut deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
@@ -375,6 +375,8 @@ async fn open_session(
         }
         drop(permit);
         tokio::time::sleep(TAKEOVER_PAUSE).await;
+        // The runs of a script wait here for each other, which is no sign that a device has given up.
+        identity.abandoned_at = context.clock.now() + ABANDONED_AFTER;
     }
 }
 
