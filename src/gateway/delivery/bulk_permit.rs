@@ -41,7 +41,7 @@ impl<'a> BulkPermit<'a> {
         tokio::time::timeout(self.client_timeout, sending).await.ok()
     }
 
-    /// Has a permit before more is written. One that is older than [`PERMIT_TIME`] goes to those who wait
+    /// Has a permit before more is written. One that is older than `PERMIT_TIME` goes to those who wait
     /// first.
     pub async fn renew(&mut self) {
         let now = self.clock.now();

@@ -44,7 +44,9 @@ impl History {
                         events += block.events.len();
                         events >= EVENTS_PER_SUMMARY
                     });
-                    let Some(end) = filling.or(blocks.last()).map(|it| it.entry) else { return };
+                    let Some(end) = filling.or_else(|| blocks.last()).map(|it| it.entry) else {
+                        return;
+                    };
                     self.summaries.add(&(start..end + 1), &blocks, generation, &budget);
                     end
                 }
