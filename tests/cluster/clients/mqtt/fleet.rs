@@ -215,9 +215,12 @@ async fn with_one_long_log() -> (TestCluster, Brokers, Position) {
 }
 
 async fn receive_orders(device: &mut Device, numbers: std::ops::Range<u16>) {
+    let may_be_resent = numbers.start > 0;
     for number in numbers {
         let message = device.receive().await;
-        assert!(message.line.starts_with(&format!("orders {number} 1")), "{}", message.line);
+        let expected = format!("orders {number} 1");
+        let is_resent = may_be_resent && message.line.starts_with(&expected);
+        assert!(message.line == expected || is_resent, "{}", message.line);
         device.answer(0x40, message.packet_id).await;
     }
 }
