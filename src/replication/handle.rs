@@ -330,6 +330,11 @@ impl Replication {
         is_newest && (node == self.core.member.id || self.core.peers.connected().contains(&node))
     }
 
+    /// Completes when the process of a connected member has ended, which is sooner than [`Self::is_up`] notices it.
+    pub async fn exited(&self, node: NodeId) {
+        self.core.peers.exited(node).await;
+    }
+
     /// What the links to remote servers do that this node runs.
     #[must_use]
     pub fn remote_links(&self) -> &RemoteLinks {

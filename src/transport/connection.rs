@@ -354,6 +354,17 @@ impl Connection {
         }
     }
 
+    /// Whether the other process has ended: no packet arrives for `silence`, and its machine refuses the port. The refusal
+    /// alone proves nothing, because a NAT refuses packets of an unknown flow.
+    pub async fn has_remote_exited(&self, silence: Duration) -> bool {
+        let before = self.packets_received();
+        tokio::time::sleep(silence).await;
+        let is_silent = || before.is_some() && self.packets_received() == before;
+        is_silent()
+            && super::quic_io::port_probe::is_closed(self.remote(), silence + self.rtt()).await
+            && is_silent()
+    }
+
     /// A peer broke the rules; this is counted against its address. After too many such faults
     /// the address is refused for a while. Not for clients, which may share their address with many others.
     pub fn penalize(&self) {

@@ -12,3 +12,4 @@ pub(crate) use lanes::{Lane, Lanes};
 pub use peers::PeerFault;
 pub(crate) use peers::Peers;
 pub(crate) use roster::{Roster, RosterEntry, RosterView, list};
+mod exits;

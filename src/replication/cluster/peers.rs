@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::cluster::exits::Exits;
 use crate::cluster::lanes::Lane;
 use crate::cluster::roster::{Roster, RosterView, list};
 use crate::peer::{self, FrameReceiver, FrameSender, Mesh, PeerInfo};
@@ -46,12 +47,13 @@ pub(crate) struct Peers {
     own: NodeId,
     roster: RosterView,
     clock: Clock,
+    exits: Arc<Exits>,
 }
 
 impl Peers {
     /// The members for the node `own`.
     pub(crate) fn new(mesh: Mesh, own: NodeId, roster: RosterView, clock: Clock) -> Self {
-        Self { mesh, own, roster, clock }
+        Self { mesh, own, roster, clock, exits: Arc::default() }
     }
 
     /// This node.
@@ -77,6 +79,14 @@ impl Peers {
         let (roster, peers) = (self.roster(), self.mesh.peers());
         let here = |info: &&PeerInfo| info.connected && roster.is_member(&info.hello);
         peers.values().filter(here).filter_map(|info| roster.id(&info.hello.name)).collect()
+    }
+
+    /// Completes when the process of a connected member has ended. It never does for any other node.
+    pub(crate) async fn exited(&self, node: NodeId) {
+        match self.roster().name(node).and_then(|name| self.mesh.connection(name)) {
+            Some(connection) => self.exits.wait(node, &connection).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// The connected members that count for a quorum, without this node.

@@ -307,6 +307,10 @@ impl Mesh {
         self.shared.connection(peer).is_some()
     }
 
+    pub(crate) fn connection(&self, peer: &NodeName) -> Option<quorate_transport::Connection> {
+        self.shared.connection(peer)
+    }
+
     /// The estimated round-trip time to a connected peer.
     #[must_use]
     pub fn rtt(&self, peer: &NodeName) -> Option<Duration> {

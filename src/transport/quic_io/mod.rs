@@ -6,6 +6,8 @@
 mod lazy_timer;
 #[cfg(target_os = "linux")]
 mod lean_socket;
+#[cfg(feature = "server")]
+pub(crate) mod port_probe;
 mod receive_turns;
 #[cfg(target_os = "linux")]
 mod send_buffer;
