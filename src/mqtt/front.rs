@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::connection::arrivals::Arrivals;
 use super::connection::flapping::Flapping;
 use super::connection::grouping::Grouping;
-use super::connection::suspension::Suspension;
 use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::advances::Advances;
 use super::outgoing::{RETAINED_PER_TURN, queue};
@@ -27,7 +27,7 @@ pub struct MqttFront {
     gateway: Weak<GatewayContext>,
     pub(super) flapping: Flapping,
     pub(super) grouping: Grouping,
-    pub(super) suspension: Arc<Suspension>,
+    pub(super) arrivals: Arc<Arrivals>,
     pub(super) advances: Arc<Advances>,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
     pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
@@ -50,7 +50,7 @@ impl MqttFront {
             gateway: Arc::downgrade(context),
             flapping: Flapping::default(),
             grouping: Grouping::default(),
-            suspension: Arc::default(),
+            arrivals: Arc::default(),
             advances: Advances::start(context),
             publish_rates: settings.publish_rate_max.map(limiters),
             retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),

@@ -31,7 +31,7 @@ use quorate_gateway::session::open::by_client_id::{self, Departure, Identified, 
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
-use quorate_gateway::tcp::{ABANDONED_AFTER, QUEUE_TIMEOUT};
+use quorate_gateway::tcp::QUEUE_TIMEOUT;
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
 use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_protocol::{ErrorCode, VERSION};
@@ -158,12 +158,10 @@ async fn watch(socket: &mut Socket, departure: &OnceLock<Departure>) -> Infallib
     while !socket.has_ended() && socket.is_searchable() {
         socket.next(true).await;
     }
-    if socket.has_ended() {
-        departure.get_or_init(|| match socket.may_hold_message() {
-            true => Departure::AfterMessage,
-            false => Departure::WithoutMessage,
-        });
-    }
+    departure.get_or_init(|| match socket.may_hold_message() {
+        true => Departure::AfterMessage,
+        false => Departure::WithoutMessage,
+    });
     std::future::pending().await
 }
 
@@ -216,11 +214,10 @@ async fn accept(
     let client_id = Some(assigned_id.as_deref().unwrap_or(&connect.client_id));
     // A client of version 3.1.1 does not learn its identifier.
     let client_id = client_id.filter(|_| assigned_id.is_none() || format.version == Version::Five);
-    let now = context.clock.now();
-    let abandoned_at = if front.suspension.is_recent(now) { now } else { now + ABANDONED_AFTER };
+    let arrival = &front.arrivals.of(context, &connect.client_id);
     let resumes = !connect.is_clean;
-    let identity = Identity { protocol: "MQTT", client_id, resumes, departure, abandoned_at };
-    let is_abandoned = || identity.has_left() && context.clock.now() >= abandoned_at;
+    let identity = Identity { protocol: "MQTT", client_id, resumes, departure, arrival };
+    let is_abandoned = || identity.has_left() && context.clock.now() >= arrival.abandoned_at;
     let check = |it: Candidate<'_>| match is_abandoned() {
         true => Err(OpenRefused::new(ErrorCode::NotConnected, "the client closed the connection")),
         false => will::check(context, front, refusal_log, &connect, it),
@@ -355,7 +352,7 @@ async fn open_session(
     context: &Arc<GatewayContext>,
     client: &ClientAddress,
     hello: &Hello,
-    mut identity: Identity<'_>,
+    identity: Identity<'_>,
     check: Precondition<'_>,
     mut deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
@@ -375,8 +372,6 @@ async fn open_session(
         }
         drop(permit);
         tokio::time::sleep(TAKEOVER_PAUSE).await;
-        // The runs of a script wait here for each other, which is no sign that a device has given up.
-        identity.abandoned_at = context.clock.now() + ABANDONED_AFTER;
     }
 }
 

@@ -89,8 +89,8 @@ impl MqttListener {
         );
         let context = gateway.context();
         if tls.is_none() {
-            let watching = Arc::clone(&front.suspension).watch(context.clock);
-            context.supervisor.spawn_until_stop("MQTT suspension", watching);
+            let watching = Arc::clone(&front.arrivals).watch(Arc::clone(context));
+            context.supervisor.spawn_until_stop("MQTT arrivals", watching);
         }
         let mqtt = &context.limits.mqtt;
         let tls = tls.map(|tls| tls.for_devices(context));

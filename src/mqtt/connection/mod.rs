@@ -1,13 +1,13 @@
 //! One client's connection, from its accepted CONNECT to its end. Its loop does all work that needs no waiting, and waits for
 //! the socket, the session, its events or a timer.
 
+pub(crate) mod arrivals;
 mod ending;
 pub(crate) mod flapping;
 pub(crate) mod grouping;
 mod phase;
 mod responses;
 mod settling;
-pub(crate) mod suspension;
 mod timers;
 
 use std::net::IpAddr;

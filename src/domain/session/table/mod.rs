@@ -93,10 +93,14 @@ impl SessionTable {
 
     /// Whether a session of any principal has this client identifier.
     pub(crate) fn has_client(&self, client: &str) -> bool {
+        self.with_client(client).next().is_some()
+    }
+
+    /// The sessions of all principals that have this client identifier.
+    pub fn with_client<'a>(&'a self, client: &'a str) -> impl Iterator<Item = &'a Session> {
         let key = |rest| (digest(client.as_bytes()), rest, SessionId(rest));
-        let mut found =
-            self.by_client.range(key(0)..=key(u64::MAX)).filter_map(|it| self.get(it.2));
-        found.any(|session| session.client() == Some(client))
+        let found = self.by_client.range(key(0)..=key(u64::MAX)).filter_map(|it| self.get(it.2));
+        found.filter(move |session| session.client() == Some(client))
     }
 
     /// All sessions, in the order of their identifiers.

@@ -26,6 +26,7 @@ use quorate_domain::outcome::Outcome;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::profile::{CLIENT_ADDRESS, CLIENT_ID};
 use quorate_domain::session::record::{Host, Session};
+use quorate_domain::session::table::SessionTable;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::{Hello, Verdict};
 
@@ -36,6 +37,8 @@ const PROTOCOL: &str = "$Protocol";
 pub(super) const MISSED: &str = "$MissedMessages";
 /// Before the identifiers of anonymous clients, so that these do not take those that principals use.
 const ANONYMOUS: &str = "anonymous:";
+/// The limit on the sessions of different principals with one client identifier that a waiting login remembers.
+const HOLDERS_MAX: usize = 16;
 /// How often a login that has waited for long looks whether its client is still there.
 const ABANDONED_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -49,8 +52,30 @@ pub struct Identity<'a> {
     pub resumes: bool,
     /// Set when the client has closed this connection.
     pub departure: &'a OnceLock<Departure>,
+    pub arrival: &'a Arrival,
+}
+
+/// What was known at the earliest time at which a login can have arrived.
+#[derive(Debug)]
+pub struct Arrival {
     /// From this time on, a client that has left is not served.
     pub abandoned_at: Instant,
+    /// The connections that had the client identifier, as session and epoch.
+    holders: Vec<(SessionId, u32)>,
+}
+
+impl Arrival {
+    #[must_use]
+    pub fn new(sessions: &SessionTable, client_id: &str, abandoned_at: Instant) -> Self {
+        let anonymous = sessions.of_client(&format!("{ANONYMOUS}{client_id}"), "");
+        let holders = sessions.with_client(client_id).chain(anonymous).take(HOLDERS_MAX);
+        Self { abandoned_at, holders: holders.map(|it| (it.id(), it.epoch())).collect() }
+    }
+
+    /// Whether the connection of a session is known to have begun later.
+    fn precedes(&self, session: &Session) -> bool {
+        self.holders.len() < HOLDERS_MAX && !self.holders.contains(&(session.id(), session.epoch()))
+    }
 }
 
 /// How a client has closed its connection before the answer to its login.
@@ -58,7 +83,7 @@ pub struct Identity<'a> {
 pub enum Departure {
     /// It has given up.
     WithoutMessage,
-    /// It has given up, or is a script that publishes without waiting.
+    /// It has given up, or is a script that publishes without waiting. Long input counts as this, because it hides the end.
     AfterMessage,
 }
 
@@ -69,9 +94,16 @@ impl Identity<'_> {
         self.departure.get() == Some(&Departure::WithoutMessage)
     }
 
+    /// Whether the client may have given up after a message, and have opened the connection of this session instead.
+    fn may_have_retried(self, context: &GatewayContext, session: &Session) -> bool {
+        self.departure.get() == Some(&Departure::AfterMessage)
+            && context.clock.now() >= self.arrival.abandoned_at
+            && self.arrival.precedes(session)
+    }
+
     /// Completes when the client has given up.
     async fn abandoned(self) {
-        tokio::time::sleep_until(self.abandoned_at).await;
+        tokio::time::sleep_until(self.arrival.abandoned_at).await;
         while !self.has_left() {
             tokio::time::sleep(ABANDONED_POLL_INTERVAL).await;
         }
@@ -121,7 +153,7 @@ pub async fn open(
     let took_over = former.as_ref().is_some_and(|former| former.detached_at_ms().is_none());
     if let Some(former) = &former {
         let resumes = identity.resumes && is_resumable(context, former, deadline).await?;
-        if took_over && is_stale(context, former, identity, deadline).await? {
+        if took_over && identity.has_left() {
             return Err(client_left());
         }
         if resumes {
@@ -146,25 +178,6 @@ pub async fn open(
     Ok(Identified { opened, resumed_at: None, took_over })
 }
 
-/// Whether the client has given this login up, and may be the one that is connected to its session.
-async fn is_stale(
-    context: &Arc<GatewayContext>,
-    former: &Session,
-    identity: Identity<'_>,
-    deadline: Instant,
-) -> Result<bool, OpenRefused> {
-    let replication = &context.replication;
-    let may_have_retried = context.clock.now() >= identity.abandoned_at;
-    if identity.departure.get() != Some(&Departure::AfterMessage) || !may_have_retried {
-        return Ok(identity.has_left());
-    }
-    // The connection of a script's previous run ends here, whereas a device stays connected.
-    Box::pin(handover::await_former(context, former, deadline)).await?;
-    let stays = |it: &Session| it.epoch() == former.epoch() && it.detached_at_ms().is_none();
-    Ok(replication.shared_view().session(former.id()).is_some_and(stays)
-        && replication.is_up(former.host(), former.incarnation()))
-}
-
 fn has_will(context: &GatewayContext, session: SessionId) -> bool {
     context.replication.shared_view().sessions().wills().get(session).is_some()
 }
@@ -187,8 +200,19 @@ async fn former_session(
     if find().is_some_and(|it| !identity.resumes || it.reconnect_timeout_ms() == 0) {
         catch_up(context, deadline).await?;
     }
-    if let Some(former) = find().filter(|it| identity.resumes || has_will(context, it.id())) {
-        Box::pin(handover::await_former(context, &former, deadline)).await?;
+    let Some(former) = find() else { return Ok(None) };
+    if identity.resumes
+        || has_will(context, former.id())
+        || identity.may_have_retried(context, &former)
+    {
+        let answered = Box::pin(handover::await_former(context, &former, deadline)).await?;
+        // The connection of another run of a script has ended by now, whereas a device stays connected.
+        let stays = |it: Session| {
+            (it.id(), it.epoch(), it.detached_at_ms()) == (former.id(), former.epoch(), None)
+        };
+        if answered && identity.may_have_retried(context, &former) && find().is_some_and(stays) {
+            return Err(client_left());
+        }
     }
     Ok(find())
 }

@@ -33,7 +33,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(640);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until the connection of a session has ended or settled, and this node has applied the effects.
+/// Waits until the connection of a session has ended or settled, and this node has applied the effects. Returns true if its
+/// host has settled it, so that it may still be open.
 ///
 /// # Errors
 /// [`OpenRefused`]: the host is alive, and has not settled the connection before the deadline.
@@ -41,7 +42,7 @@ pub(super) async fn await_former(
     context: &Arc<GatewayContext>,
     former: &Session,
     deadline: Instant,
-) -> Result<(), OpenRefused> {
+) -> Result<bool, OpenRefused> {
     let is_connected = || {
         let view = context.replication.shared_view();
         view.session(former.id()).is_some_and(|it| it.detached_at_ms().is_none())
@@ -55,13 +56,14 @@ pub(super) async fn await_former(
     };
     let settled = async {
         if !context.replication.is_up(former.host(), former.incarnation()) {
-            return Ok(());
+            return Ok(false);
         }
         let earliest = context.clock.now() + HANDOVER_MIN;
         sleep(ARRIVAL_TIME).await;
         let entry = ask_host(context, former, deadline).await;
         tokio::time::sleep_until(earliest).await;
-        wait_for(context, entry, deadline).await
+        wait_for(context, entry, deadline).await?;
+        Ok(context.replication.is_up(former.host(), former.incarnation()))
     };
     let late = || {
         let text = "the former connection of the client identifier has not been handed over yet";
@@ -69,8 +71,9 @@ pub(super) async fn await_former(
     };
     tokio::select! {
         biased;
-        () = ended => Ok(()),
+        () = ended => Ok(false),
         settled = timeout_at(deadline, settled) => settled.unwrap_or_else(|_| late()),
+        () = context.replication.exited(former.host()) => Ok(false),
     }
 }
 

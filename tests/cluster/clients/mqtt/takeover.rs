@@ -106,9 +106,11 @@ async fn a_connect_that_its_device_has_abandoned_ends_no_live_connection() {
     let clean = Login { client_id: "valve", will: WILL, ..FIVE };
     let (disconnect, subscribe) = ([0xe0, 0], [0x82, 7, 0, 1, 0, 0, 1, b'a', 0]);
     let publish = [0x30, 5, 0, 1, b'b', 0, b'x'];
+    let many = publish.repeat(1_000);
     for (login, packet) in [
         (clean, &[][..]),
         (Login { client_id: "gate", ..clean }, &publish),
+        (Login { client_id: "pump", ..clean }, &many),
         (Login { client_id: "hatch", ..FIVE }, &publish),
         (Login { will: WILL, ..LASTING }, &[]),
         (Login { client_id: "fan", ..FIVE }, &[]),
@@ -120,7 +122,7 @@ async fn a_connect_that_its_device_has_abandoned_ends_no_live_connection() {
         abandoned.send(packet).await;
         abandoned.stream.shutdown().await.unwrap();
         let mut device = Device::connect(scene.free, login).await;
-        if packet == publish {
+        if packet.starts_with(&publish) {
             tokio::time::sleep(2 * BUSY_TIME).await;
         }
         drop(paused);
@@ -137,10 +139,17 @@ async fn a_script_publishes_without_waiting_although_its_former_connection_is_st
     let login = Login { client_id: "script", ..FIVE };
     // The first check of the password on a node can take seconds.
     Device::connect(scene.busy, FIVE).await.leave().await;
-    let _silent = Device::connect(scene.free, login).await;
-    let mut script = Device::send_connect(scene.busy, login).await;
-    script.send(&script.message(0, 0, "state", &[], "sent")).await;
-    script.stream.shutdown().await.unwrap();
-    assert_eq!(scene.watcher.receive().await.line, "state sent 0");
+    for delay in [Duration::ZERO, 3 * BUSY_TIME] {
+        let _silent = Device::connect(scene.free, login).await;
+        tokio::time::sleep(BUSY_TIME).await;
+        let paused = pause(&scene.worker).await;
+        let mut script = Device::send_connect(scene.busy, login).await;
+        script.send(&script.message(0, 0, "state", &[], "sent")).await;
+        script.stream.shutdown().await.unwrap();
+        tokio::time::sleep(delay).await;
+        drop(paused);
+        assert_eq!(script.connack().await, 0, "after {delay:?}");
+        assert_eq!(scene.watcher.receive().await.line, "state sent 0");
+    }
     scene.worker.shutdown_background();
 }
