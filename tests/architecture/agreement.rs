@@ -20,7 +20,7 @@ fn source(folder: &str) -> String {
 fn every_setting_has_a_reader() {
     let mut readers = ["src/node", "src/cli/nodes", "src/mqtt"].map(source).concat();
     // The plan of the memory has the section `[limits]` whole.
-    readers.push_str(&page("src/runtime/memory.rs"));
+    readers.push_str(&page("src/runtime/memory/mod.rs"));
     // The gateway has the section whole.
     for rest in ["src/gateway", "src/mqtt", "src/web"]
         .map(source)
