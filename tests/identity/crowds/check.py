@@ -1,0 +1,61 @@
+"""Checks that crowds of end users take neither the share of others nor more memory than a node has.
+
+It needs Linux, openssl and 8,192 file descriptors, and uses 30 ports. Use a release build with --full.
+"""
+
+import argparse
+import asyncio
+import resource
+import sys
+import time
+import traceback
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
+
+from crowds import memory, rules, shares
+from crowds.nodes import started
+from crowds.transfers import PHASES
+
+CHECKS = shares.CHECKS | rules.CHECKS
+CHECK_TIMEOUT_S = 120
+
+
+def passes(name: str, program: str, port: int) -> bool:
+    check, settings = CHECKS[name]
+    start = time.monotonic()
+    try:
+        with started(program, port, 1, settings) as cluster:
+            asyncio.run(asyncio.wait_for(check(cluster), CHECK_TIMEOUT_S))
+    except Exception:
+        print(f"FAILED {name}\n{traceback.format_exc(limit=-3)}", flush=True)
+        return False
+    print(f"ok     {name} ({time.monotonic() - start:.1f} s)", flush=True)
+    return True
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program")
+    parser.add_argument("--full", action="store_true", help="also run the phases that measure memory")
+    parser.add_argument("--only", nargs="+", choices=[*CHECKS, *PHASES], help="run only these checks and phases")
+    parser.add_argument("--at-follower", action="store_true", help="let a follower serve the phases, not the leader")
+    parser.add_argument("--port", type=int, default=24000, help="the first port")
+    options = parser.parse_args()
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+
+    shares.assert_table_is_covered()
+    names = options.only or [*CHECKS, *(PHASES if options.full else [])]
+    failed = [name for name in names if name in CHECKS and not passes(name, options.program, options.port)]
+    if phases := [name for name in names if name in PHASES]:
+        with started(options.program, options.port, 3, memory.SETTINGS) as cluster:
+            failed += memory.failed_phases(cluster, phases, options.at_follower)
+    if failed:
+        raise SystemExit(f"failed: {' '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()

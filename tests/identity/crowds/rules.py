@@ -1,0 +1,95 @@
+"""The rules and commands with which an administrator limits and watches end users."""
+
+import json
+import re
+import time
+from collections.abc import Awaitable
+
+from crowds.clients import QUOTA_EXCEEDED, TAKEN_OVER, Mqtt, Refused, WebSocket
+from crowds.nodes import Checks, Cluster
+
+TOO_MANY_SESSIONS = 508
+RATE = 5
+SAFEGUARDS = {"TICKETS_NEED_USER", "WRITER_LOCKS_NEED_PERMISSION", "POLICIES_NEED_PERMISSION", "REMOVAL_ENDS_SESSIONS"}
+
+
+async def assert_refused(attempt: Awaitable[object], code: int, text: str = "") -> None:
+    try:
+        await attempt
+    except Refused as refusal:
+        assert refusal.code == code and text in refusal.text, refusal
+    else:
+        raise AssertionError("the client was not refused")
+
+
+async def role_connections(cluster: Cluster) -> None:
+    cluster.apply('limit each identity with role "USER" to 2 connections')
+    phone, laptop = [await Mqtt(cluster, "ann").log_in(device) for device in ("phone", "laptop")]
+    await assert_refused(Mqtt(cluster, "ann").log_in("tablet"), QUOTA_EXCEEDED, "role_connections")
+    await assert_refused(WebSocket(cluster, "ann").log_in(), TOO_MANY_SESSIONS, "role_connections")
+    assert cluster.refusals("role_connections") == 2
+
+    successor = await Mqtt(cluster, "ann").log_in("phone")
+    await assert_refused(phone.read(), TAKEN_OVER)
+    other = await Mqtt(cluster, "bob").log_in("tablet")
+    # Neither the takeover nor the identifier of another user makes room for a third connection.
+    await assert_refused(Mqtt(cluster, "ann").log_in("tablet"), QUOTA_EXCEEDED, "role_connections")
+    for client in (successor, laptop, other):
+        await client.publish("greeting", b"hello")
+
+    cluster.apply('remove limit for role "USER"')
+    await Mqtt(cluster, "ann").log_in("tablet")
+
+
+async def unlimited_writes(cluster: Cluster) -> None:
+    async def writing_s(name: str, count: int) -> float:
+        client, start = await Mqtt(cluster, name).log_in(), time.monotonic()
+        for number in range(count):
+            await client.publish(name, str(number).encode())
+        return time.monotonic() - start
+
+    cluster.apply('limit each identity with role "BACKEND" to unlimited writes per second')
+    assert await writing_s("backend", 20 * RATE) < 10
+    assert cluster.metric("publish_rate_limited_total") == 0
+    assert await writing_s("ann", 3 * RATE) > 1.5
+    assert cluster.metric("publish_rate_limited_total") > 0
+
+
+async def tickets_need_user(cluster: Cluster) -> None:
+    def ticket(body: bytes) -> tuple[int, bytes]:
+        return cluster.request("backend", "POST", "/v1/tickets", body, content_type="application/json")
+
+    assert "ticket" in json.loads(ticket(b"")[1])
+    cluster.apply("enable safeguard TICKETS_NEED_USER")
+    for body in (b"", b"{}"):
+        status, answer = ticket(body)
+        assert status in (400, 403) and b"user" in answer, (status, answer)
+    assert json.loads(ticket(b'{"user":"ann","roles":["USER"]}')[1])["principal"] == "backend:ann"
+
+
+async def warnings(cluster: Cluster) -> None:
+    # The empty set comes last, which shows that checking a script enables nothing.
+    for enabled in (SAFEGUARDS, {"TICKETS_NEED_USER"}, set()):
+        script = "\n".join(["deny anonymous connections", *(f"enable safeguard {name}" for name in enabled)])
+        done = cluster.attempt(cluster.program, "security", "check", "-", stdin=script)
+        assert done.returncode == 0, done.stderr
+        assert set(re.findall(r"warning: .*enable safeguard (\w+)", done.stderr)) == SAFEGUARDS - enabled, done.stderr
+
+
+async def usage(cluster: Cluster) -> None:
+    held = [await Mqtt(cluster, f"user{count}").log_in() for count in range(2, 8) for _ in range(count)]
+    rows = [json.loads(line) for line in cluster.quorate("sessions", "usage", "--json").splitlines()]
+    listed = [(row["principal"], row["used"], row["total"]) for row in rows if row["resource"] == "connections"]
+    # The total includes the command's own connection.
+    assert listed == [(f"app:user{count}", count, len(held) + 1) for count in range(7, 2, -1)], rows
+    refused = cluster.attempt(cluster.program, "sessions", "usage", cluster.profile("ann", 0))
+    assert refused.returncode != 0 and "VIEW_SESSION" in refused.stderr, refused
+
+
+CHECKS: Checks = {
+    "role_connections": (role_connections, {}),
+    "unlimited_writes": (unlimited_writes, {"limits_publish_rate_max": str(RATE)}),
+    "tickets_need_user": (tickets_need_user, {}),
+    "warnings": (warnings, {}),
+    "usage": (usage, {}),
+}

@@ -1,0 +1,100 @@
+"""One end user and then a hundred take all that they can of each resource that a node shares."""
+
+import asyncio
+import time
+from functools import partial
+from pathlib import Path
+
+import mqtt_packets as p
+
+from crowds.clients import QUOTA_EXCEEDED, Mqtt, Refused, WebSocket
+from crowds.nodes import MIB, Checks, Cluster
+
+TABLE = Path(__file__).resolve().parents[3] / "docs/reference/named-limits.md"
+# Each user may always have two connections, so the reserve of a much lower limit cannot serve a hundred users.
+CONNECTIONS = 2000
+# Both limits on connections must refuse before this number.
+CONNECTIONS_MAX = 3000
+ANSWER_TIMEOUT_S = 20
+
+
+def assert_table_is_covered() -> None:
+    rows = [line.split("|") for line in TABLE.read_text().splitlines() if "| node, shared |" in line]
+    names = {row[1].strip(" `") for row in rows}
+    assert names == CHECKS.keys(), f"the table and the checks differ in {names ^ CHECKS.keys()}"
+
+
+async def round_trip(cluster: Cluster, name: str, size: int = 100) -> None:
+    for protocol in (Mqtt, WebSocket):
+        path, value = f"{name}/{time.monotonic_ns()}", b"v" * size
+        async with asyncio.timeout(ANSWER_TIMEOUT_S):
+            client = await protocol(cluster, name).log_in()
+            await client.subscribe(path)
+            await client.publish(path, value)
+            assert await client.receive() == value
+        client.close()
+
+
+async def others_work(cluster: Cluster, newcomer: str) -> None:
+    for name in (newcomer, "backend", "admin"):
+        await round_trip(cluster, name)
+        cluster.quorate("topics", "set", cluster.profile(name, 0), f"{name}/native", newcomer, "--add=string")
+
+
+async def connections(limit: str, cluster: Cluster) -> None:
+    held: list[Mqtt] = []
+
+    async def take_all(name: str) -> None:
+        try:
+            while len(held) < CONNECTIONS_MAX:
+                held.append(await asyncio.wait_for(Mqtt(cluster, name).log_in(), ANSWER_TIMEOUT_S))
+        except Refused as refusal:
+            assert refusal.code == QUOTA_EXCEEDED and f"limit {limit}" in refusal.text, refusal
+        else:
+            raise AssertionError(f"nothing was refused at {len(held)} connections")
+
+    for newcomer, crowd in (("ann", ["greedy"] * 32), ("bob", cluster.users(100))):
+        before = cluster.refusals(limit)
+        await asyncio.gather(*map(take_all, crowd))
+        assert len(held) >= CONNECTIONS, f"only {len(held)} connections were admitted"
+        assert cluster.refusals(limit) >= before + len(crowd), "the refusals were not counted"
+        await others_work(cluster, newcomer)
+    await held[0].publish("oldest", b"still connected")
+    for client in held:
+        client.close()
+
+
+async def buffers(cluster: Cluster) -> None:
+    """The crowd begins large uploads and never finishes them."""
+    beginning = p.publish("stalled", bytes(MIB), qos=1)[:20_000]
+    for newcomer, crowd in (("ann", ["greedy"] * 100), ("bob", cluster.users(100) * 2)):
+        before = cluster.refusals("buffer_bytes")
+        held = await asyncio.gather(*(Mqtt(cluster, name).log_in() for name in crowd))
+        await asyncio.gather(*(client.link.send(beginning) for client in held))
+        cluster.until(lambda: cluster.metric("transfers_waiting") > 0)
+        await others_work(cluster, newcomer)
+        for name in ("backend", "admin"):
+            await round_trip(cluster, name, MIB)
+        assert cluster.metric("transfers_waiting") > 0, "the others were served only after the crowd"
+        assert cluster.metric("buffer_bytes") <= cluster.metric("buffer_limit_bytes")
+
+        endings = [asyncio.create_task(client.read()) for client in held]
+        ended, pending = await asyncio.wait(endings, return_when=asyncio.FIRST_COMPLETED)
+        for ending in pending:
+            ending.cancel()
+        await asyncio.gather(*endings, return_exceptions=True)
+        for refusal in (ending.exception() for ending in ended):
+            assert isinstance(refusal, Refused) and "limit buffer_bytes" in refusal.text, repr(refusal)
+        assert cluster.refusals("buffer_bytes") > before, "the disconnections were not counted"
+        for client in held:
+            client.close()
+        cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
+
+
+# This leaves the least memory for connections and buffers, but enough for their sessions.
+SMALL_NODE = {"limits_memory_bytes": "160MiB", "limits_state_bytes": "64MiB"}
+CHECKS: Checks = {
+    "connections": (partial(connections, "connections"), {"limits_connections": str(CONNECTIONS)}),
+    "connection_memory": (partial(connections, "connection_memory"), SMALL_NODE),
+    "buffer_bytes": (buffers, SMALL_NODE),
+}

@@ -1,0 +1,137 @@
+"""The phases in which a crowd receives or uploads values of 1 MiB.
+
+The command line has no slow QUIC client, so the phases for QUIC use fewer clients at full speed.
+"""
+
+import asyncio
+import json
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from functools import partial
+
+from crowds.clients import Client, Http, Mqtt, WebSocket
+from crowds.nodes import MIB, Cluster
+
+RECEIVERS, UPLOADERS, BROWSERS, WATCHERS = 1000, 500, 320, 64
+SLOW_BYTES_PER_S = 128 * 1024
+TRANSFER_TIMEOUT_S = 180
+FOLDERS = [f"documents/{number}" for number in range(64)]
+# Uploads replace values, because the state has no room for new ones.
+UPLOADS = [f"uploads/{number}" for number in range(4)]
+NOISE = random.Random(0).randbytes(MIB // 2).hex().encode()
+
+
+def large_value(label: str) -> bytes:
+    return (f"{label}:".encode() + NOISE)[:MIB]
+
+
+def documents(folder: str) -> list[str]:
+    return [f"{folder}/a", f"{folder}/b"]
+
+
+@dataclass
+class Crowd:
+    """The clients of one phase, which all use one node. A phase calls `on_start` just before its transfers."""
+
+    cluster: Cluster
+    node: int
+    on_start: Callable[[], None]
+    clients: list[Client] = field(default_factory=list)
+
+    async def log_in(self, protocol: type[Client], count: int, bytes_per_s: int = SLOW_BYTES_PER_S) -> None:
+        self.clients = [protocol(self.cluster, name, self.node, bytes_per_s) for name in self.cluster.users(count)]
+        await self.in_groups(lambda client: client.log_in())
+
+    async def in_groups(self, step: Callable[[Client], Awaitable[object]]) -> None:
+        """Stays below the limit on the logins that one address may have in progress."""
+        for first in range(0, len(self.clients), 50):
+            await complete(map(step, self.clients[first : first + 50]))
+
+
+async def complete(steps: Iterable[Awaitable[object]]) -> None:
+    results = await asyncio.gather(
+        *(asyncio.wait_for(step, TRANSFER_TIMEOUT_S) for step in steps), return_exceptions=True
+    )
+    errors = Counter(repr(result)[:300] for result in results if isinstance(result, BaseException))
+    assert not errors, f"{errors.total()} of {len(results)} clients failed: {errors.most_common(3)}"
+
+
+async def expect(client: Client, value: bytes) -> None:
+    assert await client.receive() == value, "the value differs"
+
+
+async def receive(protocol: type[Client], crowd: Crowd) -> None:
+    crowd.cluster.put("firmware", b"none", crowd.node)
+    await crowd.log_in(protocol, RECEIVERS)
+    await crowd.in_groups(lambda client: client.subscribe("firmware"))
+    await crowd.in_groups(lambda client: expect(client, b"none"))
+    value = large_value("firmware")
+    crowd.on_start()
+    crowd.cluster.put("firmware", value, crowd.node)
+    await complete(expect(client, value) for client in crowd.clients)
+
+
+async def upload(protocol: type[Client], crowd: Crowd) -> None:
+    await crowd.log_in(protocol, UPLOADERS)
+    sent = [
+        (client, UPLOADS[number % len(UPLOADS)], large_value(f"{protocol.__name__} {number}"))
+        for number, client in enumerate(crowd.clients)
+    ]
+    crowd.on_start()
+    await complete(client.publish(path, value) for client, path, value in sent)
+    for topic in UPLOADS:
+        _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
+        assert stored in (value for _, path, value in sent if path == topic), f"{topic} has none of the uploads"
+
+
+async def initial(protocol: type[Client], crowd: Crowd) -> None:
+    """The clients ask for more different values than the node's buffers can hold at once."""
+
+    async def browse(client: Client, folder: str) -> None:
+        await client.subscribe(folder)
+        received = [await client.receive() for _ in documents(folder)]
+        assert sorted(received) == list(map(large_value, documents(folder))), "the values differ"
+
+    await crowd.log_in(protocol, BROWSERS, 4 * SLOW_BYTES_PER_S)
+    crowd.on_start()
+    await complete(browse(client, FOLDERS[number % len(FOLDERS)]) for number, client in enumerate(crowd.clients))
+
+
+async def quic_receive(crowd: Crowd) -> None:
+    cluster, value = crowd.cluster, large_value("firmware")
+    cluster.put("firmware", b"none", crowd.node)
+    watch = [cluster.program, "topics", "watch", "firmware", "--json", f"--node=n{crowd.node + 1}"]
+    with ExitStack() as running:
+        outputs = [
+            running.enter_context(cluster.background(f"{name}.out", *watch, cluster.profile(name, crowd.node)))
+            for name in cluster.users(WATCHERS)
+        ]
+        cluster.until(lambda: all(b'"none"' in output.read_bytes() for output in outputs))
+        crowd.on_start()
+        cluster.put("firmware", value, crowd.node)
+        cluster.until(lambda: all(value in output.read_bytes() for output in outputs))
+
+
+async def quic_upload(crowd: Crowd) -> None:
+    options = [f"--window={UPLOADERS}", f"--value-bytes={MIB}", "--topics=2", "--json"]
+    crowd.on_start()
+    report = crowd.cluster.quorate("bench", "publish", crowd.cluster.profile("admin", crowd.node), *options)
+    assert json.loads(report.splitlines()[-1])["rate_per_s"] > 0, report
+
+
+PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
+    "mqtt_receive": partial(receive, Mqtt),
+    "websocket_receive": partial(receive, WebSocket),
+    "sse_receive": partial(receive, Http),
+    "quic_receive": quic_receive,
+    "mqtt_upload": partial(upload, Mqtt),
+    "websocket_upload": partial(upload, WebSocket),
+    "http_upload": partial(upload, Http),
+    "quic_upload": quic_upload,
+    "mqtt_initial": partial(initial, Mqtt),
+    "websocket_initial": partial(initial, WebSocket),
+    "sse_initial": partial(initial, Http),
+}
