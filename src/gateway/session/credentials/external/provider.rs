@@ -2,33 +2,26 @@
 //!
 //! The only addresses are the URL in the rules and the `jwks_uri` of the document there. Redirects are not followed.
 
-use std::future::poll_fn;
-use std::net::IpAddr;
-use std::pin::Pin;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::body::Body as _;
-use hyper::header::{ACCEPT, HOST, USER_AGENT};
-use hyper::http::uri::PathAndQuery;
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use hyper::header::ACCEPT;
+use hyper::{StatusCode, Uri};
+use reqwest::ClientBuilder;
+use reqwest::redirect::Policy;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use super::key_set::KeySet;
-use quorate_runtime::resolver::Resolver;
 use quorate_runtime::supervisor::Supervisor;
 
 /// How long both requests may take together.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long one address may take to accept a connection, before the next one is tried.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a direct connection may take, before the proxy in `HTTPS_PROXY` is tried.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
 /// Bytes of a discovery document or a key set.
 const DOCUMENT_BYTES_MAX: usize = 512 * 1024;
 /// Where operating systems keep the certificates of public authorities.
@@ -43,8 +36,6 @@ const CERTIFICATE_BUNDLES: [&str; 4] = [
 #[derive(Debug)]
 pub(super) struct Url {
     uri: Uri,
-    /// Without brackets.
-    host: String,
     has_tls: bool,
 }
 
@@ -67,7 +58,7 @@ impl Url {
                 );
             }
         };
-        Ok(Self { uri, host, has_tls })
+        Ok(Self { uri, has_tls })
     }
 }
 
@@ -114,36 +105,49 @@ pub(super) fn keys_url(issuer: &str, document: &[u8]) -> Result<Url, String> {
 }
 
 async fn get(supervisor: &Supervisor, url: &Url) -> Result<Vec<u8>, String> {
-    let stream = connect(url).await?;
-    if !url.has_tls {
-        return Box::pin(exchange(stream, &url.uri)).await;
+    let has_tls = url.has_tls;
+    let tls = supervisor.blocking("public authorities", move || tls_settings(has_tls)).await;
+    let tls = tls.map_err(|_| "the node is stopping")??;
+    let send = async |builder: ClientBuilder| {
+        let loopback = [(Ipv4Addr::LOCALHOST, 0).into(), (Ipv6Addr::LOCALHOST, 0).into()];
+        let client = builder
+            .tls_backend_preconfigured(tls.clone())
+            .redirect(Policy::none())
+            .resolve_to_addrs("localhost", &loopback)
+            .connect_timeout(CONNECT_TIME_MAX)
+            .user_agent("quorate")
+            .build()?;
+        client
+            .get(url.uri.to_string())
+            .header(ACCEPT, "application/json, application/jwk-set+json")
+            .send()
+            .await
+    };
+    // A node may have a proxy for its object store, through which an internal provider is not reachable.
+    let sent = match Box::pin(send(ClientBuilder::new().no_proxy())).await {
+        Err(error) if has_tls && error.is_connect() => Box::pin(send(ClientBuilder::new())).await,
+        direct => direct,
+    };
+    let mut response = sent.map_err(|error| root_cause(&error))?;
+    if response.status() != StatusCode::OK {
+        return Err(format!("the answer has status {}", response.status()));
     }
-    let settings = supervisor.blocking("public authorities", tls_settings).await;
-    let settings = settings.map_err(|_| "the node is stopping")??;
-    let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
-    let connecting = Box::pin(TlsConnector::from(Arc::new(settings)).connect(name, stream));
-    let stream = connecting.await.map_err(|error| error.to_string())?;
-    Box::pin(exchange(stream, &url.uri)).await
+    let mut bytes = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!("the answer has more than {DOCUMENT_BYTES_MAX} bytes"));
+        }
+    }
+    Ok(bytes)
 }
 
-async fn connect(url: &Url) -> Result<TcpStream, String> {
-    let port = url.uri.port_u16().unwrap_or(if url.has_tls { 443 } else { 80 });
-    let resolved = Resolver::system().resolve(&url.host, port, READ_TIME_MAX).await;
-    let mut addresses = resolved.into_addresses();
-    addresses.retain(|address| url.has_tls || address.ip().is_loopback());
-    let mut failure = "the host name has no address".to_owned();
-    for address in addresses {
-        failure = match tokio::time::timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => format!("{address}: {error}"),
-            Err(_) => format!("{address} does not answer"),
-        };
-    }
-    Err(failure)
+fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
-/// Trusts the authorities in the file `SSL_CERT_FILE`, or else the operating system's. Blocks.
-fn tls_settings() -> Result<ClientConfig, String> {
+/// The authorities in the file `SSL_CERT_FILE`, or else the operating system's. Blocks.
+fn public_authorities() -> Result<RootCertStore, String> {
     let bundle = match std::env::var_os("SSL_CERT_FILE") {
         Some(file) => std::fs::read(file).map_err(|error| format!("SSL_CERT_FILE: {error}"))?,
         None => {
@@ -156,47 +160,14 @@ fn tls_settings() -> Result<ClientConfig, String> {
     if roots.is_empty() {
         return Err("no CA certificate was found; set SSL_CERT_FILE to a PEM file".to_owned());
     }
+    Ok(roots)
+}
+
+fn tls_settings(has_tls: bool) -> Result<ClientConfig, String> {
+    let roots = if has_tls { public_authorities()? } else { RootCertStore::empty() };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-async fn exchange<S>(stream: S, uri: &Uri) -> Result<Vec<u8>, String>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let request = Request::get(uri.path_and_query().map_or("/", PathAndQuery::as_str))
-        .header(HOST, uri.authority().map_or("", |authority| authority.as_str()))
-        .header(ACCEPT, "application/json, application/jwk-set+json")
-        .header(USER_AGENT, "quorate")
-        .body(String::new())
-        .map_err(|error| error.to_string())?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(|error| error.to_string())?;
-    let answer = async {
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        if response.status() != StatusCode::OK {
-            return Err(format!("the answer has status {}", response.status()));
-        }
-        let (mut body, mut bytes) = (response.into_body(), Vec::new());
-        while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-            let frame = frame.map_err(|error| error.to_string())?;
-            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
-            if bytes.len() > DOCUMENT_BYTES_MAX {
-                return Err(format!("the answer has more than {DOCUMENT_BYTES_MAX} bytes"));
-            }
-        }
-        Ok(bytes)
-    };
-    // An error of the connection also ends the answer, unless that is complete.
-    let driving = async {
-        let _ended = connection.await;
-        std::future::pending::<std::convert::Infallible>().await
-    };
-    tokio::select! {
-        answer = answer => answer,
-        never = driving => match never {},
-    }
 }
