@@ -129,6 +129,7 @@ fn topics(count: u64, properties: &[(&str, &str)]) -> Vec<Arc<TopicInfo>> {
         specification: Arc::clone(&specification),
         added: Index::new(1, 0),
         derivation: 0,
+        owner_needs_permission: false,
     };
     (0..count).map(|number| Arc::new(topic(number))).collect()
 }

@@ -22,6 +22,8 @@ use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::session::trees::{SessionTree, SessionTrees};
 use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::removal::pass::Facts;
+use crate::session::table::SessionTable;
 
 /// Starts of former members that are kept. Identifiers rise with each node that joins.
 const FORMER_RUNS_MAX: usize = 16;
@@ -291,13 +293,25 @@ impl Configuration {
     pub(crate) fn change_security(&mut self, revision: Revision) -> Result<(), Rejection> {
         let script = Script::parse(&revision.script).map_err(|_| Rejection::InvalidScript)?;
         // Members below that level cannot parse such a script.
-        let is_too_new = self.feature_level < FeatureLevel::BUDGETS
-            && script.statements.iter().any(|line| line.statement.needs_level_7());
+        let is_too_new = script
+            .statements
+            .iter()
+            .any(|line| line.statement.feature_level() > self.feature_level);
         if is_too_new || !script.is_storable() || self.security.change(revision).is_err() {
             return Err(Rejection::InvalidScript);
         }
         self.security_hash = hash_of(&self.security);
         Ok(())
+    }
+
+    /// What the conditions of removal policies are compared with.
+    pub(crate) fn removal_facts<'a>(
+        &'a self,
+        sessions: &'a SessionTable,
+        wall_time_ms: u64,
+    ) -> Facts<'a> {
+        let readers = (self.feature_level >= FeatureLevel::FAIR_SHARES).then(|| self.security());
+        Facts { sessions, members: self.members(), wall_time_ms, readers }
     }
 
     /// Replaces password hashes, by principal and former hash, without a new version of the store.

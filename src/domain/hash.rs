@@ -113,6 +113,7 @@ pub(crate) enum ItemKind {
     /// How far the queue of messages for sessions reaches.
     Queue = 70,
     QueuedMessage = 71,
+    OwnerNeedsPermission = 150,
 }
 
 /// The hash of an item that is a few numbers. Inlined, its length is known, which halves its time.

@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut};
 
 use super::id::{Index, StreamId, TopicId};
 use super::topic::path::TopicPath;
+use crate::limits::{Exceeded, Limit};
 
 /// The outcome of one command. The same on every node; kept in the session's answer ring.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,10 +215,44 @@ fn read_bool(bytes: &mut &[u8]) -> Option<bool> {
     }
 }
 
-/// Why a command changed nothing. Numbers are wire error codes: by area, never reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
-#[repr(u16)]
-pub enum Rejection {
+macro_rules! rejections {
+    ($($(#[$attribute:meta])* $name:ident = $code:literal,)+) => {
+        /// Why a command changed nothing. Numbers are wire error codes: by area, never reused.
+        ///
+        /// Only the number is part of the state, so reasons are compared by it. A snapshot does not keep the name of a limit.
+        #[derive(Debug, Clone, Copy, Eq, thiserror::Error)]
+        pub enum Rejection {
+            $($(#[$attribute])* $name,)+
+            /// [`Self::TooMany`] with its limit.
+            #[error("{0}")]
+            Exceeds(#[from] Exceeded),
+            /// [`Self::TooManySessions`] with its limit.
+            #[error("{0}")]
+            NewSessionExceeds(Exceeded),
+        }
+
+        impl Rejection {
+            /// One reason for each number.
+            pub const ALL: [Self; [$($code),+].len()] = [$(Self::$name),+];
+
+            /// The stable number of this reason on the wire and in the log.
+            #[must_use]
+            pub fn code(self) -> u16 {
+                match self {
+                    $(Self::$name => $code,)+
+                    // This limit is a part of the state limit.
+                    Self::Exceeds(it) | Self::NewSessionExceeds(it) if it.limit == Limit::SessionBytes => {
+                        Self::StateLimit.code()
+                    }
+                    Self::Exceeds(_) => Self::TooMany.code(),
+                    Self::NewSessionExceeds(_) => Self::TooManySessions.code(),
+                }
+            }
+        }
+    };
+}
+
+rejections! {
     /// The command's bytes could not be decoded.
     #[error("the command could not be decoded")]
     Undecodable = 110,
@@ -379,67 +414,20 @@ pub enum Rejection {
     RemoteMoved = 724,
 }
 
-impl Rejection {
-    /// Every reason there is.
-    pub const ALL: [Self; 52] = [
-        Self::Undecodable,
-        Self::NoSuchSession,
-        Self::StaleEpoch,
-        Self::StaleRoles,
-        Self::Gap,
-        Self::Forgotten,
-        Self::WrongSecret,
-        Self::RefusedByHost,
-        Self::TooMany,
-        Self::StaleHost,
-        Self::SessionExists,
-        Self::InvalidScope,
-        Self::InvalidSessionChange,
-        Self::ClientIdTaken,
-        Self::ClientIdBusy,
-        Self::NoSuchTopic,
-        Self::ExistsMismatch,
-        Self::InvalidPath,
-        Self::InvalidSpecification,
-        Self::IncompatibleValue,
-        Self::UnsatisfiedConstraint,
-        Self::InvalidStream,
-        Self::ValueTooLarge,
-        Self::InvalidSelector,
-        Self::InvalidConstraint,
-        Self::ExclusiveWriter,
-        Self::OverlappingWriter,
-        Self::ReferenceTopic,
-        Self::InvalidView,
-        Self::NotTimeSeries,
-        Self::NoSuchEvent,
-        Self::EventTooEarly,
-        Self::TooExpensive,
-        Self::NoSuchIssuer,
-        Self::TooManyRevocations,
-        Self::QuotaExceeded,
-        Self::PermissionDenied,
-        Self::ConfigurationConflict,
-        Self::InvalidScript,
-        Self::AlreadyBootstrapped,
-        Self::NodeNameTaken,
-        Self::NoSuchMember,
-        Self::MemberNeeded,
-        Self::TooManySessions,
-        Self::StateLimit,
-        Self::HandlerExists,
-        Self::InvalidCollector,
-        Self::InvalidBranchMapping,
-        Self::InvalidRemote,
-        Self::RemoteBranchTaken,
-        Self::RemoteTopic,
-        Self::RemoteMoved,
-    ];
+impl PartialEq for Rejection {
+    fn eq(&self, other: &Self) -> bool {
+        self.code() == other.code()
+    }
+}
 
-    /// The stable number of this reason on the wire and in the log.
+impl Rejection {
+    /// The limit that has caused it, if that is known.
     #[must_use]
-    pub fn code(self) -> u16 {
-        self as u16
+    pub fn exceeded(self) -> Option<Exceeded> {
+        match self {
+            Self::Exceeds(exceeded) | Self::NewSessionExceeds(exceeded) => Some(exceeded),
+            _ => None,
+        }
     }
 
     /// The reason of a number.

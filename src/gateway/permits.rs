@@ -32,8 +32,7 @@ pub struct Permits {
     pub(super) large_requests: Arc<NetworkPermits>,
     pub(super) missing_topics: Arc<Semaphore>,
     pub(super) backups: BackupSlots,
-    /// For writes, if `limits.publish_rate_max` is set.
-    pub(super) publish_rates: Option<PublishRates>,
+    pub(super) publish_rates: PublishRates,
 }
 
 impl Permits {
@@ -47,7 +46,7 @@ impl Permits {
             large_requests: NetworkPermits::new(LARGE_REQUESTS_MAX),
             missing_topics: Arc::new(Semaphore::new(MISSING_TOPICS_MAX)),
             backups: BackupSlots::default(),
-            publish_rates: limits.configured.publish_rate_max.map(PublishRates::new),
+            publish_rates: PublishRates::default(),
         }
     }
 }

@@ -16,6 +16,7 @@ use super::server_reference;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::open::handover;
+use quorate_gateway::session::service::PublishRates;
 use quorate_gateway::stream_front::{Stream, StreamFront};
 use quorate_runtime::rate_limit::{Quota, RateLimiters};
 use quorate_transport::{ConnectionPermit, DeviceChain};
@@ -30,7 +31,8 @@ pub struct MqttFront {
     pub(super) arrivals: Arc<Arrivals>,
     pub(super) advances: Arc<Advances>,
     /// Messages by principal, if `mqtt.publish_rate_max` is set.
-    pub(super) publish_rates: Option<Mutex<RateLimiters<Arc<str>>>>,
+    pub(super) publish_rates: PublishRates,
+    pub(super) publish_rate_max: Option<u32>,
     /// Turns of retained messages by principal.
     pub(super) retained_turns: Mutex<RateLimiters<Arc<str>>>,
     /// The advertised addresses of other members, without TLS and with it. Set when the node hands its clients over.
@@ -52,7 +54,8 @@ impl MqttFront {
             grouping: Grouping::default(),
             arrivals: Arc::default(),
             advances: Advances::start(context),
-            publish_rates: settings.publish_rate_max.map(limiters),
+            publish_rates: PublishRates::default(),
+            publish_rate_max: settings.publish_rate_max,
             retained_turns: limiters(settings.retained_rate_max.div_ceil(RETAINED_PER_TURN)),
             server_references: OnceLock::new(),
         });

@@ -67,7 +67,8 @@ fn is_sent_legally(headers: &Headers) {
         properties: Some((&encoded, Properties::default())),
         payload: b"x",
     };
-    assert!(sent.put(&mut output, usize::MAX));
+    assert!(sent.put_head(&mut output, usize::MAX));
+    output.extend_from_slice(sent.payload);
     let packet = take_packet(&mut output, usize::MAX).ok().flatten();
     let read = packet.map(|(first, body)| ClientPacket::decode(Version::Five, first, body));
     let expected = (&properties, &Bytes::from_static(b"x"));

@@ -25,13 +25,16 @@ use crate::MqttFront;
 use quorate_domain::id::Position;
 use quorate_domain::limits::{CLIENT_ID_BYTES_MAX, WILL_BYTES_MAX};
 use quorate_domain::session::delivery_settings::CONFLATION;
+use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX};
 use quorate_gateway::session::credentials::secret::draw_session_id;
-use quorate_gateway::session::open::by_client_id::{self, Departure, Identified, Identity};
+use quorate_gateway::session::open::by_client_id::{
+    self, Arrival, Departure, Identified, Identity,
+};
 use quorate_gateway::session::open::precondition::{Candidate, Precondition};
 use quorate_gateway::session::open::{ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
-use quorate_gateway::tcp::QUEUE_TIMEOUT;
+use quorate_gateway::tcp::{ABANDONED_AFTER, QUEUE_TIMEOUT};
 use quorate_protocol::frame::PAYLOAD_BYTES_MAX;
 use quorate_protocol::handshake::{Credentials, Hello};
 use quorate_protocol::{ErrorCode, VERSION};
@@ -233,7 +236,7 @@ async fn accept(
             NotConnected if departure.get() == Some(&Departure::AfterMessage) => {
                 log("the client has given up, and is connected again; its messages were not published");
             }
-            ClientIdTaken => {
+            ClientIdTaken | ErrorCode::TooManySessions => {
                 refusal_log.write(context, front, RefusedClient::Authenticated(&connect), text);
             }
             _ => {}
@@ -356,9 +359,16 @@ async fn open_session(
     check: Precondition<'_>,
     mut deadline: Instant,
 ) -> Result<Identified, OpenRefused> {
-    let front = Front { encoding: RECORDS, message_bytes_max: PACKET_BYTES_MAX };
+    let front = Front {
+        kind: ConnectionKind::OtherSession,
+        encoding: RECORDS,
+        message_bytes_max: PACKET_BYTES_MAX,
+    };
     let login = context.replication.waiting_clients().login();
+    let mut renewed = None;
     loop {
+        let identity =
+            Identity { arrival: renewed.as_ref().unwrap_or(identity.arrival), ..identity };
         let since = context.clock.now();
         let permit = context.permits.handshakes.take_in_turn(client.network, QUEUE_TIMEOUT).await;
         deadline += context.clock.since(since);
@@ -372,6 +382,10 @@ async fn open_session(
         }
         drop(permit);
         tokio::time::sleep(TAKEOVER_PAUSE).await;
+        // The runs of a script wait here for each other, which is no sign that a device has given up.
+        let view = context.replication.shared_view();
+        let abandoned_at = context.clock.now() + ABANDONED_AFTER;
+        renewed = identity.client_id.map(|id| Arrival::new(view.sessions(), id, abandoned_at));
     }
 }
 

@@ -188,7 +188,7 @@ async fn connect(
     if let Some((pause, _)) = wait {
         // As an unauthenticated connection it would delay the other clients of its address.
         permit.authenticated();
-        let answer = socket.output.split();
+        let answer = std::mem::take(&mut socket.output);
         socket.linger(context.shutdown.pause(pause)).await;
         socket.output = answer;
     }

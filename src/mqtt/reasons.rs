@@ -12,6 +12,14 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
+    /// Adds the topic or filter to the text of a limit.
+    pub(super) fn of_limit_at(self, name: &str) -> Self {
+        match self.code {
+            ErrorCode::TooMany => Self { text: format!("{name:.256}: {}", self.text), ..self },
+            _ => self,
+        }
+    }
+
     pub(super) fn new(code: ErrorCode, text: impl ToString) -> Self {
         Self { code, text: text.to_string() }
     }

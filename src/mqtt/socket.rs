@@ -4,13 +4,16 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
-use super::codec::{Violation, take_packet};
+use super::codec::{Violation, announced_bytes, take_packet};
+use super::connection::output::Output;
+use super::handshake::PACKET_BYTES_MAX;
 use super::server_reference::Port;
 use quorate_gateway::stream_front::Stream;
+use quorate_runtime::memory::{InputGate, LARGE_BYTES};
 
 /// What is read at once.
 const READ_BYTES: usize = 16 * 1024;
@@ -27,7 +30,8 @@ pub(super) struct Socket {
     pub(super) port: Option<Port>,
     input: BytesMut,
     /// Packets that wait to be written.
-    pub(super) output: BytesMut,
+    pub(super) output: Output,
+    pub(super) gate: InputGate,
     /// The stream may still hold some of them.
     needs_flush: bool,
     /// Nothing more can be read.
@@ -50,12 +54,13 @@ pub(super) enum Progress {
 
 impl Socket {
     pub(super) fn new(stream: Box<dyn Stream>, port: Option<Port>) -> Self {
-        let (input, output) = (BytesMut::new(), BytesMut::new());
+        let (input, output) = (BytesMut::new(), Output::default());
         Self {
             stream,
             port,
             input,
             output,
+            gate: InputGate::default(),
             needs_flush: false,
             has_ended: false,
             turn_bytes: 0,
@@ -80,10 +85,11 @@ impl Socket {
     /// The next packet, if it has come: its first byte and its body.
     pub(super) fn packet(&mut self, bytes_max: usize) -> Result<Option<(u8, Bytes)>, Violation> {
         let packet = take_packet(&mut self.input, bytes_max)?;
-        if self.input.is_empty() {
-            self.input = BytesMut::new();
+        // The rest of the input would keep the memory of a large packet.
+        if self.input.is_empty() || packet.as_ref().is_some_and(|it| it.1.len() >= LARGE_BYTES) {
+            self.input = BytesMut::from(&self.input[..]);
         }
-        Ok(packet)
+        Ok(packet.map(|(first, body)| (first, self.gate.finish_as(body))))
     }
 
     /// The first byte that no packet has taken.
@@ -141,21 +147,37 @@ impl Socket {
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.needs_flush = true;
         while !self.output.is_empty() {
-            let bytes = match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output)) {
-                Ok(0) | Err(_) => self.output.len(),
-                Ok(bytes) => bytes,
+            let bytes = match Pin::new(&mut self.stream).poll_write(context, self.output.front()) {
+                Poll::Ready(Ok(0) | Err(_)) => self.output.front().len(),
+                Poll::Ready(Ok(bytes)) => bytes,
+                Poll::Pending => {
+                    if let Some(account) = self.gate.account() {
+                        self.output.count_tail(account);
+                    }
+                    return Poll::Pending;
+                }
             };
-            self.output.advance(bytes);
+            self.output.consume(bytes);
+            self.gate.written(bytes);
             self.turn_bytes += bytes;
             self.written_bytes += bytes;
         }
         let _next_read_fails = ready!(Pin::new(&mut self.stream).poll_flush(context));
-        (self.output, self.needs_flush) = (BytesMut::new(), false);
+        (self.output, self.needs_flush) = (Output::default(), false);
         Poll::Ready(())
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.written_bytes = 0;
+        let received = self.input.len();
+        let is_unfinished = |length: &usize| (received + 1..=PACKET_BYTES_MAX).contains(length);
+        if let Some(length) = announced_bytes(&self.input).filter(is_unfinished) {
+            ready!(self.gate.poll_admitted(context, length, received));
+            if length >= LARGE_BYTES && self.gate.account().is_some() {
+                // A buffer that grows by doubling would exceed the reservation.
+                self.input.reserve(length + READ_BYTES - received);
+            }
+        }
         let mut space = [0; READ_BYTES];
         let mut read = ReadBuf::new(&mut space);
         let result = ready!(Pin::new(&mut self.stream).poll_read(context, &mut read));
@@ -187,6 +209,7 @@ impl Socket {
     }
 
     async fn discard(&mut self) {
+        self.gate.finish();
         self.turn_bytes = 0;
         while !self.has_ended {
             self.input = BytesMut::new();

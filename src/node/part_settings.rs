@@ -10,6 +10,7 @@ use quorate_storage::index::{IndexLocation, MemoryStore};
 use super::Retention;
 use super::start::Setup;
 use quorate_domain::id::NodeId;
+use quorate_domain::limits::FairShare;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_replication::local::LocalLogSettings;
 use quorate_replication::{
@@ -135,9 +136,14 @@ pub(super) fn timing(cluster: &ClusterSettings) -> Timing {
     }
 }
 
+/// Room for connections that have not logged in, or were refused. It is twice what the limits of addresses admit without delay.
+const UNKNOWN_CONNECTIONS: usize = 8_192;
+
 pub(super) fn client_endpoint(settings: &NodeSettings) -> EndpointLimits {
     EndpointLimits {
-        connections_max: settings.limits.connections as usize,
+        // The gateway applies the limit itself, once it knows who a client is.
+        connections_max: FairShare::above(settings.limits.connections.into()).capacity() as usize
+            + UNKNOWN_CONNECTIONS,
         proxies: settings.client.proxies.clone(),
         trusted_proxies: quorate_transport::TrustedProxies {
             proxy_protocol: settings.client.proxy_protocol.clone(),

@@ -13,6 +13,8 @@ use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket;
 use quorate_protocol::frame::{self, FrameError};
+#[cfg(feature = "server")]
+use quorate_runtime::memory::{BufferAccount, InputGate};
 
 /// Pieces taken from the library in one read.
 const PIECES_MAX: usize = 8;
@@ -49,6 +51,8 @@ pub struct FrameReceiver {
     /// The frame being assembled, with its length prefix; empty between frames.
     assembly: BytesMut,
     bytes_max: usize,
+    #[cfg(feature = "server")]
+    gate: InputGate,
 }
 
 impl FrameReceiver {
@@ -60,6 +64,8 @@ impl FrameReceiver {
             filled: 0,
             assembly: BytesMut::new(),
             bytes_max,
+            #[cfg(feature = "server")]
+            gate: InputGate::default(),
         }
     }
 
@@ -67,6 +73,12 @@ impl FrameReceiver {
     /// unauthenticated client gets less room than a member's.
     pub fn limit_frames(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
+    }
+
+    /// Makes large frames wait for memory of this account.
+    #[cfg(feature = "server")]
+    pub fn charge_to(&mut self, account: BufferAccount) {
+        self.gate = InputGate::new(account);
     }
 
     /// The next frame, or `None` after the clean end of the stream. Cancel-safe: no received byte is
@@ -79,6 +91,12 @@ impl FrameReceiver {
             if let Some(frame) = self.take()? {
                 return Ok(Some(frame));
             }
+            #[cfg(feature = "server")]
+            std::future::poll_fn(|context| {
+                let received = self.assembly.len();
+                self.gate.poll_admitted(context, received + self.missing(), received)
+            })
+            .await;
             if !self.fill().await? {
                 return match self.missing() {
                     0 => Ok(None),
@@ -178,6 +196,9 @@ impl FrameReceiver {
         if self.assembly.len() < wanted || wanted == frame::LENGTH_BYTES {
             return Ok(None);
         }
+        // The limits on commands and requests take over.
+        #[cfg(feature = "server")]
+        self.gate.finish();
         let mut whole = std::mem::take(&mut self.assembly).freeze();
         whole.advance(frame::LENGTH_BYTES);
         Ok(Some(part(whole)))

@@ -14,6 +14,8 @@ use super::simulated;
 #[cfg(feature = "websocket")]
 use super::websocket;
 use quorate_protocol::frame;
+#[cfg(feature = "server")]
+use quorate_runtime::memory::BufferAccount;
 
 /// Limit of bytes that wait for a flush; only a caller that does not flush exceeds it.
 pub const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -72,11 +74,27 @@ pub struct FrameSender {
     tail: BytesMut,
     queued_bytes: usize,
     bytes_max: usize,
+    #[cfg(feature = "server")]
+    account: Option<BufferAccount>,
 }
 
 impl FrameSender {
     pub(super) fn new(stream: SendHalf, bytes_max: usize) -> Self {
-        Self { stream, queue: VecDeque::new(), tail: BytesMut::new(), queued_bytes: 0, bytes_max }
+        Self {
+            stream,
+            queue: VecDeque::new(),
+            tail: BytesMut::new(),
+            queued_bytes: 0,
+            bytes_max,
+            #[cfg(feature = "server")]
+            account: None,
+        }
+    }
+
+    /// Reports the bytes that the stream takes to this account.
+    #[cfg(feature = "server")]
+    pub fn report_to(&mut self, account: &BufferAccount) {
+        self.account = Some(account.clone());
     }
 
     /// Queues one frame and flushes all that is queued. Once polled, the frame is queued completely; if
@@ -162,6 +180,10 @@ impl FrameSender {
         while !self.queue.is_empty() {
             let pieces = self.queue.make_contiguous();
             let (bytes, whole) = self.stream.write(pieces).await?;
+            #[cfg(feature = "server")]
+            if let Some(account) = &self.account {
+                account.transferred(bytes);
+            }
             self.queue.drain(..whole);
             self.queued_bytes = self.queued_bytes.saturating_sub(bytes);
         }

@@ -76,6 +76,7 @@ assets! {
     "/console/parts/samples.mjs" SCRIPT "console/parts/samples.mjs";
     "/console/parts/table.mjs" SCRIPT "console/parts/table.mjs";
     "/console/parts/tree.mjs" SCRIPT "console/parts/tree.mjs";
+    "/console/parts/usage.mjs" SCRIPT "console/parts/usage.mjs";
     "/console/parts/value.mjs" SCRIPT "console/parts/value.mjs";
     "/console/style.css" STYLE "console/style.css";
 }

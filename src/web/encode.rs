@@ -151,6 +151,7 @@ mod tests {
             specification: Arc::new(specification),
             added: Index(0),
             derivation: 0,
+            owner_needs_permission: false,
         }
     }
 

@@ -63,6 +63,7 @@ use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::address::WebAddress;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::delivery::item::Encoding;
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
@@ -197,10 +198,11 @@ async fn open_session(
     client: ClientAddress,
     hello: Hello,
     encoding: Encoding,
+    kind: ConnectionKind,
 ) -> Result<Opened, OpenRefused> {
     let network = client.network;
     let opening = |front, deadline| open::open(gateway, client, &hello, front, deadline);
-    open_in_turn(gateway, network, encoding, opening).await
+    open_in_turn(gateway, network, encoding, kind, opening).await
 }
 
 /// As [`open_session`], by a function that is given the front and the deadline.
@@ -208,6 +210,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
     gateway: &GatewayContext,
     network: Option<IpAddr>,
     encoding: Encoding,
+    kind: ConnectionKind,
     open: impl FnOnce(Front, Instant) -> F,
 ) -> Result<Opened, OpenRefused> {
     let opening = async {
@@ -216,7 +219,7 @@ async fn open_in_turn<F: Future<Output = Result<Opened, OpenRefused>>>(
         let _permit = permit.ok_or_else(|| {
             OpenRefused::new(ErrorCode::Overloaded, "too many sessions are being opened")
         })?;
-        let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
+        let front = Front { kind, encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
         open(front, gateway.clock.now() + timeout).await
     };
     let mut stop = gateway.supervisor.stop_signal();

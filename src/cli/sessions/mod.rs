@@ -7,6 +7,7 @@ mod list;
 pub mod locks;
 pub mod requests;
 pub mod trees;
+mod usage;
 mod watch;
 mod watchdog;
 
@@ -71,6 +72,12 @@ enum Subcommands {
         #[arg(long, value_name = "POSITION")]
         from: Option<Position>,
         /// Print one JSON object per change.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Show the five principals that use the most of each shared resource.
+    Usage {
+        /// Print one JSON object per item.
         #[arg(long)]
         json: bool,
     },
@@ -143,6 +150,7 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Explain { session, from, json } => {
                 explain::explain(&client, session, from, json).await
             }
+            Subcommands::Usage { json } => usage::show(&client, json).await,
             Subcommands::Close { wanted } => control::close(&client, &wanted).await,
             Subcommands::Set(arguments) => control::set(&client, &arguments).await,
             Subcommands::Select(arguments) => control::select(&client, arguments, true).await,

@@ -304,6 +304,17 @@ impl Client {
         Ok(String::from_utf8_lossy(&json).into_owned())
     }
 
+    /// Lists the principals that use the most of each shared resource, as a JSON array of the objects that
+    /// `quorate sessions usage --json` prints. Requires the permission `VIEW_SESSION`.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the request fails. A node of an earlier version cannot decode it.
+    pub async fn usage(&self) -> Result<String, RequestError> {
+        let json =
+            self.ask(Query::Usage, Level::Local, pick!(Answer::Usage { json } => json)).await?;
+        Ok(String::from_utf8_lossy(&json).into_owned())
+    }
+
     async fn configure(&self, query: Query) -> Result<(), RequestError> {
         self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }

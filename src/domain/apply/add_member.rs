@@ -11,7 +11,8 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{NodeId, SessionId};
-use crate::limits::{MEMBERS_MAX, NODE_NAME_BYTES_MAX};
+use crate::limits::Limit;
+use crate::limits::NODE_NAME_BYTES_MAX;
 use crate::node::feature_level::FeatureLevel;
 use crate::node::members::{Member, MemberRole};
 use crate::outcome::{Outcome, Rejection};
@@ -82,7 +83,8 @@ impl AddMember {
             let is_same = member.nonce == self.nonce;
             return if is_same { Ok(Outcome::Unchanged) } else { Err(Rejection::NodeNameTaken) };
         }
-        if members.len() >= MEMBERS_MAX || self.name.len() > NODE_NAME_BYTES_MAX {
+        Limit::Members.check(members.len() + 1)?;
+        if self.name.len() > NODE_NAME_BYTES_MAX {
             return Err(Rejection::TooMany);
         }
         let role = if self.replica { MemberRole::Replica } else { MemberRole::Joining };

@@ -11,8 +11,9 @@ use crate::command::target::Target;
 use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::id::SessionId;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
-use crate::outcome::{Outcome, Rejection};
+use crate::outcome::Outcome;
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::session::table::SessionTable;
 use crate::topic::path::TopicPath;
@@ -97,9 +98,8 @@ impl AddMessageTopic {
             return Ok(Outcome::Unchanged);
         }
         let principal = sessions.principal(context.origin.session);
-        if topics.of_messages().count_of(principal) >= self.topics_max as usize {
-            return Err(Rejection::TooMany);
-        }
+        Limit::MqttTopics
+            .check_at(topics.of_messages().count_of(principal) + 1, self.topics_max.into())?;
         if let Outcome::Topic { id, .. } = self.topic.apply(topics, sessions, context, effects)? {
             topics.of_messages_mut().insert(id, principal);
         }

@@ -109,7 +109,9 @@ pub(super) fn add(
     effects: &mut Effects<'_>,
 ) -> Result<TopicId, Rejection> {
     let policy = policy_of(&specification);
-    if policy.is_some() {
+    if policy.is_some()
+        && (context.feature_level < FeatureLevel::FAIR_SHARES || context.state_limit.is_none())
+    {
         topics.removals().check_room()?;
     }
     if let Some(reference) = topics.at(&path).map(|topic| topic.info().id)
@@ -117,7 +119,7 @@ pub(super) fn add(
     {
         effects.push(Effect::TopicRemoved(info));
     }
-    let info = topics.add(path, specification, context.index);
+    let info = topics.add_by(path, specification, context.index, sessions.is_sender_end_user());
     let (id, session) = (info.id, context.origin.session);
     if let Some(policy) = policy {
         // Older members remove all that a policy names.

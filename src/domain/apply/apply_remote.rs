@@ -13,7 +13,7 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Index, Lineage, Position, SessionId, TopicId};
-use crate::limits::PAGE_ITEMS_MAX;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -276,9 +276,8 @@ impl ApplyRemote {
         }
         let is_more = |change: &&RemoteChange| matches!(change, RemoteChange::Add { path, .. } if topics.written_at(path).is_none());
         let most = count + changes.iter().filter(is_more).count();
-        if changes.len() > PAGE_ITEMS_MAX || most > TOPICS_MAX {
-            return Err(Rejection::TooMany);
-        }
+        Limit::RequestItems.check(changes.len())?;
+        Limit::RemoteTopics.check_at(most, TOPICS_MAX as u64)?;
         for change in changes {
             match change {
                 RemoteChange::Add { path, specification, is_empty } => {
@@ -334,6 +333,7 @@ mod tests {
     use crate::command::{
         AddTopic, Command, OpenSession, PutRemote, PutView, RemoveRemote, RemoveTopics,
     };
+    use crate::limits::PAGE_ITEMS_MAX;
     use crate::machine::{Machine, invariants};
     use crate::topic::specification::TopicType;
 
@@ -573,7 +573,7 @@ mod tests {
                     Sender::Session | Sender::Either => fixture.send(ONE, command),
                 };
                 if let Outcome::Rejected(reason) = outcome {
-                    reached.insert(reason);
+                    reached.insert(reason.code());
                 }
             }
             let restored = Machine::from_records(fixture.machine.to_records()).unwrap();
@@ -585,7 +585,7 @@ mod tests {
             Rejection::RemoteTopic,
             Rejection::RemoteMoved,
         ] {
-            assert!(reached.contains(&reason), "{reason:?}");
+            assert!(reached.contains(&reason.code()), "{reason:?}");
         }
     }
 }

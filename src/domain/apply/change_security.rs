@@ -23,6 +23,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
 use crate::security::authorizer::{Authorizer, Denied};
 use crate::security::permission::GlobalPermission;
+use crate::security::permission::Safeguard;
 use crate::security::revisions::Revision;
 use crate::security::script::{Script, Statement};
 use crate::security::store::{PRINCIPAL_REMOVED, SecurityStore};
@@ -263,7 +264,9 @@ fn follow_removals(
         if existed && sessions.wills().get(id).is_some_and(|it| it.will.is_message()) {
             // It ends with its roles, and so keeps its will. Otherwise its device would be shown as online for ever.
             end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);
-        } else if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED)) {
+        } else if exists && (existed || before.properties.contains_key(PRINCIPAL_REMOVED))
+            || existed && now.safeguards().has(Safeguard::RemovalEndsSessions)
+        {
             // Deleting frees memory, so there is always room for it.
             let _deleted = sessions.set_will(id, None);
             end(sessions, effects, id, SessionInput::Close, CloseReason::ByController);

@@ -18,7 +18,7 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision, Effects};
 use crate::effect::{CloseReason, Effect, SessionChange};
 use crate::id::SessionId;
-use crate::limits::PAGE_ITEMS_MAX;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
@@ -232,9 +232,7 @@ impl ControlSessions {
         context: &Context,
         effects: &mut Effects<'_>,
     ) -> Decision {
-        if self.sessions.len() > PAGE_ITEMS_MAX {
-            return Err(Rejection::TooMany);
-        }
+        Limit::RequestItems.check(self.sessions.len())?;
         let count = match &self.control {
             SessionControl::Close => self.close(sessions, context, effects)?,
             SessionControl::Change(change) => {
@@ -304,9 +302,7 @@ impl ControlSessions {
             after.check_limits()?;
             // All together, as if they had one principal.
             growth += after.bytes().saturating_sub(before.bytes());
-            if growth > 0 && !sessions.may_grow(session, growth) {
-                return Err(Rejection::TooMany);
-            }
+            sessions.check_growth(session, growth)?;
             changed.push((session.id(), after));
         }
         let count = changed.len();
@@ -421,6 +417,7 @@ mod tests {
     use crate::command::{Command, ReleaseLock, Select};
     use crate::id::Origin;
     use crate::limits;
+    use crate::limits::PAGE_ITEMS_MAX;
 
     fn control(sessions: &[SessionId], control: SessionControl) -> Command {
         let sessions = sessions.iter().copied().collect();

@@ -9,6 +9,7 @@
 //! A client's command also needs a variant of `ClientCommand`, an arm in `translate/mod.rs`, a method of
 //! `Client`, a row in `docs/reference/protocol.md` and a line in each of three files of `tests/fixtures`.
 
+pub(super) mod abandoned_locks;
 pub(super) mod acquire_lock;
 pub(super) mod add_member;
 pub(super) mod add_message_topic;

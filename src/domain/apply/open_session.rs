@@ -229,9 +229,7 @@ impl OpenSession {
             // Its password or token may have been revoked after it was checked.
             return Err(Rejection::ConfigurationConflict);
         }
-        if !sessions.may_open(&session) {
-            return Err(Rejection::TooManySessions);
-        }
+        sessions.check_opening(&session).map_err(Rejection::NewSessionExceeds)?;
         if configuration.feature_level() >= FeatureLevel::SESSION_CONTROL {
             // After its limits were checked: clients have the same room for properties as before.
             session.set_start_time(context.wall_time_ms);
@@ -388,15 +386,15 @@ mod tests {
         let mut sessions = SessionTable::bounded(Bounds { all, ..Bounds::default() });
         let lasting = (1..).map(|id| open(id, 60_000, 4_000));
         for session in lasting {
-            if !sessions.may_open(&session) {
+            if sessions.check_opening(&session).is_err() {
                 break;
             }
             sessions.insert(session);
         }
         assert!((690_000..=700_000).contains(&sessions.usage().bytes), "{:?}", sessions.usage());
-        assert!(!sessions.may_open(&open(1_000, 0, limits::SMALL_SESSION_BYTES_MAX)));
+        assert!(sessions.check_opening(&open(1_000, 0, limits::SMALL_SESSION_BYTES_MAX)).is_err());
         let guest = open(1_000, 0, 100);
-        assert!(sessions.may_open(&guest));
+        assert!(sessions.check_opening(&guest).is_ok());
         sessions.insert(guest);
         let mut select = |id, at: usize| {
             let selector = Selector::parse(&format!(">{at}")).unwrap();
@@ -404,12 +402,17 @@ mod tests {
                 .select(SessionId(id), "", true, selector, &mut { crate::work::Work::UNLIMITED })
         };
         let refused = (0..1_000).find_map(|at| select(1, at).err());
-        assert_eq!(refused, Some(SelectionsError::NoRoom));
+        assert!(
+            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes"))
+        );
         for at in 0..10 {
             assert!(select(1_000, at).unwrap().is_some());
         }
         let refused = (10..1_000).find_map(|at| select(1_000, at).err());
-        assert_eq!(refused, Some(SelectionsError::NoRoom), "it is small no more");
+        assert!(
+            matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes")),
+            "it is small no more"
+        );
     }
 
     #[test]
@@ -429,7 +432,9 @@ mod tests {
                 })
             };
             let refused = (0..1_000).find_map(|at| select(true, &format!(">{at}")).err());
-            assert_eq!(refused, Some(SelectionsError::NoRoom));
+            assert!(
+                matches!(refused, Some(SelectionsError::Exceeds(it)) if it.limit.row().name.ends_with("session_bytes"))
+            );
             assert!(select(false, "?.*//").unwrap().is_some(), "what only shrinks is taken");
             assert!(select(true, ">a").unwrap().is_some());
         }

@@ -15,7 +15,7 @@ use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::removal::RemovalPolicy;
 use crate::removal::pass;
-use crate::removal::pass::{Facts, Visits};
+use crate::removal::pass::Visits;
 use crate::security::authorizer::may_remove;
 use crate::security::identity::Identity;
 use crate::security::rights::KnownRights;
@@ -85,8 +85,7 @@ impl RemoveByPolicy {
         let policy = topic.info().specification.removal().map(RemovalPolicy::parse);
         let Some(Ok(policy)) = policy else { return Err(Rejection::NoSuchTopic) };
         let &Context { log_time_ms, wall_time_ms, .. } = context;
-        let members = configuration.members();
-        let facts = Facts { sessions, members, wall_time_ms };
+        let facts = configuration.removal_facts(sessions, wall_time_ms);
         // The conditions and the page each get the work of a command.
         let hold = pass::hold(&policy, topic, record, facts, &mut Visits::within(context.work()));
         if !pass::is_due(&policy, record, &hold, log_time_ms) {

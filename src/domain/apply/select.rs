@@ -11,6 +11,7 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
@@ -106,10 +107,9 @@ impl Select {
 /// The reason for rejecting an entry.
 pub(super) fn rejection(error: SelectionsError) -> Rejection {
     match error {
-        SelectionsError::TooMany
-        | SelectionsError::TooComplex
-        | SelectionsError::TooLarge
-        | SelectionsError::NoRoom => Rejection::TooMany,
+        SelectionsError::TooMany => Limit::Selections.exceeded().into(),
+        SelectionsError::TooComplex => Limit::CompiledSelectionBytes.exceeded().into(),
+        SelectionsError::Exceeds(exceeded) => exceeded.into(),
         SelectionsError::IllegalScope { .. } => Rejection::InvalidScope,
     }
 }

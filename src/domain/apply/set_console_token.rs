@@ -10,7 +10,7 @@ use crate::command::samples::Choices;
 use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
-use crate::limits::CONSOLE_LOGINS_MAX;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
@@ -119,7 +119,8 @@ impl SetConsoleToken {
         }
         let mut tokens = security.store().console_tokens().clone();
         tokens.remove_expired(context.wall_time_ms, EXPIRED_MAX);
-        if hash.len() > HASH_BYTES || tokens.count() >= CONSOLE_LOGINS_MAX {
+        Limit::ConsoleLogins.check(tokens.count() + 1)?;
+        if hash.len() > HASH_BYTES {
             return Err(Rejection::TooMany);
         }
         tokens.insert(hash, Token { principal, until_ms });

@@ -13,6 +13,7 @@ use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::SessionId;
 use crate::limits;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::script::{Password, Statement};
@@ -78,11 +79,11 @@ impl SetPassword {
             return Err(Rejection::PermissionDenied);
         }
         let is_new = password.is_some() && configuration.password(&principal).is_none();
-        let fits = principal.len() <= limits::PRINCIPAL_BYTES_MAX
-            && (password.as_ref()).is_none_or(|hash| hash.len() <= limits::PASSWORD_HASH_BYTES_MAX)
-            && !(is_new
-                && configuration.security().store().principals_len() >= limits::PRINCIPALS_MAX);
-        if !fits {
+        Limit::PrincipalNameBytes.check(principal.len())?;
+        if is_new {
+            Limit::Principals.check(configuration.security().store().principals_len() + 1)?;
+        }
+        if password.as_ref().is_some_and(|hash| hash.len() > limits::PASSWORD_HASH_BYTES_MAX) {
             return Err(Rejection::TooMany);
         }
         if configuration.password(&principal) == password.as_deref() {

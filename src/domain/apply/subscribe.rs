@@ -12,10 +12,12 @@ use crate::command::{CommandError, Sender};
 use crate::context::{Context, Decision, Effects};
 use crate::effect::Effect;
 use crate::id::{Position, SessionId};
+use crate::limits::Limit;
 use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SELECTIONS_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::authorizer::{Authorizer, Denied};
+use crate::selector::SelectionsError;
 use crate::selector::Selector;
 use crate::session::messaging::receipts::Receipts;
 use crate::session::messaging::{Subscription, SubscriptionOptions, ended_name, scope_of};
@@ -225,10 +227,8 @@ impl Subscribe {
             (Some((selector, options)), None) => {
                 let selector = Selector::parse(selector).map_err(|_| Rejection::InvalidSelector)?;
                 let own = sessions.usage_of(sessions.principal(session)).unprefixed;
-                if selector.prefix().is_none()
-                    && self.unprefixed_max.is_some_and(|most| own >= most as usize)
-                {
-                    return Err(Rejection::TooMany);
+                if let Some(most) = self.unprefixed_max.filter(|_| selector.prefix().is_none()) {
+                    Limit::MqttLeadingWildcards.check_at(own + 1, most.into())?;
                 }
                 Some(Subscription {
                     since: index,
@@ -248,11 +248,8 @@ impl Subscribe {
             |one: &Option<Subscription>| one.as_ref().is_some_and(|it| it.options.is_shared);
         let SubscriptionLimits { of_session, shared, overlapping } =
             self.limits.unwrap_or(SubscriptionLimits::FIXED);
-        if is_shared(&next)
-            && !is_shared(&former)
-            && sessions.exceeded_by_sharing(session, name, &selector, shared, overlapping).is_some()
-        {
-            return Err(Rejection::TooMany);
+        if is_shared(&next) && !is_shared(&former) {
+            sessions.check_sharing(session, name, &selector, shared, overlapping)?;
         }
         let selects = next.is_some();
         let replaced = former.filter(|_| selects && keeps_replaced);
@@ -279,7 +276,12 @@ impl Subscribe {
                     of_session as usize,
                     &mut context.work(),
                 )
-                .map_err(rejection)?
+                .map_err(|error| match error {
+                    SelectionsError::TooMany if self.limits.is_some() => {
+                        Limit::MqttFilters.at(of_session.into()).into()
+                    }
+                    other => rejection(other),
+                })?
         {
             effects.push(Effect::selections(session, change));
         }

@@ -6,7 +6,7 @@ use imbl::OrdMap;
 
 use super::definition::Collector;
 use crate::hash::{ItemKind, ItemSum, digest, item};
-use crate::limits;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 
 /// The collectors of a cluster.
@@ -30,14 +30,14 @@ impl CollectorTable {
     /// Adds a collector, or replaces the one of its name; false if that has the same definition already.
     ///
     /// # Errors
-    /// [`Rejection::TooMany`] at [`limits::COLLECTORS_MAX`].
+    /// [`Rejection::TooMany`] at [`Limit::Collectors`].
     pub(crate) fn put(&mut self, collector: Collector) -> Result<bool, Rejection> {
         let former = self.by_name.get(collector.name());
         if former.is_some_and(|former| former.definition() == collector.definition()) {
             return Ok(false);
         }
-        if former.is_none() && self.by_name.len() >= limits::COLLECTORS_MAX {
-            return Err(Rejection::TooMany);
+        if former.is_none() {
+            Limit::Collectors.check(self.by_name.len() + 1)?;
         }
         self.sum.add(item_of(&collector));
         let former = self.by_name.insert(collector.name().to_owned(), Arc::new(collector));

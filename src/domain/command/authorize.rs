@@ -3,11 +3,14 @@
 use crate::command::step::Step;
 use crate::command::target::{Access, Target};
 use crate::command::{Command, RemoveTopics};
+use crate::removal::RemovalPolicy;
 use crate::security::authorizer::{Authorizer, Denied, may_remove};
 use crate::security::disclosure::Asker;
 use crate::security::permission::PathPermission;
+use crate::security::permission::Safeguard;
 use crate::security::rights::Rights;
 use crate::topic::record::Topic;
+use crate::topic::specification::Specification;
 use crate::topic::tree::TopicTree;
 use crate::work::Work;
 
@@ -22,7 +25,29 @@ pub fn authorize(
     principal: &str,
     topics: &TopicTree,
 ) -> Result<(), Denied> {
-    command.authorize(&Authorizer { rights, principal, topics })
+    let session = Authorizer { rights, principal, topics };
+    command.authorize(&session)?;
+    match command.target() {
+        Target::Path(_, access) => authorize_policy(access.specification(), &session),
+        Target::Steps(steps) => {
+            steps.iter().try_for_each(|step| authorize_policy(step.specification(), &session))
+        }
+        Target::Nothing | Target::Id(..) | Target::Selector(_) | Target::Copies(_) => Ok(()),
+    }
+}
+
+/// An imported policy acts with the roles of the importer, so the safeguard lets it name nothing beyond its author's rights.
+fn authorize_policy(
+    specification: Option<&Specification>,
+    session: &Authorizer<'_>,
+) -> Result<(), Denied> {
+    let is_guarded = session.rights.safeguards().has(Safeguard::PoliciesNeedPermission);
+    let text = specification.filter(|_| is_guarded).and_then(Specification::removal);
+    let policy = text.and_then(|text| RemovalPolicy::parse(text).ok());
+    let Some(target) = policy.as_ref().and_then(RemovalPolicy::target) else { return Ok(()) };
+    target
+        .prefixes()
+        .try_for_each(|prefix| session.may_in_branch(PathPermission::ModifyTopic, &prefix))
 }
 
 /// Checks all permissions for one step of a transaction, including those for what its outcome discloses.
@@ -30,7 +55,9 @@ pub fn authorize(
 /// # Errors
 /// [`Denied`] names the missing permission.
 pub fn authorize_step(step: &Step, asker: Asker<'_>, topics: &TopicTree) -> Result<(), Denied> {
-    step.authorize(&Authorizer { rights: asker.rights, principal: asker.principal, topics })?;
+    let session = Authorizer { rights: asker.rights, principal: asker.principal, topics };
+    step.authorize(&session)?;
+    authorize_policy(step.specification(), &session)?;
     asker.may_learn_from(step)
 }
 

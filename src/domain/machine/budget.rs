@@ -14,6 +14,7 @@ use crate::effect::{Effect, Event, SessionChange};
 use crate::id::{SessionId, TopicId};
 use crate::limits::{COMMAND_WORK_MAX, SMALL_SESSION_BYTES_MAX, SMALL_TOPIC_BYTES_MAX};
 use crate::node::capacity::StateLimit;
+use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::session::record::Session;
 use crate::session::wills::Will;
@@ -23,6 +24,8 @@ use crate::topic::path::TopicPath;
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
 /// The most that a command adds to the state for each of its bytes.
 const GROWTH_PER_BYTE_MAX: u64 = 4;
+/// The topics of end users leave one part in so many of the state limit to backends.
+const BACKEND_SHARE: u64 = 64;
 
 /// The part of the state that a command may be refused for enlarging.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +118,18 @@ impl Claim {
     }
 }
 
+pub(super) fn is_upkeep(command: &Command) -> bool {
+    matches!(Claim::of(command, SessionId::CLUSTER), Some(Claim::Upkeep(_)))
+}
+
+/// The state limit for the topics of end users.
+fn for_end_users(limit: StateLimit, context: &Context) -> StateLimit {
+    match context.feature_level >= FeatureLevel::FAIR_SHARES {
+        true => StateLimit { bytes: limit.bytes - limit.bytes / BACKEND_SHARE },
+        false => limit,
+    }
+}
+
 /// The topic through whose update stream a command sets it.
 pub(super) fn stream_of(command: &Command) -> Option<TopicId> {
     match command {
@@ -138,13 +153,16 @@ impl Machine {
         effects: &mut Effects<'_>,
     ) -> Decision {
         let growth_max = GROWTH_BYTES_MAX + GROWTH_PER_BYTE_MAX * command_bytes as u64;
-        let is_near = |limit: StateLimit| self.state_bytes() + growth_max > limit.topics_bytes();
+        let is_near = |limit: StateLimit| {
+            self.state_bytes() + growth_max > for_end_users(limit, context).topics_bytes()
+        };
         let is_near_limit = context.state_limit.is_some_and(is_near);
         // Most commands are updates, which have neither expressions nor constraints.
         if is_near_limit || !matches!(command, Command::Update(_)) {
-            self.note_identities();
+            self.note_identities(&command, context);
             let decision = self.check_and_apply(command, is_near_limit, context, effects);
             self.sessions.set_identities(None);
+            self.sessions.set_allowance(None);
             return decision;
         }
         command.apply(self.parts(), context, effects)
@@ -169,6 +187,9 @@ impl Machine {
         let Some((limit, claim)) = trial else {
             return command.apply(self.parts(), context, effects);
         };
+        let leaves_reserve =
+            matches!(claim, Claim::Topics { .. }) && self.is_end_user(context.origin.session);
+        let limit = if leaves_reserve { for_end_users(limit, context) } else { limit };
         let before = self.clone();
         let outcome = command.apply(self.parts(), context, effects)?;
         if self.fits(&before, limit, claim, effects.own()) {

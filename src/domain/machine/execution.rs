@@ -1,6 +1,7 @@
 //! The way of one command through the machine: admission, rights, the command itself, and what follows from its events.
 
 use super::{LogClock, Machine, cost};
+use crate::apply::abandoned_locks::end_holders;
 use crate::apply::deal::deal;
 use crate::apply::late_wills::superseded_wills;
 use crate::apply::remote_branch::{check_branch, is_unchecked, writes_topic};
@@ -126,6 +127,33 @@ impl Machine {
         self.is_local_log() && matches!(command, Command::SetCapacity(_))
     }
 
+    /// Applies a command again without the abandoned locks that have refused it. Nothing changes unless it succeeds.
+    #[cold]
+    fn pass_abandoned_locks(
+        &mut self,
+        proposal: &Proposal,
+        context: &Context,
+        effects: &mut Effects<'_>,
+    ) -> Option<Outcome> {
+        if context.feature_level < FeatureLevel::FAIR_SHARES {
+            return None;
+        }
+        let command = Command::decode(proposal.command.clone()).ok()?;
+        let mut trial = self.clone();
+        let Self { topics, sessions, configuration, rights, .. } = &mut trial;
+        let security = configuration.security();
+        if !end_holders(&command, topics, sessions, security, rights, context, effects) {
+            return None;
+        }
+        let decision = trial.apply_within_limits(command, proposal.command.len(), context, effects);
+        let outcome = decision.ok().filter(|outcome| !outcome.is_rejected());
+        match outcome {
+            Some(_) => *self = trial,
+            None => effects.discard(),
+        }
+        outcome
+    }
+
     /// `decoded` is the command of the proposal, if it has been decoded already.
     fn execute(
         &mut self,
@@ -151,8 +179,16 @@ impl Machine {
         };
         let must_not_write = cfg!(debug_assertions) && is_unchecked(&command);
         let superseded = superseded_wills(&self.sessions, &command, &self.topics, context);
-        let decision =
+        let mut decision =
             self.apply_within_limits(command, proposal.command.len(), context, &mut effects);
+        if matches!(
+            decision,
+            Err(Rejection::ExclusiveWriter | Rejection::OverlappingWriter)
+                | Ok(Outcome::StepRejected { reason: Rejection::ExclusiveWriter, .. })
+        ) && let Some(outcome) = self.pass_abandoned_locks(proposal, context, &mut effects)
+        {
+            decision = Ok(outcome);
+        }
         debug_assert!(!(must_not_write && effects.own().iter().any(writes_topic)), "no target");
         if decision.as_ref().is_ok_and(|outcome| !outcome.is_rejected()) {
             superseded.into_iter().for_each(|former| self.sessions.delete_will(former));

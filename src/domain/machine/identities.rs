@@ -3,8 +3,14 @@
 use std::sync::Arc;
 
 use super::Machine;
+use super::budget::is_upkeep;
+use crate::command::Command;
+use crate::context::Context;
+use crate::id::SessionId;
+use crate::limits::ClientClass;
 use crate::node::feature_level::FeatureLevel;
 use crate::security::store::SecurityStore;
+use crate::session::table::Allowance;
 use crate::session::table::Identities;
 
 impl Identities for SecurityStore {
@@ -14,13 +20,52 @@ impl Identities for SecurityStore {
 }
 
 impl Machine {
-    /// Gives the session table the present rules, if it needs them for the next command.
-    pub(super) fn note_identities(&mut self) {
-        if self.sessions.is_crowded() && self.configuration.feature_level() >= FeatureLevel::BUDGETS
-        {
+    /// Gives the session table what it needs of the present rules for the next command.
+    pub(super) fn note_identities(&mut self, command: &Command, context: &Context) {
+        if context.feature_level >= FeatureLevel::FAIR_SHARES {
+            let allowance = self.allowance_for(command, context);
+            self.sessions.set_allowance(allowance);
+        } else if self.sessions.is_crowded() && context.feature_level >= FeatureLevel::BUDGETS {
             let store = self.configuration.security().store().clone();
             self.sessions.set_identities(Some(Arc::new(store)));
         }
+    }
+
+    /// Whether a session belongs to an end user.
+    pub(super) fn is_end_user(&mut self, session: SessionId) -> bool {
+        let security = self.configuration.security();
+        self.sessions.get(session).is_some_and(|session| {
+            let rights = self.rights.of_roles(security, session.roles());
+            rights.entitlement(security.store(), session.principal()).class == ClientClass::EndUser
+        })
+    }
+
+    fn allowance_for(&mut self, command: &Command, context: &Context) -> Option<Allowance> {
+        let room_bytes = context.state_limit.map_or(u64::MAX, |limit| {
+            limit.topics_bytes().saturating_sub(self.topics_bytes()).max(limit.reserve_bytes())
+        });
+        let (principal, roles) = match command {
+            Command::OpenSession(open) => (open.principal.as_str(), open.roles.as_slice()),
+            // The frequent commands take nothing, and a controller's limits do not apply to the sessions that it changes.
+            Command::Update(_)
+            | Command::SetByPath(_)
+            | Command::PublishMessage(_)
+            | Command::RecordReceipts(_)
+            | Command::ControlSessions(_) => return None,
+            _ => {
+                self.sessions.get(context.origin.session).map(|it| (it.principal(), it.roles()))?
+            }
+        };
+        let security = self.configuration.security();
+        let entitlement =
+            self.rights.of_roles(security, roles).entitlement(security.store(), principal);
+        Some(Allowance {
+            class: entitlement.class,
+            sessions_max: entitlement.limits.sessions.unwrap_or(u64::MAX),
+            bytes_max: entitlement.limits.bytes.unwrap_or(u64::MAX),
+            room_bytes,
+            is_upkeep: is_upkeep(command),
+        })
     }
 }
 
@@ -47,7 +92,7 @@ add principal "shop" hash "$argon2id$x" ["BACKEND"]"#;
         [("corp:ann", REFUSED), ("shop:ann", REFUSED), ("other:ann", OPENED)];
 
     fn bounded(all: Usage) -> Fixture {
-        let mut fixture = Fixture::newest();
+        let mut fixture = Fixture::of_level(super::FeatureLevel::BUDGETS);
         fixture.machine.sessions = SessionTable::bounded(Bounds { all, ..Bounds::default() });
         let expected = fixture.machine.configuration().security().version();
         let (script, sample) = (RULES.to_owned(), ChangeSecurity::sample());

@@ -32,7 +32,7 @@ use crate::id::{Index, LOCAL, NodeId, Origin, SessionId, TopicId};
 use crate::node::capacity::StateLimit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Outcome;
-use crate::removal::pass::{Facts, Inspected, RemovalPass};
+use crate::removal::pass::{Inspected, RemovalPass};
 use crate::security::rights::KnownRights;
 use crate::session::record::Session;
 use crate::session::table::SessionTable;
@@ -313,7 +313,7 @@ impl Machine {
         wall_time_ms: u64,
     ) -> RemovalPass {
         let Self { topics, sessions, configuration, .. } = self;
-        let facts = Facts { sessions, members: configuration.members(), wall_time_ms };
+        let facts = configuration.removal_facts(sessions, wall_time_ms);
         Inspected { topics, security: configuration.security(), facts }.pass(after, log_time_ms)
     }
 }

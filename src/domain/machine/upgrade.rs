@@ -8,6 +8,8 @@ use crate::apply::deal::filtering_work;
 use crate::command::RemoveSpentTopics;
 use crate::context::work_at;
 use crate::node::feature_level::FeatureLevel;
+use crate::removal::RemovalPolicy;
+use crate::removal::pass::{Facts, Visits, hold};
 use crate::selector::compiling::{Prices, selector_work, specification_work};
 use crate::session::filter::FilteredSession;
 use crate::views::SourceChange;
@@ -31,6 +33,8 @@ pub enum Consequence {
     SharedMessageRepeated,
     /// An MQTT session would get the behaviour of feature level 7.
     MqttSessionChanges,
+    /// A removal policy would stop counting subscribers that may not read its topic.
+    PolicyLosesSubscribers,
 }
 
 /// The items to which one consequence applies.
@@ -80,9 +84,34 @@ impl Machine {
         }
         self.find_refused_expressions(work_at(then.level), &mut forecast);
         let gains_budgets = level < FeatureLevel::BUDGETS && then.level >= FeatureLevel::BUDGETS;
+        let gains_shares =
+            level < FeatureLevel::FAIR_SHARES && then.level >= FeatureLevel::FAIR_SHARES;
         let is_complete = self.find_view_changes(work_at(then.level), may_continue, &mut forecast)
-            && (!gains_budgets || self.find_mqtt_changes(then, may_continue, &mut forecast));
+            && (!gains_budgets || self.find_mqtt_changes(then, may_continue, &mut forecast))
+            && (!gains_shares || self.find_policy_changes(then, may_continue, &mut forecast));
         Forecast { is_cut: !is_complete, ..forecast }
+    }
+
+    fn find_policy_changes(
+        &self,
+        then: Circumstances,
+        may_continue: &dyn Fn() -> bool,
+        forecast: &mut Forecast,
+    ) -> bool {
+        let now = self.configuration.removal_facts(&self.sessions, then.wall_time_ms);
+        let later = Facts { readers: Some(self.configuration.security()), ..now };
+        let mut visits = Visits::within(Work::UNLIMITED);
+        self.topics.removals().after(None).all(|(id, record)| {
+            if let Some(topic) = self.topics.get(id)
+                && let Some(Ok(policy)) =
+                    topic.info().specification.removal().map(RemovalPolicy::parse)
+                && hold(&policy, topic, record, now, &mut visits)
+                    != hold(&policy, topic, record, later, &mut visits)
+            {
+                forecast.add(Consequence::PolicyLosesSubscribers, || topic.info().path.to_string());
+            }
+            may_continue()
+        })
     }
 
     fn find_refused_expressions(&self, then: Work, forecast: &mut Forecast) {

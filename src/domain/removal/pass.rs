@@ -9,6 +9,7 @@ use crate::limits::PAGE_ITEMS_MAX;
 use crate::node::members::Members;
 use crate::security::authorizer::may_remove;
 use crate::security::identity::Identity;
+use crate::security::permission::PathPermission;
 use crate::security::revisions::VersionedStore;
 use crate::security::rights::KnownRights;
 use crate::session::filter::FilteredSession;
@@ -37,6 +38,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) sessions: &'a SessionTable,
     pub(crate) members: &'a Members,
     pub(crate) wall_time_ms: u64,
+    /// The rules by which a subscriber must be able to read a topic. Earlier feature levels count every subscriber.
+    pub(crate) readers: Option<&'a VersionedStore>,
 }
 
 /// What one pass over policies has found.
@@ -57,13 +60,14 @@ pub(crate) struct Visits {
     count: usize,
     matched: BTreeMap<String, bool>,
     work: Work,
+    rights: KnownRights,
 }
 
 impl Visits {
     /// Sessions are compared until this work is spent. The others do not count against a condition: the leader has compared
     /// them all a moment before.
     pub(crate) fn within(work: Work) -> Self {
-        Self { count: 0, matched: BTreeMap::new(), work }
+        Self { count: 0, matched: BTreeMap::new(), work, rights: KnownRights::default() }
     }
 
     /// Counts the comparison of a session; false if the work for it is lacking.
@@ -109,11 +113,20 @@ pub(crate) fn hold(
         ConditionKind::TimeAfter(time_ms) => facts.wall_time_ms > *time_ms,
         ConditionKind::SubscriptionsBelow(bound) => {
             let path = &topic.info().path;
+            let mut rights = std::mem::take(&mut visits.rights);
             let sessions = facts.sessions.iter();
             let sessions = sessions.take_while(|it| visits.visit(|| it.selections().work(path)));
             let is_subscribed = |session: &&Session| session.selections().matches(path);
             let bound = *bound as usize;
-            sessions.filter(is_subscribed).take(bound).count() < bound
+            let may_read = |session: &&Session| {
+                facts.readers.is_none_or(|security| {
+                    let rights = rights.of(security, Identity::of(session.profile()));
+                    rights.may(PathPermission::ReadTopic, path.as_str())
+                })
+            };
+            let count = sessions.filter(is_subscribed).filter(may_read).take(bound).count();
+            visits.rights = rights;
+            count < bound
         }
         ConditionKind::NoUpdates => topic.version() == record.version,
         ConditionKind::NoSession { text, filter } => {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::permission::Safeguard;
 use super::permission::{GlobalPermission, PathPermission};
 use super::rights::{Rights, group_of};
 use crate::id::TopicId;
@@ -38,7 +39,12 @@ pub fn authorize_lock(name: &str, rights: &Rights) -> Result<(), Denied> {
     }
     match name.strip_prefix(WRITER) {
         // It keeps all others from writing there.
-        Some(branch) => may_in_branch(rights, PathPermission::UpdateTopic, branch),
+        Some(branch) => {
+            if rights.safeguards().has(Safeguard::WriterLocksNeedPermission) {
+                may(rights, PathPermission::AcquireLock, branch)?;
+            }
+            may_in_branch(rights, PathPermission::UpdateTopic, branch)
+        }
         None => may(rights, PathPermission::AcquireLock, name),
     }
 }
@@ -47,7 +53,8 @@ pub fn authorize_lock(name: &str, rights: &Rights) -> Result<(), Denied> {
 #[must_use]
 pub fn may_remove(topic: &TopicInfo, rights: &Rights, principal: &str) -> bool {
     rights.may(PathPermission::ModifyTopic, topic.path.as_str())
-        || topic.specification.owner().is_some_and(|owner| owner == principal)
+        || !topic.owner_needs_permission
+            && topic.specification.owner().is_some_and(|owner| owner == principal)
 }
 
 fn may_globally(rights: &Rights, permission: GlobalPermission) -> Result<(), Denied> {
@@ -136,7 +143,10 @@ impl Authorizer<'_> {
     }
 
     fn owns(&self, path: &TopicPath) -> bool {
-        let topic = self.topics.at(path);
+        let topic = self.topics.at(path).filter(|topic| {
+            !topic.info().owner_needs_permission
+                || self.rights.may(PathPermission::ModifyTopic, path.as_str())
+        });
         let owner = topic.and_then(|topic| topic.info().specification.owner());
         owner.is_some_and(|owner| !self.principal.is_empty() && owner == self.principal)
     }

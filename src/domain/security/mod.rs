@@ -6,6 +6,7 @@
 pub mod audit;
 pub mod authorizer;
 pub mod disclosure;
+pub mod entitlement;
 pub mod explanation;
 pub mod identity;
 pub mod logins;

@@ -110,6 +110,21 @@ permissions! {
     CreateBackup = "CREATE_BACKUP",
 }
 
+permissions! {
+    /// A rule that closes a way in which a user could exceed their rights. Programs of earlier releases may depend on that way.
+    Safeguard,
+    /// A set of safeguards.
+    Safeguards;
+    /// A backend with ticket roles gets no ticket with its own permissions.
+    TicketsNeedUser = "TICKETS_NEED_USER",
+    /// The lock of an exclusive writer needs `ACQUIRE_LOCK` at its branch.
+    WriterLocksNeedPermission = "WRITER_LOCKS_NEED_PERMISSION",
+    /// A removal policy can name only branches in which its author may remove every topic.
+    PoliciesNeedPermission = "POLICIES_NEED_PERMISSION",
+    /// The sessions of a removed principal end.
+    RemovalEndsSessions = "REMOVAL_ENDS_SESSIONS",
+}
+
 impl GlobalPermissions {
     /// These permissions and those that follow from them.
     ///

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::entitlement::{Entitlement, RoleLimits};
 use super::identity::Identity;
+use super::permission::Safeguards;
 use super::permission::{GlobalPermission, GlobalPermissions, PathPermission, PathPermissions};
 use super::revisions::VersionedStore;
 use super::store::SecurityStore;
@@ -42,6 +44,8 @@ struct Shared {
     templates: Vec<(PathTemplate, PathPermissions)>,
     /// The properties that the templates of any roles name.
     bound_properties: BTreeSet<String>,
+    limits: RoleLimits,
+    safeguards: Safeguards,
 }
 
 /// The rights of a set of roles. They answer no question before their templates are filled.
@@ -67,6 +71,16 @@ impl Rights {
     pub fn all() -> Self {
         let (global, default) = (GlobalPermissions::all(), PathPermissions::all());
         Self::unbound(Shared { global, default, ..Shared::default() })
+    }
+
+    /// What a principal with these rights may take of the shared resources.
+    #[must_use]
+    pub fn entitlement(&self, store: &SecurityStore, principal: &str) -> Entitlement {
+        Entitlement::of(store, principal, self.shared.global, self.shared.limits)
+    }
+
+    pub(crate) fn safeguards(&self) -> Safeguards {
+        self.shared.safeguards
     }
 
     /// Permissions that do not depend on a path.
@@ -222,6 +236,12 @@ impl Rights {
 }
 
 impl RoleRights {
+    /// What a principal with these roles may take of the shared resources.
+    #[must_use]
+    pub fn entitlement(&self, store: &SecurityStore, principal: &str) -> Entitlement {
+        self.0.entitlement(store, principal)
+    }
+
     /// The rights of a client that has these roles, by the rules from which they were found. Without templates, all such
     /// clients share one value.
     #[must_use]
@@ -279,6 +299,7 @@ impl SecurityStore {
         let (isolated, reserved) = (self.isolated().clone(), self.reserved().clone());
         let bound_properties = self.bound_properties().map(str::to_owned).collect();
         let mut rights = Shared { isolated, reserved, bound_properties, ..Shared::default() };
+        rights.safeguards = self.safeguards();
         for (group, admitted) in self.reserved() {
             if admitted.iter().any(|role| roles.contains(role.as_str())) {
                 rights.joinable.insert(group.clone());
@@ -286,6 +307,7 @@ impl SecurityStore {
         }
         for role in roles.iter().filter_map(|role| self.role(role)) {
             rights.global = rights.global.and(role.global.unwrap_or_default().with_implied());
+            rights.limits = rights.limits.and(role.limits);
             rights.default = rights.default.and(role.paths.unwrap_or_default());
         }
         for (path, assigned) in self.paths() {

@@ -11,13 +11,9 @@ pub enum SelectionsError {
     /// Their expressions would take more than [`limits::SELECTIONS_COMPILED_BYTES_MAX`].
     #[error("the session's selections hold too many or too large regular expressions")]
     TooComplex,
-    /// The session's selections and listeners would take more than
-    /// [`limits::SESSION_INTERESTS_BYTES_MAX`].
-    #[error("a session's selections take at most {} bytes", limits::SESSION_INTERESTS_BYTES_MAX)]
-    TooLarge,
-    /// The sessions of the principal, or all of them, take as much memory as they may.
-    #[error("the sessions of this principal, or all sessions, hold as much as they may")]
-    NoRoom,
+    /// A limit of the session or of its principal has been reached.
+    #[error(transparent)]
+    Exceeds(#[from] limits::Exceeded),
     /// Names that begin with a dollar sign are reserved; others have at most
     /// [`limits::SCOPE_BYTES_MAX`].
     #[error(

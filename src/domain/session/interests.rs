@@ -67,8 +67,10 @@ impl Interests {
         let others = self.listeners.iter().filter(|(other, _)| **other != listener);
         let others = others.map(|(_, entries)| entries);
         let kept = others.clone().map(|entries| entries.len()).sum::<usize>() + entries.len();
-        let room = before.is_some() || self.listeners.len() < limits::LISTENERS_MAX;
-        if !room || kept > limits::SELECTIONS_MAX {
+        if before.is_none() {
+            limits::Limit::Listeners.check(self.listeners.len() + 1)?;
+        }
+        if kept > limits::SELECTIONS_MAX {
             return Err(SelectionsError::TooMany);
         }
         // A change that only shrinks is always accepted.

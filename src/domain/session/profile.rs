@@ -10,7 +10,7 @@ use super::interests::put_text;
 use crate::hash::digest;
 pub use crate::id::CLIENT_ID;
 use crate::id::Index;
-use crate::limits;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 use crate::security::store::{PRINCIPAL_REMOVED, ROLE_CLIENT, ROLE_TOPIC_CONTROL};
 
@@ -221,15 +221,15 @@ impl Profile {
     /// # Errors
     /// [`Rejection::TooMany`].
     pub(crate) fn check_limits(&self) -> Result<(), Rejection> {
-        let fits = self.principal.len() <= limits::PRINCIPAL_BYTES_MAX
-            && self.roles.len() <= limits::ROLES_MAX
-            && self.roles.iter().all(|role| role.len() <= limits::ROLE_BYTES_MAX)
-            && self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str())).count()
-                <= limits::PROPERTIES_MAX
-            && (self.properties.iter())
-                .filter(|(key, _)| *key != GRANTED)
-                .all(|(key, value)| key.len() + value.len() <= limits::PROPERTY_BYTES_MAX);
-        if fits { Ok(()) } else { Err(Rejection::TooMany) }
+        Limit::PrincipalNameBytes.check(self.principal.len())?;
+        Limit::Roles.check(self.roles.len())?;
+        self.roles.iter().try_for_each(|role| Limit::RoleNameBytes.check(role.len()))?;
+        let counted = self.properties.keys().filter(|key| !BY_THE_CLUSTER.contains(&key.as_str()));
+        Limit::Properties.check(counted.count())?;
+        for (key, value) in self.properties.iter().filter(|(key, _)| *key != GRANTED) {
+            Limit::PropertyBytes.check(key.len() + value.len())?;
+        }
+        Ok(())
     }
 
     /// How the session's events are delivered.

@@ -20,6 +20,8 @@ pub struct TopicInfo {
     /// How many topic views are between it and a topic that clients write: zero for the latter, which is no reference
     /// topic.
     pub derivation: u8,
+    /// An end user has named its owner, who therefore needs `MODIFY_TOPIC` at the path.
+    pub owner_needs_permission: bool,
 }
 
 impl TopicInfo {

@@ -258,6 +258,9 @@ fn identity_item(info: &TopicInfo) -> u64 {
     ];
     let identity = item(ItemKind::Topic, words);
     match info.derivation {
+        0 if info.owner_needs_permission => {
+            identity.wrapping_add(item(ItemKind::OwnerNeedsPermission, [info.id.0]))
+        }
         0 => identity,
         derivation => {
             let words = [info.id.0, u64::from(derivation)];

@@ -1,5 +1,6 @@
 //! The limits and parts that all connections of this node share.
 
+pub mod admission;
 mod credentials;
 pub(crate) mod heartbeats;
 mod limits;
@@ -12,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
+use self::admission::Admission;
 pub use self::credentials::Credentials;
 pub(crate) use self::limits::{
     FETCHES_UNSENT_MAX, HEARTBEAT, HEARTBEAT_MIN, READ_TIMEOUT, REQUEST_TIMEOUT_MAX,
@@ -40,7 +42,7 @@ use quorate_protocol::read::authentication::{CredentialsVerdict, ShownCredential
 use quorate_replication::local::LocalLog;
 use quorate_replication::{ReaderBudget, Replication};
 use quorate_runtime::clock::Clock;
-use quorate_runtime::memory::MemoryPlan;
+use quorate_runtime::memory::{Buffers, MemoryPlan};
 use quorate_runtime::supervisor::Supervisor;
 
 /// The logs whose topics a gateway serves.
@@ -77,6 +79,9 @@ pub struct GatewayContext {
     pub connections: AtomicU64,
     pub limits: GatewayLimits,
     pub permits: Permits,
+    admission: Arc<Admission>,
+    /// The memory for large messages in transit.
+    pub buffers: Arc<Buffers>,
     /// Spawns every task of the gateway.
     pub supervisor: Supervisor,
     pub clock: Clock,
@@ -135,6 +140,18 @@ impl GatewayContext {
         let node = local.map(|local| Arc::new(LogDelivery::of_local(local, workers, clock)));
         let plan = MemoryPlan::of(&limits.configured);
         let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
+        let admission = Admission::new(limits.configured.connections, plan);
+        let buffers = {
+            let budget = budget.clone();
+            let admission = Arc::clone(&admission);
+            let journal_bytes = limits.configured.journal_bytes;
+            Buffers::new(clock, move || {
+                plan.buffer_bytes(
+                    journal_bytes + budget.state_bytes() + budget.used() + admission.bytes(),
+                )
+            })
+        };
+        supervisor.spawn_until_stop("buffers", Arc::clone(&buffers).review());
         let logs = [&cluster].into_iter().chain(&node).cloned().collect();
         let deliveries = Deliveries {
             cluster,
@@ -145,7 +162,7 @@ impl GatewayContext {
             scheduling_delay: SchedulingDelay::default(),
         };
         let node = replication.member().id;
-        let registry = Arc::new(Registry::new(node, limits.configured.connections as usize));
+        let registry = Arc::new(Registry::new(node));
         let figures = NodeFigures::new(replication.clone(), parent.clone(), clock);
         Ok(Self {
             replication,
@@ -161,6 +178,8 @@ impl GatewayContext {
             nodes,
             connections: AtomicU64::new(0),
             permits: Permits::new(&limits),
+            admission,
+            buffers,
             limits,
             shutdown: Shutdown::new(supervisor.clone(), clock),
             supervisor,

@@ -27,12 +27,15 @@ use crate::delivery::journal_cursor::{JournalCursor, queued};
 use crate::delivery::subscriber::{BulkOrder, Subscriber};
 use crate::delivery::write_buffer::WriteBuffer;
 use crate::log::Log;
+use quorate_domain::effect::Effect;
 use quorate_domain::id::{Index, Position};
+use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::session::record::Session;
 use quorate_protocol::handshake::ResetReason;
 use quorate_replication::Wait;
 use quorate_replication::log_state::{Excerpt, JournalReader, Read, Selected};
+use quorate_runtime::memory::BufferAccount;
 use quorate_runtime::telemetry::{event, metrics};
 
 /// The work that one read counts besides the events that it examines.
@@ -59,6 +62,7 @@ pub struct EventSource {
     /// `None` while the session is live.
     catch_up: Option<Box<CatchUp>>,
     write_buffer: WriteBuffer,
+    buffers: BufferAccount,
     /// The newest position that was sent in a progress item.
     progress: Position,
     /// Progress is sent at least as often as heartbeats.
@@ -103,6 +107,17 @@ struct Transition {
     permit: Option<OwnedSemaphorePermit>,
 }
 
+/// The size of the largest value among the events that a session wants.
+fn largest_value(excerpt: &Excerpt, interest: &Interest) -> usize {
+    let sizes = excerpt.events().filter_map(|event| match &event.effect {
+        Effect::Value { topic, value: Some(value), .. } if interest.wants(topic) => {
+            Some(value.len())
+        }
+        _ => None,
+    });
+    sizes.max().unwrap_or(0)
+}
+
 impl EventSource {
     /// The events of a session from its queue's cursor on.
     pub(crate) fn new(
@@ -111,6 +126,7 @@ impl EventSource {
         mut cursor: JournalCursor,
         heartbeats: &Arc<Heartbeats>,
         encoding: Encoding,
+        buffers: &BufferAccount,
     ) -> Self {
         // Positions in a node's local log say nothing about the time at which the cluster opened the session.
         if subscriber.delivery().log() == Log::Cluster {
@@ -128,7 +144,8 @@ impl EventSource {
             cursor,
             began_at: subscriber.delivery().journal().applied_now(),
             catch_up: None,
-            write_buffer: WriteBuffer::new(encoding),
+            write_buffer: WriteBuffer::new(encoding).charged_to(buffers),
+            buffers: buffers.clone(),
             progress: Position::START,
             heartbeats: Arc::clone(heartbeats),
             has_begun: false,
@@ -143,6 +160,12 @@ impl EventSource {
     /// How its items are encoded.
     pub fn encoding(&self) -> Encoding {
         *self.write_buffer.encoding()
+    }
+
+    /// The account for its large events.
+    #[must_use]
+    pub fn buffers(&self) -> &BufferAccount {
+        &self.buffers
     }
 
     /// The interest by which the last events were chosen.
@@ -171,6 +194,9 @@ impl EventSource {
         }
         let mut owes_progress = false;
         loop {
+            if self.write_buffer.needs_memory() {
+                Box::pin(self.write_buffer.await_memory()).await;
+            }
             // For each page: a change of interest can take long, and the rate may be changed meanwhile.
             self.write_buffer.set_events_max(self.outbox.lock().events_per_second());
             let mut batches = None;
@@ -188,6 +214,7 @@ impl EventSource {
                         self.observe_delay();
                         batches = Some(blocks);
                     }
+                    Next::Idle if self.write_buffer.needs_memory() => {}
                     Next::Idle if self.write_buffer.is_empty() && owes_progress => {
                         owes_progress = false;
                         self.put_progress();
@@ -340,6 +367,9 @@ impl EventSource {
                     drop((excerpt, view, turn));
                     return self.await_change().await;
                 }
+                if !self.write_buffer.admits(|| largest_value(&excerpt, &order.interest)) {
+                    return;
+                }
                 let read = self.cursor.read(order, &excerpt, &view, &mut self.write_buffer);
                 let work = excerpt.examined() + self.write_buffer.bytes() / BYTES_PER_WORK;
                 self.catch_up.get_or_insert_default().ticket.count(work);
@@ -392,6 +422,10 @@ impl EventSource {
             queued::end_of_gap(&self.context.replication, order.after, oldest, session).await?;
         if until == order.after {
             return Some(until);
+        }
+        // Messages from the queue may have any size.
+        if !self.write_buffer.admits(|| VALUE_BYTES_MAX) {
+            return Some(order.after);
         }
         queued::read(&self.context, session, order, until.min(began), &mut self.write_buffer).await
     }

@@ -90,6 +90,7 @@ impl InitialValues {
         if *ended {
             return Ok(true);
         }
+        let mut waiting = None;
         let more = walk.page(view, |topic| {
             let info = topic.info();
             let priority = info.specification.priority();
@@ -101,6 +102,12 @@ impl InitialValues {
             let is_announced = added_until.is_some_and(|until| added > until);
             let new = priority == *class && after.wants(info) && !is_known && !is_announced;
             if new {
+                if !*without_values
+                    && !write_buffer.admits(|| topic.value().map_or(0, |it| it.len()))
+                {
+                    waiting = Some(info.path.clone());
+                    return false;
+                }
                 *count += 1;
                 let renamed = after.renamed(info);
                 let info = renamed.as_ref().unwrap_or(info);
@@ -108,6 +115,9 @@ impl InitialValues {
             }
             !write_buffer.is_full()
         })?;
+        if let Some(path) = waiting {
+            walk.revisit(path);
+        }
         if more {
             return Ok(false);
         }

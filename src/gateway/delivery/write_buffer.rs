@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 
 use crate::delivery::item::{Encoding, Item};
+use quorate_runtime::memory::{BufferAccount, LARGE_BYTES, Reservation};
 
 /// No more is added to a buffer that has reached this.
 pub const BATCH_BYTES_SOFT: usize = 64 * 1024;
@@ -29,6 +30,19 @@ pub struct WriteBuffer {
     events_max: Option<u64>,
     /// The last item that was taken from a batch lacks the flag `last`.
     is_open_ended: bool,
+    account: Option<BufferAccount>,
+    /// The size of an item that has to wait for memory.
+    wanted_bytes: Option<usize>,
+    /// Lets the buffer take large items while memory is scarce.
+    reservation: Option<Reservation>,
+}
+
+/// Takes the answers that a connection has gathered. Large answers count for its account, and leave no large buffer behind.
+pub fn take_output(output: &mut BytesMut, account: &BufferAccount) -> Bytes {
+    match output.len() < LARGE_BYTES {
+        true => output.split().freeze(),
+        false => account.share(std::mem::take(output).freeze()),
+    }
 }
 
 impl WriteBuffer {
@@ -36,7 +50,44 @@ impl WriteBuffer {
     #[must_use]
     pub fn new(encoding: Encoding) -> Self {
         let (chunks, tail) = (VecDeque::new(), BytesMut::new());
-        Self { encoding, chunks, tail, bytes: 0, events: 0, events_max: None, is_open_ended: false }
+        Self {
+            encoding,
+            chunks,
+            tail,
+            bytes: 0,
+            events: 0,
+            events_max: None,
+            is_open_ended: false,
+            account: None,
+            wanted_bytes: None,
+            reservation: None,
+        }
+    }
+
+    /// The same for a client whose large chunks count for this account.
+    pub(super) fn charged_to(self, account: &BufferAccount) -> Self {
+        Self { account: Some(account.clone()), ..self }
+    }
+
+    fn lacks_memory(&self) -> bool {
+        self.reservation.is_none() && self.account.as_ref().is_some_and(BufferAccount::is_scarce)
+    }
+
+    /// Whether an item of this size may be appended now. Otherwise it may after [`Self::await_memory`].
+    pub(super) fn admits(&mut self, bytes: impl FnOnce() -> usize) -> bool {
+        self.wanted_bytes = self.lacks_memory().then(bytes).filter(|bytes| *bytes >= LARGE_BYTES);
+        self.wanted_bytes.is_none()
+    }
+
+    pub(super) fn needs_memory(&self) -> bool {
+        self.wanted_bytes.is_some()
+    }
+
+    /// Reserves memory for the item that was not admitted, until the next [`Self::take`].
+    pub(super) async fn await_memory(&mut self) {
+        if let Some((account, bytes)) = self.account.as_ref().zip(self.wanted_bytes.take()) {
+            self.reservation = Some(account.reserve(bytes).await);
+        }
     }
 
     /// From now on it is full with so many events, if there is a limit.
@@ -79,7 +130,9 @@ impl WriteBuffer {
     pub fn is_full(&self) -> bool {
         // Some events have no bytes for clients of earlier versions.
         let has_most = self.events_max.is_some_and(|most| self.events >= most);
-        self.bytes >= BATCH_BYTES_SOFT || self.bytes > 0 && has_most
+        self.bytes >= BATCH_BYTES_SOFT
+            || self.bytes > 0 && has_most
+            || self.bytes >= LARGE_BYTES / 2 && self.lacks_memory()
     }
 
     /// Appends items that are encoded already, as many as there are `events`: copied when small, passed on
@@ -113,6 +166,12 @@ impl WriteBuffer {
         self.encoding.put(&mut self.tail, item);
         self.bytes += self.tail.len().saturating_sub(before);
         self.events += u64::from(item.is_event());
+        if self.tail.len() >= before + BATCH_BYTES_SOFT {
+            // As a separate chunk, it is equal for all sessions, whatever precedes it.
+            let earlier = Bytes::copy_from_slice(&self.tail.split_to(before));
+            self.chunks.extend((before > 0).then_some(earlier));
+            self.seal();
+        }
     }
 
     /// Takes everything that waits.
@@ -121,7 +180,12 @@ impl WriteBuffer {
         self.bytes = 0;
         self.events = 0;
         self.is_open_ended = false;
-        self.chunks.drain(..).collect()
+        self.wanted_bytes = None;
+        let _until_the_chunks_count = self.reservation.take();
+        match &self.account {
+            Some(account) => self.chunks.drain(..).map(|chunk| account.share(chunk)).collect(),
+            None => self.chunks.drain(..).collect(),
+        }
     }
 
     fn reserve(&mut self, bytes: usize) {

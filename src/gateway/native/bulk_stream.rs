@@ -14,6 +14,7 @@ use crate::session::request::reads::RowsOrder;
 use quorate_domain::id::Position;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::delivery::{BulkBegin, BulkMessage, BulkPurpose};
+use quorate_runtime::memory::BufferAccount;
 use quorate_transport::{CloseCode, Connection, FrameSender, Priority, SendError};
 
 /// Sends initial values to their end.
@@ -25,11 +26,13 @@ pub(crate) async fn send_initial_values(
     connection: &Connection,
     order: BulkOrder,
     encoding: Encoding,
+    buffers: &BufferAccount,
 ) -> Result<(), SendError> {
     let purpose = BulkPurpose::Initial(order.request);
     let begin = BulkBegin { bulk: order.bulk, purpose, position: order.position };
     let mut stream = open(context, connection, begin).await?;
-    let mut pages = InitialPages::new(context, order, encoding);
+    stream.report_to(buffers);
+    let mut pages = InitialPages::new(context, order, encoding, buffers);
     while let Ok(page) = pages.next().await {
         let Some(chunks) = page else { return stream.finish().await };
         for chunk in chunks {
@@ -49,11 +52,13 @@ pub(crate) async fn send_rows(
     context: &Arc<GatewayContext>,
     connection: &Connection,
     order: RowsOrder,
+    buffers: &BufferAccount,
 ) -> Result<(), SendError> {
     let RowsOrder { correlation, bulk, entry, rows, more, .. } = order;
     let purpose = BulkPurpose::Fetch(correlation);
     let begin = BulkBegin { bulk, purpose, position: Position::end_of_entry(entry) };
     let mut stream = open(context, connection, begin).await?;
+    stream.report_to(buffers);
     let mut permit = BulkPermit::of(context);
     let count = rows.len() as u64;
     let mut buffer = BytesMut::new();

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use futures::future::poll_immediate;
 
 use crate::context::GatewayContext;
+use crate::delivery::write_buffer::take_output;
 use crate::native::bulk_stream::send_rows;
 use crate::native::encode::message_of;
 use crate::native::event_writer;
@@ -60,6 +61,8 @@ pub(crate) fn run(
     opened: Box<OpenConnection>,
 ) -> impl Future<Output = ()> + Send {
     let OpenConnection { session, mut inbox, mut sender, mut receiver } = *opened;
+    sender.report_to(session.buffers());
+    receiver.charge_to(session.buffers().clone());
     let pulse = Pulse::new(session.heartbeat());
     let mut client = NativeConnection {
         context,
@@ -218,7 +221,7 @@ impl NativeConnection {
         }
         // Full: the client sends requests and reads no answers, for megabytes.
         sender
-            .queue_frames(self.out.split().freeze())
+            .queue_frames(take_output(&mut self.out, self.session.buffers()))
             .map_err(|error| End::Violation(ErrorCode::TooManyRequests, error.to_string()))
     }
 
@@ -248,11 +251,12 @@ impl NativeConnection {
     /// Answers a read, and sends its rows on a stream of their own if they are many.
     fn spawn_read(&self, job: Box<ReadJob>) {
         let (context, connection) = (Arc::clone(&self.context), self.connection.clone());
+        let buffers = self.session.buffers().clone();
         self.context.supervisor.spawn("read", async move {
             let Some(rows) = Box::pin(job.answer()).await else { return };
             // A failure means that the connection ends, which its own task notices.
             tokio::select! {
-                _ = send_rows(&context, &connection, rows) => {}
+                _ = send_rows(&context, &connection, rows, &buffers) => {}
                 () = context.replication.quarantined() => {}
             }
         });

@@ -6,7 +6,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::context::GatewayContext;
 use crate::delivery::event_source::{Delivery, EventSource};
-use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::BulkOrder;
 use crate::native::bulk_stream::send_initial_values;
 use quorate_domain::id::SessionId;
@@ -34,6 +33,7 @@ async fn write(
     source: &mut EventSource,
 ) -> Result<(), SendError> {
     let mut stream = connection.open_uni().await?;
+    stream.report_to(source.buffers());
     loop {
         match source.next().await {
             Delivery::Events(chunks) => {
@@ -43,7 +43,7 @@ async fn write(
                 stream.flush().await?;
             }
             Delivery::InitialValues(order, permit) => {
-                spawn_bulk(context, connection, order, source.encoding(), permit);
+                spawn_bulk(context, connection, order, source, permit);
             }
         }
     }
@@ -54,14 +54,16 @@ fn spawn_bulk(
     context: &Arc<GatewayContext>,
     connection: &Connection,
     order: Box<BulkOrder>,
-    encoding: Encoding,
+    source: &EventSource,
     permit: Option<OwnedSemaphorePermit>,
 ) {
     let (shared, connection) = (Arc::clone(context), connection.clone());
+    let encoding = source.encoding();
+    let buffers = source.buffers().clone();
     context.supervisor.spawn("bulk stream", async move {
         // A failure means that the connection ends, which its own task notices.
         tokio::select! {
-            _ = send_initial_values(&shared, &connection, *order, encoding) => {}
+            _ = send_initial_values(&shared, &connection, *order, encoding, &buffers) => {}
             () = shared.replication.quarantined() => {}
         }
         drop(permit);

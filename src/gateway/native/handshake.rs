@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use crate::context::GatewayContext;
+use crate::context::admission::ConnectionKind;
 use crate::native::encode::encoding_for;
 use crate::native::sessionless_read;
 use crate::session::inbox::Inbox;
@@ -80,7 +81,11 @@ pub(crate) async fn open(
         }
         Ok(FirstMessage::Hello(hello)) => {
             let encoding = encoding_for(hello.features.unwrap_or_default());
-            let front = Front { encoding, message_bytes_max: PAYLOAD_BYTES_MAX };
+            let front = Front {
+                kind: ConnectionKind::NativeSession,
+                encoding,
+                message_bytes_max: PAYLOAD_BYTES_MAX,
+            };
             let left = Box::pin(async { drop(connection.closed().await) });
             let opened = tokio::select! {
                 opened = open::open_movable(context, client, &hello, front, deadline, left) => opened,

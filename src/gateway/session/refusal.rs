@@ -8,6 +8,7 @@ use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::{Acknowledged, Reply};
 use quorate_replication::log_state::{ProposeError, Refusal};
 use quorate_replication::{NodeState, ReadError};
+use quorate_runtime::telemetry::metrics;
 
 /// When a client may send again what there was no permit for, in milliseconds.
 pub(crate) const RETRY_MS: u32 = 50;
@@ -87,7 +88,14 @@ pub(crate) fn answer(outcome: &Outcome) -> Answer {
         }
         Outcome::Unchanged => Answer::Plain(Acknowledged::Unchanged),
         Outcome::Rejected(reason) | Outcome::StepRejected { reason, .. } => {
-            Answer::Plain(Acknowledged::Refused(code(*reason)))
+            count(*reason);
+            match reason.exceeded() {
+                Some(exceeded) => Answer::Detailed(Reply::Refused {
+                    code: reason.code(),
+                    text: exceeded.to_string(),
+                }),
+                None => Answer::Plain(Acknowledged::Refused(code(*reason))),
+            }
         }
         Outcome::Topic { id, created } => {
             Answer::Detailed(Reply::Topic { topic: *id, created: *created })
@@ -99,6 +107,13 @@ pub(crate) fn answer(outcome: &Outcome) -> Answer {
             count: *count,
             next: next.as_ref().map(ToString::to_string),
         }),
+    }
+}
+
+/// Counts a rejection for the limit that it names.
+pub(crate) fn count(reason: Rejection) {
+    if let Some(exceeded) = reason.exceeded() {
+        metrics::limit_exceeded(exceeded.limit);
     }
 }
 

@@ -1,5 +1,11 @@
 //! Every bound that the domain enforces, unit last.
 
+mod fair_share;
+pub mod table;
+
+pub use self::fair_share::{ClientClass, Demand, FairShare};
+pub use self::table::{Exceeded, Limit};
+
 /// A topic path, in bytes of UTF-8.
 pub const PATH_BYTES_MAX: usize = 1024;
 /// A topic's value.

@@ -81,6 +81,12 @@ pub(crate) fn take_packet(
     Ok(Some((first, buffer.split_to(body).freeze())))
 }
 
+/// The length of the packet at the start of a buffer, once its head has arrived.
+pub(crate) fn announced_bytes(buffer: &[u8]) -> Option<usize> {
+    let (body, length) = variable_at(buffer.get(1..)?).ok()??;
+    Some(1 + length + body as usize)
+}
+
 const CONNECT: u8 = 0x10;
 /// The bit of the protocol level that a bridge sets.
 const BRIDGE: u8 = 0x80;

@@ -8,8 +8,8 @@ mod reader;
 mod server_packet;
 
 pub(super) use self::client_packet::{
-    ClientPacket, Connect, FilterOptions, Publish, RetainHandling, is_connect, take_packet,
-    version_of,
+    ClientPacket, Connect, FilterOptions, Publish, RetainHandling, announced_bytes, is_connect,
+    take_packet, version_of,
 };
 pub(super) use self::properties::{Properties, Property, PropertyValue, id};
 pub(super) use self::server_packet::{OutgoingPublish, ServerPacket};

@@ -178,8 +178,8 @@ pub(crate) struct OutgoingPublish<'a> {
 }
 
 impl OutgoingPublish<'_> {
-    /// Appends it; false, and nothing is appended, if it has more than `bytes_max`.
-    pub(crate) fn put(&self, buffer: &mut BytesMut, bytes_max: usize) -> bool {
+    /// Appends all but its payload; false, and nothing is appended, if it has more than `bytes_max`.
+    pub(crate) fn put_head(&self, buffer: &mut BytesMut, bytes_max: usize) -> bool {
         let has_id = self.qos != Qos::AtMostOnce;
         let content = self.properties.as_ref().map(|(all, own)| all.len() + own.content_bytes());
         let properties = content.map_or(0, |bytes| variable_bytes(bytes) + bytes);
@@ -187,7 +187,8 @@ impl OutgoingPublish<'_> {
         if packet_bytes(body) > bytes_max {
             return false;
         }
-        buffer.reserve(packet_bytes(body));
+        // A small packet takes one allocation, and a large payload is not copied here.
+        buffer.reserve(packet_bytes(body).min(1_024));
         buffer.put_u8(
             0x30 | (u8::from(self.is_repeated) << 3)
                 | ((self.qos as u8) << 1)
@@ -203,7 +204,6 @@ impl OutgoingPublish<'_> {
             buffer.put_slice(all);
             own.put_content(buffer);
         }
-        buffer.put_slice(self.payload);
         true
     }
 }

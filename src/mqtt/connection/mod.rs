@@ -5,6 +5,7 @@ pub(crate) mod arrivals;
 mod ending;
 pub(crate) mod flapping;
 pub(crate) mod grouping;
+pub(crate) mod output;
 mod phase;
 mod responses;
 mod settling;
@@ -32,6 +33,7 @@ use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::inbox::{Inbox, wait_until};
 use quorate_gateway::session::service::{End, Response, Session};
 use quorate_protocol::ErrorCode;
+use quorate_runtime::memory::InputGate;
 use quorate_runtime::telemetry::metrics::{self, PacketCounts};
 
 /// Packets that are handled before other tasks take their turn.
@@ -59,14 +61,15 @@ impl Connection {
     pub(super) fn new(
         context: &Arc<GatewayContext>,
         front: &Arc<MqttFront>,
-        socket: Socket,
+        mut socket: Socket,
         accepted: Accepted,
     ) -> (Self, Inbox) {
         let conversation = Conversation::new(context, front, &accepted);
         let Accepted { opened, keep_alive_s, .. } = accepted;
         let now = context.clock.now();
+        socket.gate = InputGate::new(opened.session.buffers().clone());
         let mut timers = Timers::new(keep_alive_s, now);
-        timers.limit(publish_rate::waits_until(front, opened.session.principal(), now));
+        timers.limit(publish_rate::waits_until(front, &opened.session, now));
         let connection = Self {
             context: Arc::clone(context),
             front: Arc::clone(front),
@@ -172,7 +175,7 @@ impl Connection {
     fn conditions(&self, now: Instant) -> Conditions {
         let holds_state = self.conversation.outgoing.holds_state();
         Conditions {
-            is_held: self.holds(now),
+            is_held: self.holds(now) || self.socket.gate.is_waiting(),
             retained_timeout: holds_state.then_some(self.context.limits.bulk_timeout),
             record_pause: self.record_pause(),
             settles_since: self.settling.as_ref().map(|it| it.since),
@@ -196,7 +199,7 @@ impl Connection {
     /// Does all that needs no waiting.
     fn work(&mut self) -> Result<(), End> {
         let now = self.context.clock.now();
-        if self.holds(now) {
+        if self.holds(now) || self.socket.gate.is_waiting() {
             self.timers.active(now);
         }
         self.timers.end_pauses(now);
@@ -246,7 +249,7 @@ impl Connection {
                 if message.qos == Qos::AtMostOnce {
                     self.timers.collect(self.front.grouping.end_of_group(now, now_ms));
                 }
-                self.timers.limit(publish_rate::record(&self.front, self.session.principal(), now));
+                self.timers.limit(publish_rate::record(&self.front, &self.session, now));
                 self.session.count_write(now);
             }
             self.conversation.take(packet, &view, now_ms, &mut self.socket.output)?;

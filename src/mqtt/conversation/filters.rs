@@ -6,7 +6,7 @@ use std::vec::IntoIter;
 use bytes::BytesMut;
 
 use super::filter_checks::{is_unreadable, selector_for};
-use super::filter_limits::{explain_filter, explain_member, limits_of};
+use super::filter_limits::limits_of;
 use super::{Conversation, Purpose};
 use crate::codec::{FilterOptions, Qos, Reason, RetainHandling, ServerPacket, Violation};
 use crate::commands::Action;
@@ -128,7 +128,9 @@ impl Conversation {
                             name: filter.clone(),
                             wanted: Some((selector.clone(), stored(options, is_member))),
                             keeps_ended: keeps_former,
-                            unprefixed_max: Some(self.incoming.quotas().leading_wildcards_max()),
+                            unprefixed_max: Some(
+                                self.incoming.context().limits.mqtt.leading_wildcards_max,
+                            ),
                             limits: limits_of(self.incoming.context(), &view),
                         }))
                     };
@@ -197,13 +199,10 @@ impl Conversation {
         output: &mut BytesMut,
     ) {
         let result = result.map_err(|refusal| {
-            let (context, session) = (self.incoming.context(), self.incoming.session());
             let refusal = match &purpose {
-                FilterPurpose::Subscribe(filter, ..) => {
-                    let refusal = explain_filter(context, session, refusal);
-                    self.incoming.quotas().explain_filter(refusal, filter)
+                FilterPurpose::Subscribe(filter, ..) | FilterPurpose::Join(filter, _) => {
+                    refusal.of_limit_at(filter)
                 }
-                FilterPurpose::Join(filter, _) => explain_member(context, session, filter, refusal),
                 _ => refusal,
             };
             self.incoming.report_filter(&refusal.text);

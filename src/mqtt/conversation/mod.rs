@@ -286,8 +286,7 @@ impl Conversation {
             }
             (Purpose::Addition(path) | Purpose::WillTopic(path), result) => {
                 self.incoming.added(&path);
-                let refusal =
-                    result.err().map(|it| self.incoming.quotas().explain_addition(it, &path));
+                let refusal = result.err().map(|it| it.of_limit_at(path.as_str()));
                 self.refusal = self.refusal.take().or(refusal);
             }
             (Purpose::Will, result) => self.refusal = result.err(),

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::planner::{Planned, Planner, Publisher, addition};
-use self::quotas::Quotas;
 use self::refusal_log::{RefusalLog, RefusedClient};
 use super::codec::{Publish, Qos, Reason, Version, Violation, id};
 use super::commands::Action;
@@ -93,10 +92,6 @@ impl Incoming {
 
     pub(super) fn context(&self) -> &GatewayContext {
         &self.context
-    }
-
-    pub(super) fn quotas(&self) -> Quotas<'_> {
-        Quotas { context: &self.context, session: self.session }
     }
 
     pub(super) fn receive_maximum(&self) -> u32 {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use tokio::time::Instant;
 
 use super::packets::Addressed;
@@ -10,6 +9,7 @@ use super::sender::Sender;
 use super::subscriptions::Subscriptions;
 use super::window::Source;
 use crate::MqttFront;
+use crate::connection::output::Output;
 use quorate_domain::id::SessionId;
 use quorate_gateway::context::GatewayContext;
 
@@ -26,7 +26,7 @@ pub(super) struct Batch<'a> {
     pub(super) recipient: &'a Recipient,
     pub(super) subscriptions: &'a mut Subscriptions,
     pub(super) sender: &'a mut Sender,
-    pub(super) output: &'a mut BytesMut,
+    pub(super) output: &'a mut Output,
     pub(super) now: Instant,
     /// The wall clock, by which messages expire.
     pub(super) now_ms: u64,

@@ -28,7 +28,6 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tokio::time::Instant;
 
 use self::batch::{Batch, Recipient};
@@ -46,6 +45,7 @@ use super::codec::{Acknowledgement, FilterOptions, Qos, RetainHandling, id};
 use super::handshake::Accepted;
 use super::names;
 use crate::MqttFront;
+use crate::connection::output::Output;
 use quorate_domain::command::{Command, ReceiptsAdvance, Subscribe};
 use quorate_domain::id::{Index, Position};
 use quorate_domain::machine::Machine;
@@ -96,8 +96,12 @@ impl Outgoing {
             window.record_progress(lasting.map(Messaging::receipts));
         }
         let aliases_max = asked.number(id::TOPIC_ALIAS_MAXIMUM).unwrap_or(0);
-        let packets =
-            Packets::new(accepted.format.version, accepted.format.packet_bytes_max, aliases_max);
+        let packets = Packets::new(
+            accepted.format.version,
+            accepted.format.packet_bytes_max,
+            aliases_max,
+            accepted.opened.session.buffers().clone(),
+        );
         let mut new = Self {
             recipient: Recipient {
                 context: Arc::clone(context),
@@ -137,7 +141,7 @@ impl Outgoing {
     }
 
     /// Appends messages.
-    pub(super) fn write(&mut self, output: &mut BytesMut, now: Instant) -> Pause {
+    pub(super) fn write(&mut self, output: &mut Output, now: Instant) -> Pause {
         let now_ms = self.recipient.context.clock.wall_ms();
         self.sender.window.put_ready(output);
         let Self { recipient, subscriptions, sender, system, remainders, retained, events } = self;

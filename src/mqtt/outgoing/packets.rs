@@ -1,11 +1,11 @@
 //! A message as the PUBLISH for one client: its version, its Maximum Packet Size and its topic aliases.
 
-use bytes::BytesMut;
-
 use super::record::{Message, NEVER};
 use super::window::Ticket;
 use crate::codec::{OutgoingPublish, Properties, PropertyValue, Version, id};
+use crate::connection::output::Output;
 use crate::incoming::ALIASES_MAX;
+use quorate_runtime::memory::BufferAccount;
 
 /// A message with what the client's subscriptions say about it.
 #[derive(Debug)]
@@ -23,19 +23,25 @@ pub(crate) struct Packets {
     aliases_max: usize,
     /// The names of the aliases from 1 on: the first names that were sent.
     aliases: Vec<Box<str>>,
+    pub(super) buffers: BufferAccount,
 }
 
 impl Packets {
     /// For a client with this Maximum Packet Size and Topic Alias Maximum.
-    pub(crate) fn new(version: Version, bytes_max: usize, aliases_max: u32) -> Self {
+    pub(crate) fn new(
+        version: Version,
+        bytes_max: usize,
+        aliases_max: u32,
+        buffers: BufferAccount,
+    ) -> Self {
         let aliases_max = aliases_max.min(ALIASES_MAX.into()) as usize;
-        Self { version, bytes_max, aliases_max, aliases: Vec::new() }
+        Self { version, bytes_max, aliases_max, aliases: Vec::new(), buffers }
     }
 
     /// Appends the packet; false, and nothing is appended, if it is too large for the client \[MQTT-3.1.2-25\].
     pub(super) fn put(
         &mut self,
-        output: &mut BytesMut,
+        output: &mut Output,
         addressed: Addressed<'_>,
         ticket: Ticket,
         now_ms: u64,
@@ -65,7 +71,10 @@ impl Packets {
             properties,
             payload: message.payload,
         };
-        let fits = packet.put(output, self.bytes_max);
+        let fits = packet.put_head(output, self.bytes_max);
+        if fits {
+            output.put_payload(message.payload, &self.buffers);
+        }
         if fits && new.is_some() {
             self.aliases.push(name.into());
         }

@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::{Arc, PoisonError};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -39,11 +40,14 @@ use quorate_domain::topic::record::Topic;
 use quorate_gateway::delivery::held_state::HeldState;
 use quorate_gateway::delivery::held_state::topic_walk::{PAGE_VISITS, TopicWalk};
 use quorate_gateway::delivery::interest::Interest;
+use quorate_runtime::memory::{LARGE_BYTES, Reservation};
 
 /// Retained messages that a client is sent before other clients take their turn.
 pub(crate) const RETAINED_PER_TURN: u32 = 128;
 /// A retained message costs as much as so many topics that are passed over.
 const VISITS_PER_MESSAGE: usize = PAGE_VISITS / RETAINED_PER_TURN as usize;
+/// How often a walk looks whether it has got the memory for a large message.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest wait after a turn, however many subscriptions of a principal begin at once.
 const RETAINED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -150,6 +154,13 @@ impl Retained {
         if walk.paused_until.is_some() || !batch.takes_any() {
             return Some(Pause::Waits);
         }
+        let is_pending = |it: &mut Reservation| {
+            it.poll_granted(&Context::from_waker(Waker::noop())).is_pending()
+        };
+        if walk.reservation.as_mut().is_some_and(is_pending) {
+            walk.paused_until = Some(batch.now + MEMORY_POLL_INTERVAL);
+            return Some(Pause::Yields);
+        }
         let recipient = batch.recipient;
         let view = recipient.context.replication.view();
         let session = view.session(recipient.session);
@@ -214,6 +225,8 @@ struct Walk {
     visits: usize,
     /// The start of the next turn, if the principal is over `mqtt.retained_rate_max`.
     paused_until: Option<Instant>,
+    /// Memory for the next message, if that is large and memory is scarce.
+    reservation: Option<Reservation>,
 }
 
 impl Walk {
@@ -244,6 +257,7 @@ impl Walk {
             until,
             visits: 0,
             paused_until: None,
+            reservation: None,
         }
     }
 
@@ -256,7 +270,9 @@ impl Walk {
 
     /// Appends the next page; false after the last. An empty value is no retained message \[MQTT-3.3.1-7\].
     fn write_page(&mut self, newest: &Machine, batch: &mut Batch<'_>) -> bool {
-        let Self { subscription, interest, view, topics, until, visits, .. } = self;
+        let Self { subscription, interest, view, topics, until, visits, reservation, .. } = self;
+        let reserved = reservation.take();
+        let mut waiting = None;
         let Beginning { renewed, filter, options, .. } = subscription;
         let mut visit = |topic: &Topic| {
             let value = topic.value().map(|value| &value[..]);
@@ -270,6 +286,12 @@ impl Walk {
                     (RetainedMessage { renewed: *renewed, path: topic.info().path.clone() })
                 && !batch.sender.window.has_finished(&retained)
             {
+                let buffers = &batch.sender.packets.buffers;
+                if payload.len() >= LARGE_BYTES && reserved.is_none() && buffers.is_scarce() {
+                    *reservation = Some(buffers.request(payload.len()));
+                    waiting = Some(retained.path);
+                    return false;
+                }
                 let Envelope { qos, expires_ms, properties, .. } = Envelope::of(topic.headers());
                 let mut encoded = BytesMut::new();
                 properties.put_content(&mut encoded);
@@ -288,7 +310,12 @@ impl Walk {
             }
             *visits < PAGE_VISITS && batch.takes_any()
         };
-        topics.page(view, &mut visit).unwrap_or_else(|_| topics.page_of(newest, &mut visit))
+        let more =
+            topics.page(view, &mut visit).unwrap_or_else(|_| topics.page_of(newest, &mut visit));
+        if let Some(path) = waiting {
+            topics.revisit(path);
+        }
+        more
     }
 
     /// Counts a turn that is complete. So a subscription with few retained messages never waits.

@@ -1,11 +1,10 @@
 //! The last step of every message to a client: its place in the window, and its packet. Pure.
 
-use bytes::BytesMut;
-
 use super::packets::{Addressed, Packets};
 use super::record::Message;
 use super::resend::copy_of;
 use super::window::{Source, Ticket, Window, Withheld};
+use crate::connection::output::Output;
 use quorate_gateway::delivery::write_buffer::BATCH_BYTES_SOFT;
 
 /// Makes packets of messages, as the window allows.
@@ -18,20 +17,20 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    pub(super) fn takes_more(&self, output: &BytesMut) -> bool {
+    pub(super) fn takes_more(&self, output: &Output) -> bool {
         let is_held = self.window.holds_back(BATCH_BYTES_SOFT);
         !self.window.is_full() && output.len() < BATCH_BYTES_SOFT && !is_held
     }
 
     /// Whether a retained message of any QoS would be taken.
-    pub(super) fn takes_any(&mut self, output: &BytesMut) -> bool {
+    pub(super) fn takes_any(&mut self, output: &Output) -> bool {
         self.takes_more(output) && self.window.has_room_for_exchange()
     }
 
     /// False: it waits for an acknowledgement.
     pub(super) fn send(
         &mut self,
-        output: &mut BytesMut,
+        output: &mut Output,
         addressed: Addressed<'_>,
         source: Source,
         now_ms: u64,
@@ -60,7 +59,7 @@ impl Sender {
 
     pub(super) fn put(
         &mut self,
-        output: &mut BytesMut,
+        output: &mut Output,
         addressed: Addressed<'_>,
         ticket: Ticket,
         now_ms: u64,

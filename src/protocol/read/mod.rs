@@ -231,6 +231,9 @@ pub enum Query {
     /// What this feature level, or the newest level of the node, would refuse or change in the cluster.
     #[n(72)]
     UpgradeCheck(#[n(0)] Option<u8>),
+    /// The principals that use the most of each shared resource.
+    #[n(73)]
+    Usage,
 }
 
 /// The new password of a principal.
@@ -569,6 +572,15 @@ pub enum Answer {
     #[n(72)]
     #[cbor(map)]
     UpgradeCheck {
+        /// UTF-8.
+        #[cbor(n(0), with = "blob")]
+        #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]
+        json: Bytes,
+    },
+    /// The largest users as JSON text: a list of the objects that `quorate sessions usage --json` prints.
+    #[n(73)]
+    #[cbor(map)]
+    Usage {
         /// UTF-8.
         #[cbor(n(0), with = "blob")]
         #[cfg_attr(feature = "server", serde(with = "crate::json::values::inline"))]

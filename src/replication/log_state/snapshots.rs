@@ -1,6 +1,6 @@
 //! Snapshots of a log state: written from O(1) clones of its state, and loaded in place of it.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +31,9 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(250);
 /// that takes much longer.
 const STOP_STATE_BYTES_MAX: u64 = 256 << 20;
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A smaller state stays in memory while a snapshot is installed, since freeing it first is not worth a pause.
+const FREED_STATE_BYTES_MIN: u64 = 32 << 20;
 
 /// A snapshot in the catalogue of the node that holds this.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,13 +70,22 @@ impl AppliedLog {
         let _span = quorate_runtime::telemetry::traces::operation("install snapshot");
         let reader = offload(|| self.catalogue.reader(snapshot.id)).map_err(io::Error::other)?;
         continue_from(&self.log, reader.head()).await?;
-        let log_state = self.clone();
-        let loaded = self.supervisor.blocking("snapshot install", move || {
-            // It is freed without the lock, which the replication thread needs.
-            let _former = log_state.state.view();
-            log_state.load(&reader)
-        });
-        loaded.await.map_err(io::Error::other)?.inspect_err(|error| {
+        let present = self.state.size().now;
+        let both = present.saturating_add(present.max(snapshot.file_bytes));
+        let loaded = if present < FREED_STATE_BYTES_MIN
+            || self.journal.outline().budget().has_room_for_states(both)
+        {
+            let log_state = self.clone();
+            let loaded = self.supervisor.blocking("snapshot install", move || {
+                // It is freed without the lock, which the replication thread needs.
+                let _former = log_state.state.view();
+                log_state.load(&reader)
+            });
+            loaded.await.map_err(io::Error::other)?
+        } else {
+            self.load_in_place(&reader)
+        };
+        loaded.inspect_err(|error| {
             // The first request counts, and consensus would report a failure of the storage.
             if Outdated::is_in(error) {
                 let reason = format!("the snapshot from the cluster cannot be installed: {error}");
@@ -275,6 +287,30 @@ impl AppliedLog {
 
     fn load(&self, reader: &SnapshotReader) -> io::Result<()> {
         self.replace_state(reader.head(), restore(reader)?)
+    }
+
+    /// Frees the state before it loads a snapshot whose checksums have been verified. The lock is held meanwhile, so the node
+    /// pauses and nobody sees an empty state. This runs on the applying thread, to which the allocator returns the freed memory.
+    fn load_in_place(&self, reader: &SnapshotReader) -> io::Result<()> {
+        let SnapshotHead { index, term, ref meta, .. } = *reader.head();
+        let mut state = self.state.lock();
+        state.machine = Machine::default();
+        let machine = restore(reader).unwrap_or_else(|error| {
+            // An orderly stop would serve the empty state. The next start checks the snapshot again, as after a crash.
+            let _unseen = writeln!(
+                io::stderr(),
+                "the snapshot from the cluster cannot be installed: {error}"
+            );
+            let code =
+                if Outdated::is_in(&error) { ExitCode::WRONG_CLUSTER } else { ExitCode::POISONED };
+            std::process::exit(code.0.into())
+        });
+        let is_readable = self.check_level(&machine);
+        state.replace(machine, EntryId { term, index }, meta.clone());
+        state.backlog = ReplayBacklog::default();
+        drop(state);
+        self.journal.reset(index);
+        is_readable.map_err(io::Error::other)
     }
 
     fn replace_state(&self, head: &SnapshotHead, machine: Machine) -> io::Result<()> {

@@ -1,9 +1,16 @@
 //! How much memory the process may use, and how a node divides it.
 
+mod buffers;
+mod input_gate;
+mod ledger;
+mod pace;
+
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+pub use self::buffers::{BufferAccount, Buffers, LARGE_BYTES, Reservation};
+pub use self::input_gate::InputGate;
 use crate::config::settings::LimitSettings;
 use crate::control_group::Limit;
 
@@ -12,6 +19,10 @@ const MIB: u64 = 1 << 20;
 const BASE_BYTES: u64 = 192 * MIB;
 /// The least that the state and the readers get, however little memory there is.
 const SHARE_BYTES_MIN: u64 = 16 * MIB;
+/// The least memory for large messages. Its reserve has room for one message of each class of clients.
+const BUFFER_BYTES_MIN: u64 = 32 * MIB;
+/// The least memory for connections.
+const CONNECTION_BYTES_MIN: u64 = 64 * MIB;
 /// Address space that `ulimit -d` and `ulimit -v` count beside the base, although it is not resident: the stacks of threads,
 /// and what the allocator has returned to the system.
 const RESERVED_BYTES: u64 = 96 * MIB;
@@ -39,6 +50,19 @@ impl MemoryPlan {
     pub fn needed_bytes(&self, limits: &LimitSettings) -> u64 {
         let parts = [limits.journal_bytes, self.state_bytes, self.reader_bytes];
         parts.into_iter().fold(BASE_BYTES, u64::saturating_add)
+    }
+
+    /// The memory for large messages in transit, while the journal, the state, the readers and the connections use
+    /// `used_bytes`. It is a third of what is free, because a message that has arrived is copied twice on its way to the log.
+    #[must_use]
+    pub fn buffer_bytes(&self, used_bytes: u64) -> u64 {
+        (self.total_bytes.saturating_sub(BASE_BYTES + used_bytes) / 3).max(BUFFER_BYTES_MIN)
+    }
+
+    /// The memory for connections beside a state of this size. They may use half of the base, which covers short peaks.
+    #[must_use]
+    pub fn connection_bytes(&self, state_bytes: u64) -> u64 {
+        self.total_bytes.saturating_sub(BASE_BYTES / 2 + state_bytes).max(CONNECTION_BYTES_MIN)
     }
 
     /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.

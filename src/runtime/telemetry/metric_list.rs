@@ -7,6 +7,8 @@ use metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, histogram,
 };
 
+use quorate_model::limits::Limit;
+
 /// What kind of figure a metric is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -192,6 +194,22 @@ const WORK: &[Metric] = &[
         &[CODE],
         "Requests refused before they reached the log, by error code.",
     ),
+    counter(
+        "quorate_limit_refusals_total",
+        &[("limit", Limit::NAMES)],
+        "Commands and clients that a limit has refused, by the name of the limit.",
+    ),
+    gauge(
+        "quorate_buffer_bytes",
+        Unit::Bytes,
+        "Memory of the large messages that are on their way from and to clients.",
+    ),
+    gauge(
+        "quorate_buffer_limit_bytes",
+        Unit::Bytes,
+        "Memory that is available for large messages, with the reserve.",
+    ),
+    gauge("quorate_transfers_waiting", Unit::Count, "Large messages that wait for memory."),
     counter(
         "quorate_quota_refusals_total",
         &[],

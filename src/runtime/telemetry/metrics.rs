@@ -10,6 +10,7 @@ use metrics::{Counter, Histogram, counter, gauge, histogram};
 use tokio::time::Instant;
 
 use super::prometheus::Recorder;
+use quorate_model::limits::Limit;
 
 /// The node's figures that are polled rather than counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -278,6 +279,18 @@ pub fn events_skipped(count: u64) {
 /// A request was refused before it reached the log; `code` is the wire error.
 pub fn request_refused(code: u16) {
     counter!("quorate_requests_refused_total", "code" => code.to_string()).increment(1);
+}
+
+/// A limit has refused a command or a client.
+pub fn limit_exceeded(limit: Limit) {
+    counter!("quorate_limit_refusals_total", "limit" => limit.row().name).increment(1);
+}
+
+/// The memory for large messages in transit, and the transfers that wait for it.
+pub fn buffer_memory(used_bytes: u64, limit_bytes: u64, waiting: usize) {
+    gauge!("quorate_buffer_bytes").set(used_bytes as f64);
+    gauge!("quorate_buffer_limit_bytes").set(limit_bytes as f64);
+    gauge!("quorate_transfers_waiting").set(waiting as f64);
 }
 
 /// A command was refused because its branch is full.

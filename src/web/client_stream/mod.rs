@@ -3,7 +3,7 @@
 pub(crate) mod idle;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
@@ -13,6 +13,9 @@ use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
+use quorate_domain::id::SessionId;
+use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
 use quorate_gateway::tcp::REFUSED_PAUSE;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
@@ -38,6 +41,8 @@ pub(super) struct ClientConnection {
     bodies: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
+    /// Counts it for the principal of its first request.
+    slot: OnceLock<ConnectionSlot>,
     _placement: Placement,
 }
 
@@ -53,6 +58,7 @@ impl ClientConnection {
             refused_at: Mutex::default(),
             bodies,
             reads_last: AtomicBool::new(false),
+            slot: OnceLock::new(),
             _placement: Placement::default(),
         }
     }
@@ -71,6 +77,26 @@ impl ClientConnection {
     /// What counts the connection towards the limits, for a front that puts another one on it.
     pub(super) fn permit(&self) -> Arc<ConnectionPermit> {
         Arc::clone(&self.permit)
+    }
+
+    /// Counts the connection for the principal of a session, because it stays open between requests.
+    ///
+    /// # Errors
+    /// [`Problem`]: the principal or the node has too many connections.
+    pub(super) fn count_for(
+        &self,
+        gateway: &GatewayContext,
+        session: SessionId,
+    ) -> Result<(), Problem> {
+        if self.slot.get().is_none() {
+            let view = gateway.replication.shared_view();
+            // A session can end at any moment, and its connection must count all the same.
+            let (principal, roles) =
+                view.session(session).map(|it| (it.principal(), it.roles())).unwrap_or_default();
+            let slot = gateway.take_slot(principal, roles, ConnectionKind::Requests, false);
+            let _was_first = self.slot.set(slot.inspect_err(|_| self.refuse())?);
+        }
+        Ok(())
     }
 
     /// The right to have a body in memory; none is needed for a small one. It is not waited for: what is not read

@@ -93,7 +93,10 @@ async fn listen(
     context.gateway.supervisor.spawn("event stream", run);
     let stopped = |_| Err(Problem::of(ErrorCode::Draining));
     match begins.await.unwrap_or_else(stopped) {
-        Ok(()) => {
+        Ok(session) => {
+            if let Err(problem) = connection.count_for(&context.gateway, session) {
+                return refuse(problem);
+            }
             connection.authenticated();
             let first = Bytes::from(format!("retry: {RETRY_MS}\n\n"));
             Ok(events(first, Some((parts, connection))))

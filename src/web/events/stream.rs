@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use crate::credentials::ticket_calls::Redeemed;
@@ -17,7 +17,9 @@ use crate::pool::{STREAMS_MAX, Taken, TopicRoom};
 use crate::problem::Problem;
 use crate::{WebContext, http_hello, open_in_turn, open_session};
 use quorate_domain::id::Position;
+use quorate_domain::id::SessionId;
 use quorate_domain::session::record::Session as Record;
+use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::session::open::{ClientAddress, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::session::registry::Ending;
@@ -58,7 +60,7 @@ pub(super) struct Asked {
 }
 
 /// Whether the stream begins.
-pub(super) type Begun = oneshot::Sender<Result<(), Problem>>;
+pub(super) type Begun = oneshot::Sender<Result<SessionId, Problem>>;
 
 /// An open session, and the stream that it writes.
 struct EventStream {
@@ -71,6 +73,8 @@ struct EventStream {
     text: Option<EventText>,
     writer: Option<Task>,
     parts: mpsc::Sender<Bytes>,
+    /// See [`EventWriter::is_inside_event`].
+    is_inside_event: Arc<Mutex<bool>>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -139,10 +143,24 @@ async fn open(context: &Arc<WebContext>, asked: &Asked) -> Result<Opened, OpenRe
         ..http_hello("web events", asked.credentials.clone(), COMMENT_INTERVAL)
     };
     let Some(user) = &asked.user else {
-        return open_session(&context.gateway, asked.client.clone(), hello, RECORDS).await;
+        return open_session(
+            &context.gateway,
+            asked.client.clone(),
+            hello,
+            RECORDS,
+            ConnectionKind::EventStream,
+        )
+        .await;
     };
     let opening = |front, deadline| user.open(context, &asked.client, &hello, front, deadline);
-    open_in_turn(&context.gateway, asked.client.network, RECORDS, opening).await
+    open_in_turn(
+        &context.gateway,
+        asked.client.network,
+        RECORDS,
+        ConnectionKind::EventStream,
+        opening,
+    )
+    .await
 }
 
 /// Serves an open session; an error if the stream has not begun.
@@ -170,6 +188,7 @@ async fn serve(
         text: Some(EventText::new(continues, request, room).with_batches(asked.batches)),
         writer: None,
         parts,
+        is_inside_event: Arc::default(),
         _permit: permit,
     };
     stream.session.begin(&mut stream.responses);
@@ -274,7 +293,7 @@ impl EventStream {
                 Response::Acknowledged { .. } => {
                     if let Some(begun) = self.begun.take() {
                         // A client that is gone is noticed at once.
-                        let _ = begun.send(Ok(()));
+                        let _ = begun.send(Ok(self.session.id()));
                     }
                 }
                 Response::Events(source) => {
@@ -282,7 +301,15 @@ impl EventStream {
                     let Some(text) = self.text.take() else { continue };
                     let (context, parts) = (Arc::clone(&self.context.gateway), self.parts.clone());
                     let session = self.session.id();
-                    let writer = EventWriter { context, session, text, parts, searched: None };
+                    let writer = EventWriter {
+                        context,
+                        session,
+                        text,
+                        parts,
+                        searched: None,
+                        is_inside_event: Arc::clone(&self.is_inside_event),
+                        buffers: self.session.buffers().clone(),
+                    };
                     let run = writer.run(source);
                     self.writer = Some(self.context.gateway.supervisor.spawn("event writer", run));
                 }
@@ -312,7 +339,11 @@ impl EventStream {
     /// Shows that the connection is alive.
     fn comment(&self) {
         // While something waits to be sent there is no need for it.
-        let _ = self.parts.try_send(Bytes::from_static(b":\n\n"));
+        if let Ok(is_inside_event) = self.is_inside_event.try_lock()
+            && !*is_inside_event
+        {
+            let _ = self.parts.try_send(Bytes::from_static(b":\n\n"));
+        }
     }
 
     /// Ends the session, and says why if the client may come again.
@@ -329,7 +360,8 @@ impl EventStream {
             let code = if code.is_transient() { code } else { ErrorCode::NotReady };
             return Err((begun, Problem::new(code, text)));
         }
-        if !is_over {
+        // A browser discards an unfinished event, and connects again.
+        if !is_over && !*self.is_inside_event.lock().await {
             let parked = last_event("parked", code, &text, retry_ms.max(RETRY_MS));
             // One that does not read needs no reason.
             tokio::select! {

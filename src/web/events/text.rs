@@ -332,6 +332,7 @@ mod tests {
             specification: Arc::new(Specification::plain(TopicType::Json)),
             added: Index(0),
             derivation: 0,
+            owner_needs_permission: false,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use crate::events::record::{RECORDS, Record};
 use crate::events::text::{EventText, TOPICS_MAX, TooManyTopics};
@@ -16,6 +16,7 @@ use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
 use quorate_protocol::ErrorCode;
 use quorate_replication::log_state::{Block, Read};
+use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
 
 /// What ends a stream.
 enum Stopped {
@@ -36,8 +37,11 @@ pub(super) struct EventWriter {
     pub(super) context: Arc<GatewayContext>,
     pub(super) session: SessionId,
     pub(super) text: EventText,
-    /// Where the connection takes them. Each part has whole events.
+    /// Where the connection takes them.
     pub(super) parts: mpsc::Sender<Bytes>,
+    /// Whether the last part has ended inside an event. Nothing else may be sent then, or while this is locked.
+    pub(super) is_inside_event: Arc<Mutex<bool>>,
+    pub(super) buffers: BufferAccount,
     /// The events of the entry in which a topic was looked for last.
     pub(super) searched: Option<Arc<Block>>,
 }
@@ -93,7 +97,7 @@ impl EventWriter {
     /// Writes initial values to their end, page by page.
     async fn write_initial(&mut self, order: BulkOrder) -> Result<(), Stopped> {
         let context = Arc::clone(&self.context);
-        let mut pages = InitialPages::new(&context, order, RECORDS);
+        let mut pages = InitialPages::new(&context, order, RECORDS, &self.buffers);
         while let Some(chunks) = pages.next().await.map_err(|_| Stopped::Gone)? {
             let out = self.text_of(chunks).await?;
             // Others write while the client reads.
@@ -104,9 +108,10 @@ impl EventWriter {
     }
 
     /// The events of whole records. Only the removal of an unknown topic waits, for the journal.
-    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<BytesMut, TooManyTopics> {
-        let mut out = BytesMut::new();
+    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<Vec<Bytes>, TooManyTopics> {
+        let mut texts = Vec::new();
         for chunk in chunks {
+            let mut out = BytesMut::new();
             let mut records = &chunk[..];
             while let Some(record) = Record::take(&mut records) {
                 if let Some((position, topic)) = self.text.unknown(&record)
@@ -116,15 +121,37 @@ impl EventWriter {
                 }
                 self.text.put(&mut out, record)?;
             }
+            if !out.is_empty() {
+                texts.push(self.buffers.share(out.freeze()));
+            }
         }
-        Ok(out)
+        Ok(texts)
     }
 
-    async fn send(&self, out: BytesMut) -> Result<(), Stopped> {
-        if out.is_empty() {
-            return Ok(());
+    /// The connection can outlast the session, so it gets small copies of a large text, and the memory is freed with this task.
+    async fn send(&self, texts: Vec<Bytes>) -> Result<(), Stopped> {
+        for text in texts {
+            if text.len() < LARGE_BYTES {
+                self.parts.send(text).await.map_err(|_| Stopped::Gone)?;
+                continue;
+            }
+            let mut is_inside_event = self.is_inside_event.lock().await;
+            let mut rest = &text[..];
+            while !rest.is_empty() {
+                let most = rest.get(..LARGE_BYTES).unwrap_or(rest);
+                let end = most.windows(2).rposition(|pair| pair == b"\n\n").map(|at| at + 2);
+                let (part, later) = rest.split_at(end.unwrap_or(most.len()));
+                self.parts
+                    .reserve()
+                    .await
+                    .map_err(|_| Stopped::Gone)?
+                    .send(Bytes::copy_from_slice(part));
+                *is_inside_event = end.is_none() && !later.is_empty();
+                self.buffers.transferred(part.len());
+                rest = later;
+            }
         }
-        self.parts.send(out.freeze()).await.map_err(|_| Stopped::Gone)
+        Ok(())
     }
 
     /// A topic that was removed at this position, as the session knew it.

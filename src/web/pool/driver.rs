@@ -15,6 +15,7 @@ use crate::problem::Problem;
 use crate::{http_hello, open_session};
 use quorate_domain::id::Index;
 use quorate_domain::session::record::Session as Record;
+use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX, READS_MAX};
 use quorate_gateway::native::encode::NATIVE;
 use quorate_gateway::session::inbox::{Inbox, wait_until};
@@ -138,7 +139,15 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
     let Start { context, client, credentials, accounts, admitted } = start;
     let network = client.network;
     let hello = http_hello("web", credentials, HEARTBEAT_MAX);
-    let failure = match Box::pin(open_session(&context, client, hello, NATIVE)).await {
+    let failure = match Box::pin(open_session(
+        &context,
+        client,
+        hello,
+        NATIVE,
+        ConnectionKind::PooledSession,
+    ))
+    .await
+    {
         Ok(Opened { session, inbox, welcome }) => {
             let now = context.clock.now();
             let principal = {
@@ -147,7 +156,12 @@ pub(super) async fn run(start: Start, mut requests: mpsc::Receiver<Asked>) {
             };
             let account = accounts.of(&principal, network, now);
             let (_open, ends) = watch::channel(());
-            let _first = admitted.set(Admitted { session: session.id(), account, ends });
+            let _first = admitted.set(Admitted {
+                session: session.id(),
+                account,
+                buffers: session.buffers().clone(),
+                ends,
+            });
             let (rows, many_rows) = mpsc::channel(READS_MAX);
             metrics::sessions_hosted(context.registry.len());
             let driver = Driver {

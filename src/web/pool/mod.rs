@@ -9,8 +9,10 @@
 
 mod accounts;
 mod commands;
+mod download;
 mod driver;
 mod requester;
+mod upload;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -33,10 +35,12 @@ use quorate_gateway::session::open::ClientAddress;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
 use quorate_runtime::entropy::HashMap;
+use quorate_runtime::memory::BufferAccount;
 
 pub(crate) use accounts::{Account, STREAMS_MAX, Taken, TopicRoom, ValueRoom};
 pub(crate) use driver::{CommandAnswer, Order, Page};
 pub(crate) use requester::{Requester, Submitted, in_turn};
+pub(crate) use upload::Upload;
 
 /// Sessions of the pool.
 const CALLERS_MAX: usize = 1_024;
@@ -72,6 +76,7 @@ struct PooledSession {
 struct Admitted {
     session: SessionId,
     account: Arc<Account>,
+    buffers: BufferAccount,
     /// Its sender is dropped when the session has ended.
     ends: watch::Receiver<()>,
 }
@@ -323,7 +328,9 @@ pub(crate) mod tests {
         let (Pooled { caller, .. }, mut received) = session_of_ann(now);
         let account = SessionPool::new().account("ann", &client("10.0.0.1:1"), now);
         let (open, ends) = watch::channel(());
-        caller.admitted.set(Admitted { session: SessionId(1), account, ends }).unwrap();
+        let pool = quorate_runtime::memory::Buffers::new(Clock::system(), || 0);
+        let buffers = pool.account("".into(), quorate_domain::limits::ClientClass::EndUser, || ());
+        caller.admitted.set(Admitted { session: SessionId(1), account, buffers, ends }).unwrap();
         received.close();
         let early = tokio::time::timeout(Duration::from_secs(1), caller.ended()).await;
         assert!(early.is_err());

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc::error::{SendError, TrySendError};
 use tokio::sync::oneshot;
 
+use super::Upload;
+use super::download::Download;
 use crate::WebContext;
 use crate::client_stream::ClientConnection;
 use crate::credentials::credentials_of;
@@ -76,6 +78,9 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
             account.take(Taken::Request, context.gateway.clock.now())?;
         }
         if let Some(connection) = parts.extensions.get::<Arc<ClientConnection>>() {
+            if let Some(admitted) = requester.caller.admitted.get() {
+                connection.count_for(&context.gateway, admitted.session)?;
+            }
             connection.authenticated();
         }
         Ok(requester)
@@ -93,6 +98,16 @@ impl Requester {
     #[must_use]
     pub(crate) fn account(&self) -> Option<Arc<Account>> {
         self.caller.admitted.get().map(|admitted| Arc::clone(&admitted.account))
+    }
+
+    /// A large answer to the requester, in parts.
+    pub(crate) fn download(&self, body: Bytes) -> Download {
+        Download::new(self.caller.admitted.get().map(|admitted| &admitted.buffers), body)
+    }
+
+    /// The memory for one body of the requester.
+    pub(crate) fn upload(&self) -> Upload {
+        self.caller.admitted.get().map(|admitted| Upload::of(&admitted.buffers)).unwrap_or_default()
     }
 
     /// Waits until a session is open for [`submit`](Self::submit): the same as before, unless it has ended. If the rules

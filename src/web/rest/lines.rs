@@ -9,6 +9,7 @@ use futures::StreamExt as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::pool::Account;
+use crate::pool::Upload;
 use crate::problem::Problem;
 use crate::rest::body_encoding::fault_of;
 use crate::rest::in_time;
@@ -37,6 +38,7 @@ pub(super) struct Lines {
     parts: u64,
     /// See [`Self::number`].
     number: u64,
+    upload: Upload,
 }
 
 /// One line as it has come.
@@ -52,7 +54,22 @@ impl Lines {
     /// `timeout`: what a line may take once it has begun.
     pub(super) fn of(body: Body, account: Arc<Account>, timeout: Duration) -> Self {
         let (body, buffer) = (body.into_data_stream(), BytesMut::new());
-        Self { body, buffer, searched: 0, is_over: false, account, timeout, parts: 0, number: 0 }
+        Self {
+            body,
+            buffer,
+            searched: 0,
+            is_over: false,
+            account,
+            timeout,
+            parts: 0,
+            number: 0,
+            upload: Upload::default(),
+        }
+    }
+
+    /// Makes long lines wait for memory.
+    pub(super) fn counted_as(self, upload: Upload) -> Self {
+        Self { upload, ..self }
     }
 
     /// The number of the line that [`Self::next`] has returned or failed to read, counted from 1 with the empty lines.
@@ -107,8 +124,12 @@ impl Lines {
                     self.body.next().await
                 }
                 false => {
+                    if is_long {
+                        self.upload.admitted(LINE_BYTES_MAX, self.buffer.len()).await;
+                    }
                     let begun = || Clock::system().now() + self.timeout;
-                    match in_time(*until.get_or_insert_with(begun), self.body.next()).await {
+                    let next = in_time(*until.get_or_insert_with(begun), self.body.next());
+                    match self.upload.unless_overdue(next).await {
                         Ok(part) => part,
                         Err(late) => return Some(Err(self.give_up(late))),
                     }
@@ -132,6 +153,7 @@ impl Lines {
     /// Reads the rest without looking at it.
     pub(super) async fn skip_all(mut self) {
         (self.buffer, self.searched) = (BytesMut::new(), 0);
+        self.upload = Upload::default();
         while let Some(Ok(_)) = self.body.next().await {}
     }
 
@@ -151,12 +173,13 @@ impl Lines {
             }
         };
         self.searched = 0;
-        Some(line.freeze())
+        Some(self.upload.finish(line.freeze()))
     }
 
     /// Reads nothing more: where the next line begins is not known, and may never be.
     fn give_up(&mut self, problem: Problem) -> Problem {
         (self.buffer, self.searched, self.is_over) = (BytesMut::new(), 0, true);
+        self.upload = Upload::default();
         problem
     }
 }

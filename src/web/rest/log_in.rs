@@ -16,10 +16,12 @@ use crate::credentials::credentials_of;
 use crate::credentials::ticket_users::TicketUser;
 use crate::credentials::tickets::{Content, TICKET_TIME};
 use crate::pool::Taken;
+use crate::pool::Upload;
 use crate::problem::Problem;
 use crate::rest::{json, whole};
 use quorate_domain::id::{Index, SessionId};
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::security::permission::Safeguard;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::security::script::Statement;
 use quorate_domain::security::store::SecurityStore;
@@ -72,8 +74,8 @@ pub(super) async fn ticket(
     body: Body,
 ) -> Result<Response, Problem> {
     let gateway = &context.gateway;
-    let until = gateway.clock.now() + gateway.limits.head_timeout;
-    let body = whole(until, body, LOG_IN_BYTES_MAX).await?;
+    let body =
+        whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX).await?;
     let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
     // Some HTTP clients send `null` for a request without a body.
     let is_null = body.trim_ascii() == b"null";
@@ -88,6 +90,15 @@ pub(super) async fn ticket(
     if is_null && is_backend(&context, &shown.roles) {
         let text = "the request for a ticket is null; name a user, or send no body for a ticket with your own permissions";
         return Err(Problem::new(ErrorCode::Malformed, text));
+    }
+    let safeguards =
+        gateway.replication.shared_view().configuration().security().store().safeguards();
+    if user.is_none()
+        && safeguards.has(Safeguard::TicketsNeedUser)
+        && is_backend(&context, &shown.roles)
+    {
+        let text = "the safeguard TICKETS_NEED_USER forbids a ticket with the permissions of a backend; name a user and roles";
+        return Err(Problem::new(ErrorCode::PermissionDenied, text));
     }
     let principal = match &user {
         Some(user) => Some(user.identify(&context, &shown).await?.principal),
@@ -123,8 +134,8 @@ pub(super) async fn log_in(
     };
     let gateway = &context.gateway;
     // It is as short as a head, and its client is as unknown.
-    let until = gateway.clock.now() + gateway.limits.head_timeout;
-    let body = whole(until, body, LOG_IN_BYTES_MAX).await?;
+    let body =
+        whole(Upload::default(), gateway.limits.head_timeout, body, LOG_IN_BYTES_MAX).await?;
     let body = body.ok_or_else(|| Problem::of(ErrorCode::FrameTooLong))?;
     let LogIn { principal, password } = serde_json::from_slice(&body).map_err(malformed)?;
     let client = context.client(remote);

@@ -24,22 +24,27 @@ mod updates;
 mod value;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody as _, to_bytes};
+use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::pool::{Requester, Upload};
 use crate::problem::Problem;
 use crate::{WebContext, unread};
 use quorate_gateway::session::network_permits::NetworkPermit;
 use quorate_protocol::ErrorCode;
+use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::LARGE_BYTES;
 
 /// What all paths of topics begin with.
 const TOPICS: &str = "/v1/topics/";
@@ -47,8 +52,6 @@ const TOPICS: &str = "/v1/topics/";
 const DESCRIPTION: &str = include_str!("openapi.json");
 /// Says how a browser came to send a request.
 const SEC_FETCH_MODE: &str = "sec-fetch-mode";
-/// Bytes of a large body that are handed to the connection at once.
-const PART_BYTES: usize = 64 * 1024;
 
 /// The routes of this folder.
 pub(crate) fn routes() -> Router<Arc<WebContext>> {
@@ -103,25 +106,46 @@ async fn in_time<T>(until: Instant, reading: impl Future<Output = T>) -> Result<
 ///
 /// # Errors
 /// [`Problem`]: it has not come in time, or cannot be decompressed.
-async fn whole(until: Instant, body: Body, most: usize) -> Result<Option<Bytes>, Problem> {
+async fn whole(
+    mut upload: Upload,
+    time: Duration,
+    body: Body,
+    most: usize,
+) -> Result<Option<Bytes>, Problem> {
     if body.size_hint().lower() > most as u64 {
         return Ok(None);
     }
-    match in_time(until, to_bytes(body, most)).await? {
-        Ok(body) => Ok(Some(body)),
-        Err(error) => body_encoding::fault_of(&error).map_or(Ok(None), Err),
+    let length = body.size_hint().exact().map(|bytes| bytes as usize);
+    let clock = Clock::system();
+    let mut until = clock.now() + time;
+    let mut parts = body.into_data_stream();
+    let mut received = Vec::new();
+    loop {
+        let expected = length.unwrap_or(if received.len() < LARGE_BYTES { 0 } else { most });
+        let since = clock.now();
+        upload.admitted(expected, received.len()).await;
+        until += clock.since(since);
+        match upload.unless_overdue(in_time(until, parts.next())).await? {
+            None => return Ok(Some(upload.finish(received.into()))),
+            Some(Ok(part)) if received.len() + part.len() > most => return Ok(None),
+            Some(Ok(part)) => {
+                received.reserve_exact(expected.saturating_sub(received.len()));
+                received.extend_from_slice(&part);
+            }
+            Some(Err(error)) => return body_encoding::fault_of(&error).map_or(Ok(None), Err),
+        }
     }
 }
 
 /// The body of an answer. `held`: the permit of many rows; it is released when the connection has taken the
 /// last part of the body, or has ended.
-fn paced(body: Bytes, held: Option<NetworkPermit>) -> Body {
+fn paced(requester: &Requester, body: Bytes, held: Option<NetworkPermit>) -> Body {
     if held.is_none() {
         return body.into();
     }
-    let parts = futures::stream::unfold((body, held), |(mut rest, held)| async move {
-        let part = rest.split_to(PART_BYTES.min(rest.len()));
-        (!part.is_empty()).then_some((part, (rest, held)))
+    let begin = (requester.download(body), held);
+    let parts = futures::stream::unfold(begin, |(mut rest, held)| async move {
+        Some((rest.next()?, (rest, held)))
     });
     unread::body(parts)
 }

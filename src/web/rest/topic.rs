@@ -76,7 +76,7 @@ pub(super) async fn fetch(
         // A browser shows it as what it is said to be.
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
     ];
-    Ok((tag, known, cached, form, paced(body, held)).into_response())
+    Ok((tag, known, cached, form, paced(&requester, body, held)).into_response())
 }
 
 /// Sets the value, and adds the topic if it is missing.
@@ -103,11 +103,12 @@ pub(super) async fn set(
         None => in_turn(account.small_body()).await?,
     };
     let gateway = &requester.context().gateway;
-    let until = gateway.clock.now() + gateway.limits.body_timeout;
-    let body = whole(until, body, VALUE_BYTES_MAX).await?.ok_or_else(|| {
-        let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
-        Problem::new(ErrorCode::ValueTooLarge, text)
-    })?;
+    let body = whole(requester.upload(), gateway.limits.body_timeout, body, VALUE_BYTES_MAX)
+        .await?
+        .ok_or_else(|| {
+            let text = format!("a value can have at most {VALUE_BYTES_MAX} bytes");
+            Problem::new(ErrorCode::ValueTooLarge, text)
+        })?;
     let room = in_turn(account.room(body.len())).await?;
     drop(place);
     let (CommandAnswer { index, reply }, is_exact) =

@@ -84,7 +84,9 @@ pub(super) async fn fetch(
         let link = format!("</v1/topics?{}>; rel=\"next\"", parameters.with("after", &last.path));
         [(header::LINK, link)]
     });
-    Ok((by_accept, next, json_text(paced(body.freeze(), held))).into_response())
+    // The length lets a client notice an answer that was cut off.
+    let length = [(header::CONTENT_LENGTH, body.len())];
+    Ok((by_accept, next, length, json_text(paced(&requester, body.freeze(), held))).into_response())
 }
 
 impl Pages {

@@ -40,12 +40,13 @@ pub(super) async fn apply(
         None => in_turn(account.small_body()).await?,
     };
     let gateway = &requester.context().gateway;
-    let until = gateway.clock.now() + gateway.limits.body_timeout;
     let bytes_max = TransactionDocument::BYTES_MAX;
-    let body = whole(until, body, bytes_max).await?.ok_or_else(|| {
-        let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
-        Problem::new(ErrorCode::ValueTooLarge, text)
-    })?;
+    let body = whole(requester.upload(), gateway.limits.body_timeout, body, bytes_max)
+        .await?
+        .ok_or_else(|| {
+            let text = format!("the JSON of a transaction can have at most {bytes_max} bytes");
+            Problem::new(ErrorCode::ValueTooLarge, text)
+        })?;
     check_charset(&headers, &body)?;
     let room = in_turn(account.room(body.len())).await?;
     drop(place);

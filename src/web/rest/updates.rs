@@ -18,7 +18,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::client_stream::ClientConnection;
 use crate::pool::{Account, Order, Requester, Submitted};
 use crate::problem::Problem;
-use crate::rest::PART_BYTES;
 use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::rest::body_encoding::check_charset;
 use crate::rest::lines::{Lines, RawLine};
@@ -38,6 +37,8 @@ use quorate_protocol::record::{Target, put_record_with};
 use quorate_protocol::topic::{WireSpecification, WireValue};
 use quorate_runtime::clock::Clock;
 
+/// The size of the parts in which the answers are passed to the connection.
+const PART_BYTES: usize = 64 * 1024;
 /// Lines of one request that have been sent on and are not answered.
 const UNANSWERED_MAX: usize = 256;
 /// Added topics whose types a request remembers: those of all unanswered lines, with the one that is being sent on and the one
@@ -121,7 +122,8 @@ pub(super) async fn apply(
     connection.begin_request(true);
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
     let timeout = requester.context().gateway.limits.body_timeout;
-    let mut lines = Lines::of(unread::request_body(body), Arc::clone(&account), timeout);
+    let mut lines = Lines::of(unread::request_body(body), Arc::clone(&account), timeout)
+        .counted_as(requester.upload());
     // Read before the answer begins: a client may wait for "100 Continue".
     let first = lines.next().await;
     let (answers, parts) = mpsc::channel(PARTS_MAX);

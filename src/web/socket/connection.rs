@@ -11,6 +11,7 @@ use crate::socket::event_writer::{self, Piece};
 use crate::socket::line_socket::{LineSocket, Lines, PING_INTERVAL, SocketEvent};
 use crate::socket::unseen::Unseen;
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::delivery::write_buffer::take_output;
 use quorate_gateway::native::encode::message_of;
 use quorate_gateway::session::inbox::wait_until;
 use quorate_gateway::session::open::Opened;
@@ -20,6 +21,7 @@ use quorate_gateway::session::service::{
 use quorate_protocol::json::{self, ClientLine};
 use quorate_protocol::server_message::Acknowledgement;
 use quorate_protocol::{DecodeError, ErrorCode, ServerMessage};
+use quorate_runtime::memory::BufferAccount;
 use quorate_runtime::supervisor::OwnedTask;
 use quorate_runtime::telemetry::metrics;
 
@@ -52,9 +54,9 @@ impl Answers {
         }
     }
 
-    fn take(&mut self) -> Bytes {
+    fn take(&mut self, account: &BufferAccount) -> Bytes {
         self.put_acknowledged();
-        self.lines.split().freeze()
+        take_output(&mut self.lines, account)
     }
 }
 
@@ -228,7 +230,7 @@ impl SocketConnection {
         if is_empty || !self.socket.takes_answers() {
             return Ok(());
         }
-        self.socket.send_answers(self.answers.take())
+        self.socket.send_answers(self.answers.take(self.session.buffers()))
     }
 
     fn respond(&mut self, response: Response) {
@@ -271,7 +273,7 @@ impl SocketConnection {
         self.answers.put(&ServerMessage::Close { code, retry_ms, text });
         // A client that does not read is disconnected all the same.
         tokio::select! {
-            () = self.socket.finish(self.answers.take(), code) => {}
+            () = self.socket.finish(self.answers.take(self.session.buffers()), code) => {}
             () = self.context.shutdown.close_timeout() => {}
         }
     }

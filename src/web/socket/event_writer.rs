@@ -7,8 +7,6 @@ use tokio::sync::mpsc;
 
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
-use quorate_gateway::delivery::item::Encoding;
-use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
 
 /// Lines for the socket.
@@ -34,7 +32,10 @@ pub(super) async fn run(
             Delivery::Events(chunks) => send_events(&pieces, chunks).await,
             Delivery::InitialValues(order, permit) => {
                 // Boxed: a session needs the memory for moments only.
-                let sending = Box::pin(send_values(&context, &pieces, *order, source.encoding()));
+                let sending = Box::pin(send_values(
+                    InitialPages::new(&context, *order, source.encoding(), source.buffers()),
+                    &pieces,
+                ));
                 let written = tokio::select! {
                     written = sending => written,
                     // The session is about to be ended, and this with it.
@@ -58,12 +59,9 @@ async fn send_events(pieces: &mpsc::Sender<Piece>, chunks: Vec<Bytes>) -> Result
 }
 
 async fn send_values(
-    context: &GatewayContext,
+    mut pages: InitialPages<'_>,
     pieces: &mpsc::Sender<Piece>,
-    order: BulkOrder,
-    encoding: Encoding,
 ) -> Result<(), Ended> {
-    let mut pages = InitialPages::new(context, order, encoding);
     while let Some(chunks) = pages.next().await.map_err(|_| Ended)? {
         for chunk in chunks {
             let sent = pages.permit.await_client(pieces.send(Piece::Values(chunk))).await;

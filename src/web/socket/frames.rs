@@ -4,16 +4,19 @@
 //! A frame is refused by its head, before its content is read. Frames that carry nothing cost as much time as others, and
 //! a connection has room for millions of them in a second: after a burst, it is read so slowly that only a few come.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
+use super::fragments::{Fragments, put_head};
 use crate::client_stream::ClientConnection;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::{InputGate, LARGE_BYTES};
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Bytes that the client of a new WebSocket may send before it has a session: its hello, and what may follow at once.
@@ -24,16 +27,17 @@ const EMPTY_FRAMES: Quota = Quota { count: 100, per_s: 100 };
 const CONTROL_BYTES_MAX: u64 = 125;
 
 /// In the first byte of a frame: it is the last of its message; its kind.
-const LAST: u8 = 0x80;
-const KIND: u8 = 0x0f;
+pub(super) const LAST: u8 = 0x80;
+pub(super) const KIND: u8 = 0x0f;
 /// The kinds of a further fragment and of a text, and the first of those that are no part of a message.
-const CONTINUATION: u8 = 0;
+pub(super) const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const CONTROL: u8 = 8;
 const CLOSE: u8 = 8;
+pub(super) const BINARY: u8 = 2;
 /// In the second byte: a mask of four bytes follows the length; the length, or how many bytes it has.
-const MASKED: u8 = 0x80;
-const LENGTH: u8 = 0x7f;
+pub(super) const MASKED: u8 = 0x80;
+pub(super) const LENGTH: u8 = 0x7f;
 
 /// A client sends more than it may.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,6 +56,10 @@ struct Frames {
     rest_bytes: u64,
     /// The last frame of a message had content.
     follows_content: bool,
+    /// Further fragments of the message follow, so its length is not known.
+    is_continued: bool,
+    /// The present frame is no part of a message.
+    is_control: bool,
 }
 
 impl Frames {
@@ -74,12 +82,23 @@ impl Frames {
         }
     }
 
+    /// The most bytes that the unfinished message can have, and the bytes that have arrived; `None` unless it is large.
+    fn large_message(&self) -> Option<(usize, usize)> {
+        let is_unfinished = self.is_continued || self.rest_bytes > 0 && !self.is_control;
+        let length = if self.is_continued { self.message_bytes_max? } else { self.message_bytes };
+        let received = self.message_bytes.saturating_sub(self.rest_bytes);
+        (is_unfinished && self.message_bytes >= LARGE_BYTES as u64)
+            .then_some((length as usize, received as usize))
+    }
+
     /// Whether a frame with this first byte and length carries nothing.
     fn admit(&mut self, first: u8, length: u64) -> Result<bool, TooLong> {
         let (is_last, kind) = (first & LAST != 0, first & KIND);
-        if kind >= CONTROL {
+        self.is_control = kind >= CONTROL;
+        if self.is_control {
             return if length <= CONTROL_BYTES_MAX { Ok(true) } else { Err(TooLong) };
         }
+        self.is_continued = !is_last;
         if kind != CONTINUATION && self.message_bytes_max.is_some() {
             self.message_bytes = 0;
         }
@@ -100,7 +119,7 @@ impl Frames {
 }
 
 /// The first byte of a frame, the length of its content, and that of its mask; none: more of the head is to come.
-fn parse(head: &[u8]) -> Option<(u8, u64, u64)> {
+pub(super) fn parse(head: &[u8]) -> Option<(u8, u64, u64)> {
     let (&[first, second], length) = head.split_first_chunk::<2>()?;
     let length = match second & LENGTH {
         126 => u16::from_be_bytes(*length.first_chunk()?).into(),
@@ -121,13 +140,30 @@ pub(super) struct FrameStream<S> {
     pause: Option<Pin<Box<Sleep>>>,
     /// A byte that [`Self::left`] has read, and which the next read returns.
     peeked: Option<u8>,
+    pub(super) gate: InputGate,
+    pub(super) fragments: Fragments,
+    /// Rewritten input that the library has not read.
+    unread: BytesMut,
+    /// The head and the content of a frame that bypasses the library.
+    unwritten: [Bytes; 2],
 }
 
 impl<S> FrameStream<S> {
     /// That of a client without a session.
     pub(super) fn new(stream: S) -> Self {
         let (frames, empty_frames) = (Frames::default(), RateLimiter::default());
-        Self { stream, connection: None, frames, empty_frames, pause: None, peeked: None }
+        Self {
+            stream,
+            connection: None,
+            frames,
+            empty_frames,
+            pause: None,
+            peeked: None,
+            gate: InputGate::default(),
+            fragments: Fragments::default(),
+            unread: BytesMut::new(),
+            unwritten: Default::default(),
+        }
     }
 
     /// The same, on this connection.
@@ -157,7 +193,35 @@ impl<S: AsyncRead + Unpin> FrameStream<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for FrameStream<S> {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        while this.unread.is_empty() {
+            if let Some((length, received)) = this.frames.large_message() {
+                ready!(this.gate.poll_admitted(context, length, received));
+            }
+            ready!(this.poll_checked(context, buffer))?;
+            let come = buffer.filled().get(before..).unwrap_or_default();
+            if come.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            this.fragments.rewrite(come, &mut this.unread);
+            buffer.set_filled(before);
+        }
+        let bytes = this.unread.len().min(buffer.remaining());
+        buffer.put_slice(this.unread.get(..bytes).unwrap_or_default());
+        this.unread.advance(bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> FrameStream<S> {
+    /// Reads bytes as the client has sent them, within the limits.
+    fn poll_checked(
+        &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
@@ -190,16 +254,43 @@ impl<S: AsyncRead + Unpin> AsyncRead for FrameStream<S> {
     }
 }
 
+impl<S: AsyncWrite + Unpin> FrameStream<S> {
+    /// Sends a text message without the copy that the library would make and keep room for. The socket must be flushed.
+    pub(super) fn send_text(&mut self, text: Bytes) {
+        let mut head = BytesMut::new();
+        put_head(&mut head, LAST | TEXT, text.len() as u64, &[]);
+        self.unwritten = [head.freeze(), text];
+    }
+
+    fn poll_unwritten(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let [head, content] = &mut self.unwritten;
+        while !content.is_empty() {
+            let parts = [IoSlice::new(head), IoSlice::new(content)];
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &parts))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => {
+                    (&mut *head).chain(&mut *content).advance(bytes);
+                    self.gate.written(bytes);
+                }
+            }
+        }
+        self.unwritten = Default::default();
+        Poll::Ready(Ok(()))
+    }
+}
+
 impl<S: AsyncWrite + Unpin> AsyncWrite for FrameStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_unwritten(context))?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_unwritten(context))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 

@@ -6,6 +6,7 @@ use crate::WebContext;
 use crate::credentials::ticket_calls;
 use crate::encode::JSON;
 use crate::socket::line_socket::{LineSocket, Lines, MESSAGE_BYTES_MAX, SocketEvent};
+use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::session::open::{self, ClientAddress, Front, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::tcp::ABANDONED_AFTER;
@@ -47,7 +48,11 @@ pub(super) async fn open(
         let (content, ticket) = Box::pin(ticket_calls::redeem(web, &ticket, None)).await?;
         (hello.credentials, user, redeemed) = (content.credentials, content.user, Some(ticket));
     }
-    let front = Front { encoding: JSON, message_bytes_max: MESSAGE_BYTES_MAX };
+    let front = Front {
+        kind: ConnectionKind::OtherSession,
+        encoding: JSON,
+        message_bytes_max: MESSAGE_BYTES_MAX,
+    };
     let left = Box::pin(async {
         // A script may send its hello and its commands, and close at once.
         if hello.resume.is_none() {

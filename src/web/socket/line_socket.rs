@@ -1,5 +1,6 @@
 //! A WebSocket that one task reads and writes at the same time, message by message.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::socket::frames::FrameStream;
 use quorate_gateway::session::service::End;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
+use quorate_runtime::memory::{BufferAccount, InputGate, LARGE_BYTES};
 use quorate_transport::websocket::{CLOSE_CODES, CLOSE_NORMAL};
 
 /// The longest message that a client may send, in bytes: a binary value in base64, or one with many escapes.
@@ -48,6 +50,8 @@ pub(super) struct LineSocket<S = TokioIo<Upgraded>> {
     pongs: usize,
     /// Nothing more can be read.
     is_over: bool,
+    /// A large message that waits for the socket to be flushed, and the messages after it.
+    queued: VecDeque<Message>,
 }
 
 /// The result of waiting on the socket.
@@ -80,7 +84,12 @@ impl Iterator for Lines {
         // A message may have millions of empty lines.
         self.0.advance(self.0.len() - self.0.trim_ascii_start().len());
         let end = self.0.iter().position(|byte| *byte == b'\n').map_or(self.0.len(), |at| at + 1);
-        (end > 0).then(|| self.0.split_to(end))
+        let line = (end > 0).then(|| self.0.split_to(end));
+        if self.0.is_empty() {
+            // An empty slice could keep the memory of the message.
+            self.0 = Bytes::new();
+        }
+        line
     }
 }
 
@@ -93,7 +102,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     ) -> Self {
         let (has_answers, has_events, pongs, is_over) = (false, false, 0, false);
         let active_at = clock.now();
-        Self { socket, connection, clock, active_at, has_answers, has_events, pongs, is_over }
+        Self {
+            socket,
+            connection,
+            clock,
+            active_at,
+            has_answers,
+            has_events,
+            pongs,
+            is_over,
+            queued: VecDeque::new(),
+        }
     }
 
     /// The connection that it is on.
@@ -105,6 +124,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     pub(super) fn authenticated(&mut self) {
         self.connection.authenticated();
         self.socket.get_mut().admit_messages(MESSAGE_BYTES_MAX);
+    }
+
+    /// Makes large messages of the client wait for memory of this account.
+    pub(super) fn charge_to(&mut self, account: BufferAccount) {
+        self.socket.get_mut().gate = InputGate::new(account);
     }
 
     /// Completes if the client closes the connection before it sends anything else.
@@ -141,6 +165,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     }
 
     fn send(&mut self, message: Message) -> Result<(), End> {
+        if message.len() >= LARGE_BYTES || !self.queued.is_empty() {
+            self.queued.push_back(message);
+            return Ok(());
+        }
         // It takes a message at any time and keeps what the network does not.
         Pin::new(&mut self.socket).start_send(message).map_err(|_| End::Lost)
     }
@@ -151,7 +179,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
     /// [`End::Lost`]: the client is gone.
     pub(super) fn ping(&mut self, reads: bool) -> Result<(), End> {
         let now = self.clock.now();
-        if !reads || self.pongs >= PONGS_MAX {
+        if !reads || self.pongs >= PONGS_MAX || self.socket.get_ref().gate.is_waiting() {
             self.active_at = now;
         }
         if now >= self.active_at + SILENCE_MAX {
@@ -171,9 +199,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
         cooperative(poll_fn(|context| self.poll(context, reads))).await
     }
 
+    fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ()>> {
+        loop {
+            ready!(Pin::new(&mut self.socket).poll_flush(context)).map_err(drop)?;
+            match self.queued.pop_front() {
+                None => return Poll::Ready(Ok(())),
+                Some(Message::Text(text)) if text.len() >= LARGE_BYTES => {
+                    self.socket.get_mut().send_text(text.into())
+                }
+                Some(small) => Pin::new(&mut self.socket).start_send(small).map_err(drop)?,
+            }
+        }
+    }
+
     fn poll(&mut self, context: &mut Context<'_>, reads: bool) -> Poll<SocketEvent> {
         if self.has_answers || self.has_events {
-            match Pin::new(&mut self.socket).poll_flush(context) {
+            match self.poll_flush(context) {
                 Poll::Ready(Ok(())) => {
                     (self.has_answers, self.has_events, self.pongs) = (false, false, 0);
                     return Poll::Ready(SocketEvent::Progress);
@@ -190,7 +231,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LineSocket<S> {
             self.active_at = self.clock.now();
             let violation = match received {
                 Some(Ok(Message::Text(text))) => {
-                    return Poll::Ready(SocketEvent::Message(Lines(text.into())));
+                    let text = self.socket.get_mut().gate.finish_as(text.into());
+                    return Poll::Ready(SocketEvent::Message(Lines(text)));
                 }
                 Some(Ok(Message::Ping(_))) => {
                     // The answer is sent with the next flush.

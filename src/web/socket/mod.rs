@@ -7,6 +7,7 @@
 
 mod connection;
 mod event_writer;
+mod fragments;
 mod frames;
 mod handshake;
 mod line_socket;
@@ -198,6 +199,7 @@ async fn open(
     match opened {
         Ok((opened, lines)) => {
             socket.authenticated();
+            socket.charge_to(opened.session.buffers().clone());
             let session = opened.session.id();
             tracing::debug!(number, %remote, %session, "a session is connected by WebSocket");
             metrics::sessions_hosted(context.registry.len());

@@ -75,10 +75,11 @@ pub(crate) async fn upgrade(
     web.gateway.supervisor.spawn("MQTT client", async move {
         let packet_bytes_max = front.packet_bytes_max();
         let config = config(packet_bytes_max).max_write_buffer_size(4 * WRITE_BYTES);
-        let Some(socket) = Box::pin(socket_of(upgraded, Arc::clone(&connection), config)).await
+        let Some(mut socket) = Box::pin(socket_of(upgraded, Arc::clone(&connection), config)).await
         else {
             return;
         };
+        socket.get_mut().fragments.is_byte_stream = true;
         let mut pings = tokio::time::interval_at(clock.now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stream = Box::new(ByteStream {

@@ -2,6 +2,7 @@
 
 mod codes;
 mod command_line;
+mod limits;
 mod metrics;
 mod settings;
 

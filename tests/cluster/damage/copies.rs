@@ -209,10 +209,10 @@ async fn an_older_state_of_the_same_run_is_refused(n2_leads: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_was_made_in_the_same_run_lacks_what_the_node_acknowledged() {
-    an_older_state_of_the_same_run_is_refused(false).await;
+    Box::pin(an_older_state_of_the_same_run_is_refused(false)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_was_made_while_the_node_led_lacks_what_it_acknowledged() {
-    an_older_state_of_the_same_run_is_refused(true).await;
+    Box::pin(an_older_state_of_the_same_run_is_refused(true)).await;
 }

@@ -56,7 +56,7 @@ async fn refused(cluster: &TestCluster) -> StartError {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_with_a_hole_names_it_and_continues_only_on_command() {
-    let mut cluster = single_with(300, None).await;
+    let mut cluster = Box::pin(single_with(300, None)).await;
     let dir = cluster.dir_of("n1");
     let damaged = segments(&dir)[2].clone();
     flip(&damaged, in_an_entry);
@@ -114,7 +114,7 @@ fn segments_of(files: &BTreeMap<PathBuf, Vec<u8>>) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_snapshot_covers_costs_history_and_no_state() {
-    let mut cluster = single_with(300, Some(200)).await;
+    let mut cluster = Box::pin(single_with(300, Some(200))).await;
     let dir = cluster.dir_of("n1");
     flip(&segments(&dir)[1], in_an_entry);
     assert!(matches!(refused(&cluster).await, StartError::Hole { .. }));
@@ -152,7 +152,7 @@ async fn the_only_voter_starts_whatever_its_vote_says() {
             flip(&dir.join("log/hard-state"), |_| slot);
         }
     };
-    let mut cluster = single_with(30, None).await;
+    let mut cluster = Box::pin(single_with(30, None)).await;
     cluster.joining.insert("n2".to_owned(), true);
     let dir = cluster.dir_of("n1");
     damage(&dir);

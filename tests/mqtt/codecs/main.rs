@@ -124,7 +124,8 @@ proptest! {
         let properties = (version == Version::Five).then(|| (&all[..], Properties(own.into())));
         let (qos, is_repeated, payload) = (Qos::of(qos).unwrap(), flag && qos > 0, &payload[..]);
         let mut bytes = BytesMut::new();
-        OutgoingPublish { name: &name, qos, retain: flag, packet_id, is_repeated, properties, payload }.put(&mut bytes, usize::MAX);
+        OutgoingPublish { name: &name, qos, retain: flag, packet_id, is_repeated, properties, payload }.put_head(&mut bytes, usize::MAX);
+        bytes.extend_from_slice(payload);
         is_read_by_both(version, &bytes);
 
         let assigned = Properties(vec![(id::ASSIGNED_CLIENT_ID, PropertyValue::Text(name))]);

@@ -27,9 +27,11 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, Lines, 
 use tokio::sync::mpsc;
 
 use crate::harness::{Node, soon};
+use quorate::gateway::context::admission::ConnectionKind;
 
 const JSON: Encoding = Encoding::new(Slot::Json, put);
-const FRONT: Front = Front { encoding: JSON, message_bytes_max: 64 * 1024 };
+const FRONT: Front =
+    Front { kind: ConnectionKind::OtherSession, encoding: JSON, message_bytes_max: 64 * 1024 };
 
 /// An item as one line.
 fn put(buffer: &mut BytesMut, item: &Item<'_>) {

@@ -169,6 +169,12 @@ interface Setting {
 
 /** Answers to queries (`docs/reference/protocol.md`, §5), as far as the console uses them. */
 declare namespace Answer {
+  interface Use {
+    resource: string;
+    principal: string;
+    used: number;
+    total: number;
+  }
   /** A member that is away has no state and no figures. */
   interface Member {
     name: string;
@@ -290,6 +296,7 @@ declare namespace Answer {
     session_events: { events: SessionEvent[]; next: Position };
     session_info: Session;
     session_lags: Texts;
+    usage: { json: Use[] };
     sessions: { sessions: Listed[]; next?: string };
     time_series: { events: { sequence: number; original?: number; timestamp_ms: number; author: string; value: unknown }[] };
     transfer_leadership: unknown;

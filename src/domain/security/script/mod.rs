@@ -15,6 +15,8 @@
 //! | `remove "R" permissions for template "a/{$Subject}"` | |
 //! | `set "R" ticket roles ["S" …]` | the role can give these roles to others in tickets |
 //! | `limit each branch below "a" to 100 topics 1 MiB`, `remove limit below "a"` | either number may be left out |
+//! | `limit each identity with role "R" to 5 connections 9 sessions 1 MiB 50 writes per second`, `remove limit for role "R"` | parts may be left out, and a count may be `unlimited` |
+//! | `enable safeguard NAME`, `disable safeguard NAME` | |
 //! | `set "R" includes ["S" …]` | the role has all that these have |
 //! | `isolate path "a/b"`, `deisolate path "a/b"` | nothing above the path decides about it |
 //! | `reserve shared group "G" for ["R" …]` | only these roles can be members of the group of shared subscriptions |
@@ -46,9 +48,12 @@ mod parse;
 mod print;
 mod warnings;
 
+use super::entitlement::RoleLimits;
+use super::permission::Safeguard;
 use super::permission::{GlobalPermission, GlobalPermissions, PathPermissions};
 use super::store::{Authority, Issuer, Quota};
 use super::template::PathTemplate;
+use crate::node::feature_level::FeatureLevel;
 use crate::topic::path::TopicPath;
 pub use lexer::{quoted, with_line_feeds};
 
@@ -107,6 +112,8 @@ pub enum Statement {
     RemoveTemplatePermissions { role: String, template: PathTemplate },
     LimitBranches { below: TopicPath, quota: Quota },
     RemoveLimit(TopicPath),
+    LimitIdentities { role: String, limits: RoleLimits },
+    SetSafeguard { safeguard: Safeguard, is_enabled: bool },
     TrustAuthority { name: String, authority: Authority },
     RemoveAuthority(String),
     TrustIssuer { name: String, issuer: Issuer },
@@ -313,13 +320,24 @@ impl Statement {
             | Self::RemoveTemplatePermissions { .. }
             | Self::LimitBranches { .. }
             | Self::RemoveLimit(_)
+            | Self::LimitIdentities { .. }
+            | Self::SetSafeguard { .. }
             | Self::AddToken { .. } => false,
         }
     }
 
-    /// Whether members below feature level 7 cannot parse it.
+    /// The feature level that a member needs to parse it.
     #[must_use]
-    pub fn needs_level_7(&self) -> bool {
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::LimitIdentities { .. } | Self::SetSafeguard { .. } => FeatureLevel::FAIR_SHARES,
+            _ if self.needs_level_7() => FeatureLevel::BUDGETS,
+            _ => FeatureLevel::OLDEST,
+        }
+    }
+
+    /// Whether members below feature level 7 cannot parse it.
+    fn needs_level_7(&self) -> bool {
         match self {
             Self::AddPrincipal { password, .. } | Self::SetPassword { password, .. } => {
                 matches!(password, Password::Hash(hash) if !hash.starts_with(ARGON2ID))
@@ -334,6 +352,8 @@ impl Statement {
             | Self::RemoveTemplatePermissions { .. }
             | Self::LimitBranches { .. }
             | Self::RemoveLimit(_)
+            | Self::LimitIdentities { .. }
+            | Self::SetSafeguard { .. }
             | Self::TrustAuthority { .. }
             | Self::RemoveAuthority(_)
             | Self::TrustIssuer { .. }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::{AnonymousPolicy, Password, Script, Statement, Trust, UNITS, quoted};
+use crate::security::entitlement::{RoleLimits, UNLIMITED};
 use crate::security::store::{Authority, Issuer, Quota};
 
 /// The statements, one per line, as they can be parsed again.
@@ -58,6 +59,19 @@ impl fmt::Display for Statement {
             }
             Self::LimitBranches { below, quota } => {
                 write!(to, "limit each branch below {} to {quota}", quoted(below.as_str()))
+            }
+            Self::LimitIdentities { role, limits } if *limits == RoleLimits::default() => {
+                write!(to, "remove limit for role {}", quoted(role))
+            }
+            Self::LimitIdentities { role, limits } => {
+                write!(to, "limit each identity with role {} to {limits}", quoted(role))
+            }
+            Self::SetSafeguard { safeguard, is_enabled } => {
+                write!(
+                    to,
+                    "{} safeguard {safeguard}",
+                    if *is_enabled { "enable" } else { "disable" }
+                )
             }
             Self::RemoveLimit(below) => write!(to, "remove limit below {}", quoted(below.as_str())),
             Self::Isolate(path) => write!(to, "isolate path {}", quoted(path.as_str())),
@@ -161,6 +175,22 @@ impl fmt::Display for Password {
 impl fmt::Debug for Password {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Password(…)")
+    }
+}
+
+impl fmt::Display for RoleLimits {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counted = |count: Option<u64>, what: &str| match count? {
+            UNLIMITED => Some(format!("unlimited {what}")),
+            count => Some(format!("{count} {what}")),
+        };
+        let parts = [
+            counted(self.connections, "connections"),
+            counted(self.sessions, "sessions"),
+            self.bytes.map(|_| Quota { topics: None, bytes: self.bytes }.to_string()),
+            counted(self.writes, "writes per second"),
+        ];
+        to.write_str(&parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
     }
 }
 

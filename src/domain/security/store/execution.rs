@@ -143,6 +143,11 @@ impl SecurityStore {
                 check_count(others, limits::QUOTAS_MAX, "limits of branches")?;
                 self.quotas.insert(below, quota);
             }
+            Statement::LimitIdentities { role, limits } => self.role_mut(role, by)?.limits = limits,
+            Statement::SetSafeguard { safeguard, is_enabled } => {
+                let others = self.safeguards.iter().filter(|other| *other != safeguard);
+                self.safeguards = others.chain(is_enabled.then_some(safeguard)).collect();
+            }
             Statement::RemoveLimit(below) => {
                 self.quotas.remove(below.as_str());
             }

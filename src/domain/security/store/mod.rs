@@ -6,6 +6,7 @@ mod execution;
 mod locks;
 mod providers;
 mod quotas;
+mod safeguards;
 mod to_script;
 
 use imbl::{OrdMap, OrdSet};
@@ -14,6 +15,8 @@ pub(crate) use self::console_tokens::ConsoleTokens;
 use self::providers::MappedIssuer;
 pub use self::providers::{Authority, Issuer};
 pub use self::quotas::Quota;
+use super::entitlement::RoleLimits;
+use super::permission::Safeguards;
 use super::permission::{GlobalPermissions, PathPermissions};
 use super::script::{AnonymousPolicy, Script, Trust};
 use super::template::PathTemplate;
@@ -82,6 +85,7 @@ pub struct SecurityStore {
     tokens: OrdMap<String, Token>,
     authorities: OrdMap<String, Authority>,
     issuers: OrdMap<String, MappedIssuer>,
+    safeguards: Safeguards,
     /// Not part of the script that makes the store.
     console_tokens: ConsoleTokens,
 }
@@ -92,6 +96,7 @@ pub(super) struct Role {
     pub(super) global: Option<GlobalPermissions>,
     pub(super) paths: Option<PathPermissions>,
     pub(super) includes: Vec<String>,
+    pub(super) limits: RoleLimits,
     ticket_roles: Vec<String>,
     locked_by: Option<String>,
 }
@@ -274,6 +279,7 @@ impl SecurityStore {
             && self.authorities.keys().eq(other.authorities.keys())
             && self.isolated == other.isolated
             && self.reserved == other.reserved
+            && self.safeguards == other.safeguards
     }
 
     /// Sets a password as versions without scripts did, or removes the principal.

@@ -1,6 +1,7 @@
 //! The store as a script, in which form it is shown and written to snapshots.
 
 use super::{Role, SecurityStore};
+use crate::security::entitlement::RoleLimits;
 use crate::security::script::{Password, Script, ScriptError, ScriptLine, Statement};
 use crate::topic::path::TopicPath;
 
@@ -17,6 +18,9 @@ impl SecurityStore {
             let is_empty = *role == Role::default();
             if !role.includes.is_empty() || is_empty {
                 all.push(Statement::Includes { role: role_name(), roles: role.includes.clone() });
+            }
+            if role.limits != RoleLimits::default() {
+                all.push(Statement::LimitIdentities { role: role_name(), limits: role.limits });
             }
             if !role.ticket_roles.is_empty() {
                 let roles = role.ticket_roles.clone();
@@ -53,6 +57,11 @@ impl SecurityStore {
             group: group.clone(),
             roles: roles.clone(),
         }));
+        all.extend(
+            self.safeguards
+                .iter()
+                .map(|safeguard| Statement::SetSafeguard { safeguard, is_enabled: true }),
+        );
         all.push(Statement::Handlers(self.handlers.clone()));
         let (policy, roles) = (self.anonymous, self.allowed_roles.clone());
         all.push(Statement::Anonymous { policy, roles });

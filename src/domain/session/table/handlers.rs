@@ -3,6 +3,8 @@
 use super::SessionTable;
 use crate::id::SessionId;
 use crate::limits;
+use crate::limits::Demand;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 use crate::session::handlers::{Handler, HandlerKind, HandlerTable, handler_bytes};
 
@@ -26,14 +28,15 @@ impl SessionTable {
         }
         let keys = handler.properties.iter().map(String::len).sum::<usize>();
         let bytes = handler_bytes(path, &handler);
-        if self.handlers.len() >= limits::ALL_HANDLERS_MAX
-            || self.handlers.of_session(id).count() >= limits::HANDLERS_MAX
-            || handler.properties.len() > limits::PROPERTIES_MAX
-            || keys > limits::PROPERTY_BYTES_MAX
-            || !self.may_grow(session, bytes)
-        {
-            return Err(Rejection::TooMany);
-        }
+        let own = self.handlers.of_session(id).count() + 1;
+        Limit::Handlers.check(own)?;
+        Limit::Properties.check(handler.properties.len())?;
+        Limit::PropertyBytes.check(keys)?;
+        // Handlers are not counted by principal, so its other sessions are taken to have as many.
+        let own = own * self.usage_of(session.principal()).sessions;
+        let demand = Demand { total: self.handlers.len() as u64 + 1, own: own as u64 };
+        self.check_pool(Limit::ClusterHandlers, limits::ALL_HANDLERS_MAX as u64, demand)?;
+        self.check_growth(session, bytes)?;
         self.change(id, |session| session.handler_bytes += bytes);
         self.handlers.add((kind, path.into()), id, handler);
         Ok(())

@@ -91,12 +91,10 @@ impl SessionTable {
         let Some(done) = change(&mut interests)? else { return Ok(None) };
         // A change that only shrinks is always accepted.
         let growth = interests.bytes().saturating_sub(session.interests.bytes());
-        if growth > 0 && interests.bytes() > bytes_max {
-            return Err(SelectionsError::TooLarge);
+        if growth > 0 {
+            limits::Limit::SelectionBytes.check_at(interests.bytes(), bytes_max as u64)?;
         }
-        if growth > 0 && !self.may_grow(session, growth) {
-            return Err(SelectionsError::NoRoom);
-        }
+        self.check_growth(session, growth)?;
         self.change(id, |session| session.interests = interests);
         Ok(Some(done))
     }

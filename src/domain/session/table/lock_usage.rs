@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::SessionTable;
 use crate::id::{Index, SessionId};
-use crate::limits;
+use crate::limits::Limit;
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::Rejection;
 use crate::session::locks::{self, AUTHENTICATOR, Holder, Lock, LockScope, LockTable};
@@ -39,12 +39,10 @@ impl SessionTable {
             return Ok(());
         }
         if self.locks.place_of(holder.session, name).is_none() {
-            let has_most = self.locks.of_session(holder.session).count() >= limits::LOCKS_MAX
-                || lock.is_some_and(|lock| lock.waiting.len() >= limits::LOCK_WAITERS_MAX);
+            Limit::Locks.check(self.locks.of_session(holder.session).count() + 1)?;
+            Limit::LockWaiters.check(lock.map_or(0, |lock| lock.waiting.len() + 1))?;
             let bytes = locks::place_bytes(name);
-            if has_most || !self.may_grow(session, bytes) {
-                return Err(Rejection::TooMany);
-            }
+            self.check_growth(session, bytes)?;
             self.change(holder.session, |session| session.lock_bytes += bytes);
         }
         self.locks.request(name, holder, index);

@@ -6,9 +6,10 @@ use imbl::OrdMap;
 
 use super::SessionTable;
 use super::ended_members::{EndedMember, EndedMembers, LEAVING_MAX};
-use super::sharing::{Sharing, SharingLimit};
+use super::sharing::Sharing;
 use crate::hash::ItemSum;
 use crate::id::{Position, SessionId};
+use crate::limits::Exceeded;
 use crate::outcome::Rejection;
 use crate::selector::Selector;
 use crate::session::messaging::queue::Queue;
@@ -235,28 +236,32 @@ impl SessionTable {
         let mut next = self.messaging(id).cloned().unwrap_or_default();
         change(&mut next);
         let growth = next.bytes().saturating_sub(session.messaging_bytes);
-        if growth > 0 && !self.may_grow(session, growth) {
-            return Err(Rejection::TooMany);
-        }
+        self.check_growth(session, growth)?;
         Ok(next)
     }
 
-    /// The limit that one more shared subscription of a session would exceed. The two numbers are the limits of its principal.
+    /// The shared subscriptions of a principal, and how many of their groups can match one name.
     #[must_use]
-    pub fn exceeded_by_sharing(
+    pub fn sharing_of(&self, principal: &str) -> (u32, u32) {
+        self.messaging.sharing.of(principal)
+    }
+
+    /// Checks one more shared subscription of a session. The two numbers are the limits of its principal.
+    pub(crate) fn check_sharing(
         &self,
         id: SessionId,
         name: &str,
         selector: &Selector,
         members_max: u32,
         overlap_max: u32,
-    ) -> Option<SharingLimit> {
-        self.messaging.sharing.exceeded(
+    ) -> Result<(), Exceeded> {
+        let check_pool = |limit, value, demand| self.check_pool(limit, value, demand);
+        self.messaging.sharing.check(
             self.principal(id),
             name,
             selector,
-            members_max,
-            overlap_max,
+            [members_max, overlap_max],
+            check_pool,
         )
     }
 

@@ -1,6 +1,7 @@
 //! All sessions: by identifier, by the host that serves them, by the time at which they expire.
 
 pub(crate) mod admission;
+mod allowance;
 mod ended_members;
 mod ending;
 mod handlers;
@@ -17,10 +18,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+pub(crate) use self::allowance::Allowance;
 pub(crate) use self::ended_members::EndedMember;
 pub(crate) use self::ending::PageWork;
 use self::messaging::MessagingTable;
-pub use self::sharing::SharingLimit;
 use self::unused::UnusedSessions;
 pub(crate) use self::usage::{Bounds, Identities};
 use super::handlers::HandlerTable;
@@ -49,6 +50,8 @@ pub struct SessionTable {
     bounds: Bounds,
     /// Set only during a command, and only while the table is crowded.
     identities: Option<Arc<dyn Identities>>,
+    /// Set only during a command.
+    allowance: Option<Allowance>,
     sum: ItemSum,
     locks: LockTable,
     wills: WillTable,
@@ -285,9 +288,7 @@ impl SessionTable {
         let (bytes, former_bytes) = (session.usage().bytes, former.usage().bytes);
         let is_same = session.principal() == former.principal();
         let growth = if is_same { bytes.saturating_sub(former_bytes) } else { bytes };
-        if growth > 0 && !self.has_room(&session, bytes, growth) {
-            return Err(Rejection::TooMany);
-        }
+        self.check_room(&session, bytes, growth)?;
         if !is_same {
             let former = former.principal().to_owned();
             self.messaging.change_principal(id, &former, session.principal());

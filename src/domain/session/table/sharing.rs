@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::hash::digest;
+use crate::limits::{Demand, Exceeded, Limit};
 use crate::limits::{PRINCIPAL_SHARED_SUBSCRIPTIONS_MAX, SHARED_SUBSCRIPTIONS_MAX};
 use crate::selector::Selector;
 
@@ -25,15 +26,6 @@ const CLUSTER_FACTOR: u32 = (SHARED_SUBSCRIPTIONS_MAX / PRINCIPAL_SHARED_SUBSCRI
 type Place = [u32; DEPTH];
 const END: u32 = 0;
 const WILDCARD: u32 = 1;
-
-/// A limit on shared subscriptions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SharingLimit {
-    /// On their number.
-    Members,
-    /// On the number of groups that can select the same value.
-    Overlap,
-}
 
 /// The counts. They follow from the subscriptions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -89,28 +81,45 @@ impl Sharing {
         tries * (1 + group.1.iter().filter(|step| **step != END).count())
     }
 
-    /// The limit that one more member would exceed. The two numbers are the limits of its principal.
-    pub(super) fn exceeded(
+    pub(super) fn of(&self, principal: &str) -> (u32, u32) {
+        self.by_principal
+            .get(principal)
+            .map_or((0, 0), |own| (own.members, own.node([END; DEPTH]).overlap))
+    }
+
+    /// Checks one more member. The two numbers are the limits of its principal, and `check_pool` decides for the cluster.
+    pub(super) fn check(
         &self,
         principal: &str,
         name: &str,
         selector: &Selector,
-        members_max: u32,
-        overlap_max: u32,
-    ) -> Option<SharingLimit> {
-        let own = self.by_principal.get(principal).cloned().unwrap_or_default();
+        [members_max, overlap_max]: [u32; 2],
+        check_pool: impl Fn(Limit, u64, Demand) -> Result<(), Exceeded>,
+    ) -> Result<(), Exceeded> {
         let group = (digest(name.as_bytes()), place_of(selector));
-        let all = (self.all.clone(), CLUSTER_FACTOR, CLUSTER_MEMBERS_PER_COUNT);
-        [(own, 1, MEMBERS_PER_COUNT), all].into_iter().find_map(|(mut trie, factor, per_count)| {
+        let joined = |mut trie: Trie, per_count| {
             let before = trie.node([END; DEPTH]).overlap;
             trie.set(group, true, per_count);
-            if trie.members > members_max.saturating_mul(factor) {
-                return Some(SharingLimit::Members);
-            }
-            // After the limit has been lowered, a member that adds nothing to the largest overlap is still accepted.
-            let most = overlap_max.saturating_mul(factor).max(before);
-            (trie.node([END; DEPTH]).overlap > most).then_some(SharingLimit::Overlap)
-        })
+            let overlap = trie.node([END; DEPTH]).overlap;
+            (trie.members, overlap, overlap > before)
+        };
+        let own = self.by_principal.get(principal).cloned().unwrap_or_default();
+        let (own_members, own_overlap, has_grown) = joined(own, MEMBERS_PER_COUNT);
+        Limit::SharedSubscriptions.check_at(own_members as usize, members_max.into())?;
+        // After the limit has been lowered, a member that adds nothing to the largest overlap is still accepted.
+        if has_grown {
+            Limit::SharedOverlap.check_at(own_overlap as usize, overlap_max.into())?;
+        }
+        let check = |limit, most: u32, total: u32, own: u32| {
+            let demand = Demand { total: total.into(), own: own.into() };
+            check_pool(limit, most.saturating_mul(CLUSTER_FACTOR).into(), demand)
+        };
+        let (members, overlap, has_grown) = joined(self.all.clone(), CLUSTER_MEMBERS_PER_COUNT);
+        check(Limit::ClusterSharedSubscriptions, members_max, members, own_members)?;
+        if has_grown {
+            check(Limit::ClusterSharedOverlap, overlap_max, overlap, own_overlap)?;
+        }
+        Ok(())
     }
 }
 

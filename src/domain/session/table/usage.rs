@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::SessionTable;
 use crate::id::SessionId;
-use crate::limits;
+use crate::limits::{self, Demand, Exceeded, Limit};
 use crate::outcome::Rejection;
 use crate::session::record::{Session, Usage};
 
@@ -60,7 +60,7 @@ impl SessionTable {
         self.identities = identities;
     }
 
-    /// The limits of a principal. An external identity has a small share of each resource that is more than half used.
+    /// The limits of a principal. At feature level 7, an external identity has a small share of each resource that is more than half used.
     /// Until then it has the usual share, because thousands of devices may use one certificate.
     fn bounds_of(&self, principal: &str) -> Usage {
         let (used, Bounds { all, principal: usual }) = (self.usage, self.bounds);
@@ -85,7 +85,7 @@ impl SessionTable {
     }
 
     /// The principals that have sessions; the empty text is that of anonymous ones.
-    pub(crate) fn principals(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub fn principals(&self) -> impl Iterator<Item = &Arc<str>> {
         self.by_principal.keys()
     }
 
@@ -99,45 +99,69 @@ impl SessionTable {
     /// Whether this session may be opened. Detached sessions are never ended to admit a new one. A
     /// session that ends with its connection is not kept for its client, so the limit on detached ones
     /// does not apply to it.
-    pub(crate) fn may_open(&self, session: &Session) -> bool {
-        let may_wait = |usage: Usage, bound: Usage| {
-            usage.detached < bound.detached && usage.answers_bytes < bound.answers_bytes
-        };
-        let ends_with_its_connection = session.reconnect_timeout_ms() == 0;
+    pub(crate) fn check_opening(&self, session: &Session) -> Result<(), Exceeded> {
         let own = self.usage_of(session.principal());
+        // A client at its limit can still replace its own session.
+        let replaced = session.client().filter(|_| self.allowance.is_some());
+        let replaced = replaced.and_then(|client| self.of_client(client, session.principal()));
+        if replaced.is_none() {
+            self.check_session_count(own)?;
+        }
+        if session.reconnect_timeout_ms() > 0 {
+            let most = self.bounds_of(session.principal());
+            Limit::PrincipalDetachedSessions.check_at(own.detached + 1, most.detached as u64)?;
+            Limit::PrincipalSessionBytes
+                .check_at(own.answers_bytes + 1, most.answers_bytes as u64)?;
+            let check = |limit, of: fn(Usage) -> usize| {
+                let demand = Demand { total: of(self.usage) as u64 + 1, own: of(own) as u64 + 1 };
+                self.check_pool(limit, of(self.bounds.all) as u64, demand)
+            };
+            check(Limit::DetachedSessions, |it| it.detached)?;
+            check(Limit::DetachedAnswerBytes, |it| it.answers_bytes)?;
+        }
         let bytes = session.usage().bytes;
-        (ends_with_its_connection
-            || may_wait(own, self.bounds_of(session.principal()))
-                && may_wait(self.usage, self.bounds.all))
-            && self.has_room(session, bytes, bytes)
+        let is_charged =
+            |it: &&Session| it.reconnect_timeout_ms() > 0 || session.reconnect_timeout_ms() == 0;
+        let freed = replaced.filter(is_charged).map_or(0, |it| it.usage().bytes);
+        self.check_room(session, bytes, bytes.saturating_sub(freed))
     }
 
     /// Whether a session may grow to `bytes`, which is `growth` more than now. An eighth of each limit is
     /// reserved for small sessions that end with their connections: to fill it takes thousands of
     /// connections that stay open. The small share of an external identity does not apply to them either.
-    pub(super) fn has_room(&self, session: &Session, bytes: usize, growth: usize) -> bool {
+    pub(super) fn check_room(
+        &self,
+        session: &Session,
+        bytes: usize,
+        growth: usize,
+    ) -> Result<(), Exceeded> {
+        if growth == 0 {
+            return Ok(());
+        }
         let may_have_all =
             bytes <= limits::SMALL_SESSION_BYTES_MAX && session.reconnect_timeout_ms() == 0;
-        let fits = |usage: Usage, bound: Usage| {
-            let left = if may_have_all { 0 } else { bound.bytes / 8 };
-            usage.bytes + growth <= bound.bytes - left
-        };
-        let own = self.usage_of(session.principal());
-        fits(own, self.bounds.principal)
-            && (may_have_all || own.bytes + growth <= self.bounds_of(session.principal()).bytes)
-            && fits(self.usage, self.bounds.all)
+        let usable =
+            |bound: Usage| (bound.bytes - if may_have_all { 0 } else { bound.bytes / 8 }) as u64;
+        let own = self.usage_of(session.principal()).bytes + growth;
+        Limit::PrincipalSessionBytes.check_at(own, usable(self.bounds.principal))?;
+        if !may_have_all {
+            Limit::PrincipalSessionBytes
+                .check_at(own, self.bounds_of(session.principal()).bytes as u64)?;
+        }
+        Limit::ClusterSessionBytes.check_at(self.usage.bytes + growth, usable(self.bounds.all))?;
+        self.check_allowance(session, growth, may_have_all)
     }
 
     /// Whether a session may take so many bytes more than now.
-    pub(crate) fn may_grow(&self, session: &Session, growth: usize) -> bool {
-        self.has_room(session, session.usage().bytes + growth, growth)
+    pub(crate) fn check_growth(&self, session: &Session, growth: usize) -> Result<(), Exceeded> {
+        self.check_room(session, session.usage().bytes + growth, growth)
     }
 
     /// Whether a session may get one more answer that holds a path. A client that requests the next
     /// page only after it has the answer to the last one stays far below the bound.
     pub(crate) fn check_room_for_details(&self, id: SessionId) -> Result<(), Rejection> {
         let details = self.get(id).map_or(0, |session| session.answered().detail_bytes());
-        if details < limits::ANSWER_DETAILS_BYTES_MAX { Ok(()) } else { Err(Rejection::TooMany) }
+        Ok(Limit::UnreadAnswerBytes.check(details + 1)?)
     }
 
     /// Updates the totals after a session's usage has changed.

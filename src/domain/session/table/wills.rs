@@ -19,9 +19,7 @@ impl SessionTable {
     pub(crate) fn set_will(&mut self, id: SessionId, will: Option<Will>) -> Result<(), Rejection> {
         let session = self.get(id).ok_or(Rejection::NoSuchSession)?;
         let bytes = will.as_ref().map_or(0, Will::bytes);
-        if bytes > session.will_bytes && !self.may_grow(session, bytes - session.will_bytes) {
-            return Err(Rejection::TooMany);
-        }
+        self.check_growth(session, bytes.saturating_sub(session.will_bytes))?;
         let state = Some(session.state);
         self.change(id, |session| session.will_bytes = bytes);
         self.wills.set(id, will.map(|will| PendingWill::of(Arc::new(will), state)));

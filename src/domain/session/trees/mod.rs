@@ -30,7 +30,7 @@ use super::profile::Profile;
 use super::table::SessionTable;
 use crate::effect::{Effect, Event, SessionChange};
 use crate::hash::{ItemKind, ItemSum, item};
-use crate::limits;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 use crate::topic::path::TopicPath;
 
@@ -116,10 +116,11 @@ impl SessionTrees {
         // A change that only shrinks is always accepted.
         let grows = mapping.bytes() > former_bytes;
         let bytes = self.bytes - former_bytes + mapping.bytes();
-        if grows && bytes > limits::BRANCH_MAPPINGS_BYTES_MAX
-            || is_new && self.mappings.len() >= limits::BRANCH_MAPPINGS_MAX
-        {
-            return Err(Rejection::TooMany);
+        if grows {
+            Limit::BranchMappingBytes.check(bytes)?;
+        }
+        if is_new {
+            Limit::BranchMappings.check(self.mappings.len() + 1)?;
         }
         self.remove(mapping.branch());
         if !mapping.rows().is_empty() {

@@ -7,6 +7,7 @@ use std::ops::{Bound, RangeBounds as _};
 use proptest::prelude::*;
 
 use super::*;
+use crate::limits;
 use crate::topic::path_range::PathRange;
 
 struct Session(&'static [(&'static str, &'static str)]);

@@ -3,10 +3,10 @@
 mod budget;
 mod cluster;
 mod collectors;
+mod end_users;
 #[path = "../../apply/fixture.rs"]
 mod fixture;
 mod formats;
-mod outcome;
 mod profiles;
 mod removal;
 mod sample;

@@ -100,6 +100,7 @@ pub(crate) struct RestoredTopic {
     pub(crate) stream: Option<StreamHold>,
     pub(crate) headers: Headers,
     pub(crate) derivation: u8,
+    pub(crate) owner_needs_permission: bool,
 }
 
 impl Default for TopicTree {
@@ -242,7 +243,7 @@ impl TopicTree {
     /// Estimated memory of the topics with their values, events and specifications, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.topic_bytes + self.specifications.bytes()
+        self.topic_bytes + self.specifications.bytes() + self.removals.bytes()
     }
 
     /// Bytes of the values of all topics that views have made.
@@ -343,8 +344,27 @@ impl TopicTree {
         specification: Specification,
         added: Index,
     ) -> Arc<TopicInfo> {
+        self.add_by(path, specification, added, false)
+    }
+
+    /// The same for a client that may be an end user.
+    pub(crate) fn add_by(
+        &mut self,
+        path: TopicPath,
+        specification: Specification,
+        added: Index,
+        is_end_user: bool,
+    ) -> Arc<TopicInfo> {
+        let owner_needs_permission = is_end_user && specification.owner().is_some();
         let (id, specification) = (TopicId(self.next_id), self.specifications.share(specification));
-        let info = Arc::new(TopicInfo { id, path, specification, added, derivation: 0 });
+        let info = Arc::new(TopicInfo {
+            id,
+            path,
+            specification,
+            added,
+            derivation: 0,
+            owner_needs_permission,
+        });
         self.next_id = self.next_id.wrapping_add(1);
         self.by_path.insert(ByPath(Arc::clone(&info)));
         self.hold(Topic::new(Arc::clone(&info), None, added, None, Headers::none()));
@@ -363,7 +383,14 @@ impl TopicTree {
         headers: &Headers,
     ) -> Option<Arc<TopicInfo>> {
         let (id, specification) = (TopicId(self.next_id), self.specifications.share(specification));
-        let info = Arc::new(TopicInfo { id, path, specification, added, derivation });
+        let info = Arc::new(TopicInfo {
+            id,
+            path,
+            specification,
+            added,
+            derivation,
+            owner_needs_permission: false,
+        });
         if let Some(other) = self.by_path.insert(ByPath(Arc::clone(&info))) {
             self.by_path.insert(other);
             self.specifications.unshare(&info.specification);
@@ -441,12 +468,19 @@ impl TopicTree {
     /// Adds a topic of a snapshot; false if its path or identifier exists already, and the tree is not to be used then.
     pub(crate) fn restore(&mut self, topic: RestoredTopic) -> bool {
         let RestoredTopic { id, path, specification, added, version, value, .. } = topic;
-        let RestoredTopic { stream, headers, derivation, .. } = topic;
+        let RestoredTopic { stream, headers, derivation, owner_needs_permission, .. } = topic;
         if self.get(id).is_some() {
             return false;
         }
         let specification = self.specifications.share(specification);
-        let info = Arc::new(TopicInfo { id, path, specification, added, derivation });
+        let info = Arc::new(TopicInfo {
+            id,
+            path,
+            specification,
+            added,
+            derivation,
+            owner_needs_permission,
+        });
         let is_new = self.by_path.insert(ByPath(Arc::clone(&info))).is_none();
         self.hold(Topic::new(info, value, version, stream, headers));
         is_new

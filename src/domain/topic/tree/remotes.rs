@@ -10,6 +10,7 @@ use imbl::OrdMap;
 
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, Lineage, Position};
+use crate::limits::Limit;
 use crate::limits::{self, REMOTE_ADDRESSES_MAX, REMOTE_NAME_BYTES_MAX};
 use crate::node::address::NodeAddress;
 use crate::outcome::Rejection;
@@ -186,9 +187,7 @@ impl RemoteTable {
         is_free: bool,
     ) -> Result<bool, Rejection> {
         let Some(former) = self.remotes.get(&definition.name).cloned() else {
-            if self.remotes.len() >= limits::REMOTES_MAX {
-                return Err(Rejection::TooMany);
-            }
+            Limit::RemoteServers.check(self.remotes.len() + 1)?;
             let branch = &definition.branch;
             let inside = self.branches.get_next(branch);
             let is_around = inside.is_some_and(|(inside, _)| inside.is_in_branch(branch));

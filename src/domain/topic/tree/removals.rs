@@ -8,6 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, SessionId, TopicId};
 use crate::limits;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 
 /// What is recorded of one topic's policy.
@@ -115,10 +116,13 @@ impl RemovalTable {
 
     /// Whether there is room for one more.
     pub(crate) fn check_room(&self) -> Result<(), Rejection> {
-        match self.len() < limits::REMOVAL_POLICIES_MAX {
-            true => Ok(()),
-            false => Err(Rejection::TooMany),
-        }
+        Ok(Limit::RemovalPolicies.check(self.len() + 1)?)
+    }
+
+    /// Estimated memory of the records beyond the fixed limit of earlier feature levels, whose logs replay without this count.
+    pub(super) fn bytes(&self) -> usize {
+        const RECORD_BYTES: usize = 256;
+        self.len().saturating_sub(limits::REMOVAL_POLICIES_MAX) * RECORD_BYTES
     }
 
     /// Another session has added the topic too. `is_open` tells which sessions have not ended.
@@ -141,9 +145,7 @@ impl RemovalTable {
             }
             self.sum.add(record.item(topic));
         }
-        if record.sessions.len() >= limits::REMOVAL_SESSIONS_MAX {
-            return Err(Rejection::TooMany);
-        }
+        Limit::PolicySessions.check(record.sessions.len() + 1)?;
         self.sum.remove(record.item(topic));
         record.sessions.insert(session);
         self.sum.add(record.item(topic));

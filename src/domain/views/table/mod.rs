@@ -22,7 +22,7 @@ use super::specification::ViewSpecification;
 use super::timing::{Reading, Waiting, Window};
 use crate::hash::ItemSum;
 use crate::id::Index;
-use crate::limits;
+use crate::limits::Limit;
 use crate::outcome::Rejection;
 use crate::security::identity::Identity;
 use crate::security::revisions::VersionedStore;
@@ -340,8 +340,9 @@ impl ViewTable {
         let former_bytes = former.as_ref().map_or(0, |view| bytes_of(&view.definition));
         let bytes = self.bytes - former_bytes + bytes_of(&definition);
         let is_new = former.is_none();
-        if bytes > limits::VIEWS_BYTES_MAX || is_new && self.views.len() >= limits::VIEWS_MAX {
-            return Err(Rejection::TooMany);
+        Limit::ViewBytes.check(bytes)?;
+        if is_new {
+            Limit::Views.check(self.views.len() + 1)?;
         }
         let rights = Arc::new(security.store().rights_of(definition.author()));
         let Some(former) = former else {

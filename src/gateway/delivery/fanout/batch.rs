@@ -217,6 +217,11 @@ impl Batch {
         &self.pieces
     }
 
+    /// The size of all its items.
+    pub(super) fn bytes(&self, encoding: &Encoding) -> usize {
+        self.runs.iter().map(|run| self.items.bytes(run, encoding).len()).sum()
+    }
+
     /// Appends all items.
     pub fn put_all(&self, write_buffer: &mut WriteBuffer, encoding: &Encoding) {
         for run in &self.runs {
@@ -257,6 +262,7 @@ mod tests {
             specification: Arc::new(Specification::plain(TopicType::String)),
             added: Index::new(1, 0),
             derivation: 0,
+            owner_needs_permission: false,
         });
         let position = Position { index: Index::new(3, 0), ordinal: number };
         Event {

@@ -217,6 +217,7 @@ mod tests {
             specification: Arc::new(Specification::plain(TopicType::String)),
             added: Index::new(1, 0),
             derivation: 0,
+            owner_needs_permission: false,
         }
     }
 

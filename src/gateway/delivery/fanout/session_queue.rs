@@ -268,7 +268,9 @@ impl SessionQueue {
             Mode::Live { batches, events } => {
                 let mut blocks = 0;
                 while !write_buffer.is_full() {
-                    let Some(batch) = batches.pop_front() else { break };
+                    let plain = *write_buffer.encoding();
+                    let next = batches.pop_front_if(|it| write_buffer.admits(|| it.bytes(&plain)));
+                    let Some(batch) = next else { break };
                     *events -= batch.events();
                     let encoding = match batch.entry() > self.whole_until {
                         true => *write_buffer.encoding().deltas(),

@@ -42,6 +42,7 @@ fn topic(path: &str) -> Arc<TopicInfo> {
         specification: Arc::new(Specification::plain(TopicType::String)),
         added: Index::new(1, 0),
         derivation: 0,
+        owner_needs_permission: false,
     })
 }
 

@@ -53,6 +53,12 @@ impl TopicWalk {
         self.visit(|range| view.topics().range(range), visit)
     }
 
+    /// Makes the next page begin with the topic at which `visit` has ended the last one.
+    pub fn revisit(&mut self, path: TopicPath) {
+        self.ranges
+            .push_front(PathRange::new(Bound::Included(path.clone()), Bound::Included(path)));
+    }
+
     fn visit<'a, Topics: Iterator<Item = &'a Topic>>(
         &mut self,
         topics_in: impl Fn(PathRange) -> Topics,

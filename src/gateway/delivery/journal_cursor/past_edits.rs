@@ -164,6 +164,7 @@ mod tests {
             specification: Arc::new(series),
             added: Index::new(1, 0),
             derivation: 0,
+            owner_needs_permission: false,
         };
         let sequence = ("$sequence", sequence.to_string());
         let original = original.map(|original| ("$original", original.to_string()));

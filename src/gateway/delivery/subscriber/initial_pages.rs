@@ -8,6 +8,7 @@ use crate::delivery::held_state::GaveWay;
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::BulkOrder;
 use crate::delivery::write_buffer::WriteBuffer;
+use quorate_runtime::memory::BufferAccount;
 
 /// Encodes initial values in turns with the node's other bulk transfers.
 #[derive(Debug)]
@@ -20,9 +21,18 @@ pub struct InitialPages<'a> {
 }
 
 impl<'a> InitialPages<'a> {
-    pub fn new(context: &'a GatewayContext, order: BulkOrder, encoding: Encoding) -> Self {
+    pub fn new(
+        context: &'a GatewayContext,
+        order: BulkOrder,
+        encoding: Encoding,
+        buffers: &BufferAccount,
+    ) -> Self {
         let permit = BulkPermit::of(context);
-        Self { order: Some(order), write_buffer: WriteBuffer::new(encoding), permit }
+        Self {
+            order: Some(order),
+            write_buffer: WriteBuffer::new(encoding).charged_to(buffers),
+            permit,
+        }
     }
 
     /// The chunks of the next page, or `None` after the last page.
@@ -32,15 +42,25 @@ impl<'a> InitialPages<'a> {
     /// resumes.
     pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, GaveWay> {
         while let Some(order) = &mut self.order {
+            if self.write_buffer.needs_memory() {
+                self.permit.release();
+                self.write_buffer.await_memory().await;
+            }
             self.permit.renew().await;
             if order.write(&mut self.write_buffer)? {
                 self.order = None;
-            } else {
+            }
+            let mut page = None;
+            if self.order.is_none() || self.write_buffer.is_full() {
+                // It is counted before other sessions encode their pages.
+                page = Some(self.write_buffer.take());
+            }
+            if self.order.is_some() {
                 // The walk over the topics never waits by itself.
                 tokio::task::yield_now().await;
             }
-            if self.order.is_none() || self.write_buffer.is_full() {
-                return Ok(Some(self.write_buffer.take()));
+            if page.is_some() {
+                return Ok(page);
             }
         }
         self.permit.release();

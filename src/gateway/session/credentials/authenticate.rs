@@ -259,6 +259,15 @@ impl Rules {
                 if let Some(authenticated) = self.by_stored_token(token) {
                     return Ok(authenticated);
                 }
+                if Secret::read(token).is_some()
+                    && self.served.iter().any(|it| it != SYSTEM_HANDLER)
+                {
+                    // The token may be newer than the rules here, and a handler must not learn a valid one.
+                    Box::pin(catch_up(context)).await.map_err(NotAuthenticated::Undecided)?;
+                    if let Some(authenticated) = Self::of(context).by_stored_token(token) {
+                        return Ok(authenticated);
+                    }
+                }
                 let allowed = attempt::by_token(context, client, self, token, proposed).await?;
                 let unclaimed = || token_denial(Token::parse(token).err().unwrap_or(Fault::Issuer));
                 (Shown::Token, allowed.ok_or_else(unclaimed)?)

@@ -32,7 +32,7 @@ pub(super) fn attach(
     local: Option<AttachedLocally>,
     claimed: Claimed,
 ) -> Result<Opened, OpenRefused> {
-    let Claimed { session, epoch, secret, start, mut verdict, lineage, selected_by_others } =
+    let Claimed { session, epoch, secret, start, mut verdict, lineage, selected_by_others, slot } =
         claimed;
     let taken_over = || OpenRefused::new(ErrorCode::TakenOver, "the session has moved on");
     let registration = context.registry.register(session, epoch).ok_or_else(taken_over)?;
@@ -81,7 +81,8 @@ pub(super) fn attach(
     let (local, local_answers) = local.map(|local| (local.part, local.answers)).unzip();
     let (done, reads) = mpsc::channel(2 * READS_MAX);
     let commands = SessionCommands::new(proposer, last_request);
-    let attached = Attached { client: Arc::new(client.clone()), commands, local, done, events };
+    let attached =
+        Attached { client: Arc::new(client.clone()), commands, local, done, events, slot };
     let session = Session::new(context, &view, record, attached);
     let inbox =
         Inbox::new(context, lineage, registration, answers, local_answers, reads, heartbeat);

@@ -12,6 +12,7 @@ use super::{
     check_node, client_left, handover, open_new, outcome_of, propose,
 };
 use crate::context::GatewayContext;
+use crate::context::admission::ConnectionSlot;
 use crate::delivery::journal_cursor::queued::{is_about_to_begin, is_queued};
 use crate::delivery::subscriber::StartMode;
 use crate::session::credentials::secret::Secret;
@@ -150,6 +151,7 @@ pub async fn open(
         Some(id) => former_session(context, id, &admitted.principal, identity, deadline).await?,
         None => None,
     };
+    let slot = admitted.take_slot(context, front, client_id.as_ref())?;
     let took_over = former.as_ref().is_some_and(|former| former.detached_at_ms().is_none());
     if let Some(former) = &former {
         let resumes = identity.resumes && is_resumable(context, former, deadline).await?;
@@ -157,7 +159,7 @@ pub async fn open(
             return Err(client_left());
         }
         if resumes {
-            let (claimed, at) = resume(context, client, former, admitted, deadline).await?;
+            let (claimed, at) = resume(context, client, former, admitted, slot, deadline).await?;
             let opened = attach(context, client, hello, front, None, claimed)?;
             return Ok(Identified { opened, resumed_at: Some(at), took_over });
         }
@@ -173,7 +175,7 @@ pub async fn open(
     admitted.given.insert(PROTOCOL.to_owned(), identity.protocol.to_owned());
     admitted.given.extend(client_id.map(|id| (CLIENT_ID.to_owned(), id)));
     let timeout_max = context.limits.mqtt.session_expiry_max;
-    let claimed = open_new(context, client, hello, admitted, timeout_max, deadline).await?;
+    let claimed = open_new(context, client, hello, admitted, slot, timeout_max, deadline).await?;
     let opened = attach(context, client, hello, front, None, claimed)?;
     Ok(Identified { opened, resumed_at: None, took_over })
 }
@@ -263,6 +265,7 @@ async fn resume(
     client: &ClientAddress,
     former: &Session,
     Admitted { principal, roles, given: mut properties, seen }: Admitted,
+    slot: ConnectionSlot,
     deadline: Instant,
 ) -> Result<(Claimed, Position), OpenRefused> {
     let changed = || OpenRefused::new(ErrorCode::ClientIdBusy, "the session has changed meanwhile");
@@ -307,6 +310,7 @@ async fn resume(
         verdict: Verdict::Continuous { position },
         lineage: context.replication.lineage(),
         selected_by_others: view.changes_by_others(record),
+        slot,
     };
     Ok((claimed, here))
 }

@@ -22,6 +22,7 @@ use self::attach::attach;
 use self::properties::properties;
 use crate::certificates::ClientCertificate;
 use crate::context::GatewayContext;
+use crate::context::admission::{ConnectionKind, ConnectionSlot};
 use crate::delivery::item::Encoding;
 use crate::delivery::subscriber::StartMode;
 use crate::session::credentials::authenticate::{Authenticated, authenticate_proposing};
@@ -66,6 +67,8 @@ impl ClientAddress {
 /// The properties of a front that its sessions depend on.
 #[derive(Debug, Clone, Copy)]
 pub struct Front {
+    /// How its sessions count towards the limits on connections.
+    pub kind: ConnectionKind,
     /// How its events are encoded.
     pub encoding: Encoding,
     /// The largest message that the front reads, in bytes.
@@ -93,6 +96,7 @@ struct Claimed {
     lineage: Lineage,
     /// The changes by others that its start includes.
     selected_by_others: u32,
+    slot: ConnectionSlot,
 }
 
 /// Opens or moves the session that `hello` asks for.
@@ -122,11 +126,12 @@ async fn open_unless(
     let login = context.replication.waiting_clients().login();
     // The steps are boxed, so that the futures of the fronts stay small.
     let claimed = match &hello.resume {
-        Some(resume) => Box::pin(take_over(context, resume, hello, deadline, left)).await,
+        Some(resume) => Box::pin(take_over(context, resume, hello, front, deadline, left)).await,
         None => {
             let admitted = Box::pin(admit(context, &client, hello, left)).await?;
+            let slot = admitted.take_slot(context, front, hello.properties.get(CLIENT_ID))?;
             let timeout_max = context.limits.configured.session_reconnect_timeout_max;
-            Box::pin(open_new(context, &client, hello, admitted, timeout_max, deadline)).await
+            Box::pin(open_new(context, &client, hello, admitted, slot, timeout_max, deadline)).await
         }
     };
     let claimed = claimed?;
@@ -148,9 +153,10 @@ pub async fn open_as(
 ) -> Result<Opened, OpenRefused> {
     check_node(context)?;
     let admitted = Admitted::of(context, who);
+    let slot = admitted.take_slot(context, front, hello.properties.get(CLIENT_ID))?;
     let timeout_max = context.limits.configured.session_reconnect_timeout_max;
     let claimed =
-        Box::pin(open_new(context, client, hello, admitted, timeout_max, deadline)).await?;
+        Box::pin(open_new(context, client, hello, admitted, slot, timeout_max, deadline)).await?;
     connect(context, client, hello, front, claimed).await
 }
 
@@ -175,15 +181,11 @@ async fn connect(
     attach(context, client, hello, front, local, claimed)
 }
 
-/// Whether this node takes one more session.
+/// Whether this node takes sessions.
 fn check_node(context: &GatewayContext) -> Result<(), OpenRefused> {
     let state = *context.replication.state().borrow();
     if let Some(code) = refusal::state(state) {
         return Err(OpenRefused::new(code, format!("the node is {state}")));
-    }
-    if context.registry.is_full() {
-        let text = "the node serves as many sessions as it may";
-        return Err(OpenRefused::new(ErrorCode::TooManySessions, text));
     }
     Ok(())
 }
@@ -199,6 +201,18 @@ struct Admitted {
 }
 
 impl Admitted {
+    fn take_slot(
+        &self,
+        context: &GatewayContext,
+        front: Front,
+        client_id: Option<&String>,
+    ) -> Result<ConnectionSlot, OpenRefused> {
+        let view = context.replication.shared_view();
+        let former = client_id.and_then(|id| view.sessions().of_client(id, &self.principal));
+        let replaces = former.is_some_and(|former| context.registry.has(former.id()));
+        context.take_slot(&self.principal, &self.roles, front.kind, replaces)
+    }
+
     fn of(context: &GatewayContext, who: Authenticated) -> Self {
         let Authenticated { principal, roles, properties: given, seen } = who;
         let cluster = context.replication.shared_view().configuration().feature_level();
@@ -244,6 +258,7 @@ async fn open_new(
     client: &ClientAddress,
     hello: &Hello,
     Admitted { principal, roles, given, seen }: Admitted,
+    slot: ConnectionSlot,
     timeout_max: Duration,
     deadline: Instant,
 ) -> Result<Claimed, OpenRefused> {
@@ -306,7 +321,7 @@ async fn open_new(
         true => detach::detach(context, session, epoch),
         false => detach::close(context, session, CloseReason::ByClient),
     })?;
-    Ok(Claimed { session, epoch, secret, start, verdict, lineage, selected_by_others: 0 })
+    Ok(Claimed { session, epoch, secret, start, verdict, lineage, selected_by_others: 0, slot })
 }
 
 /// Waits until the wills of all sessions that have ended so far are published. One of them may be of the client that is
@@ -335,6 +350,7 @@ async fn take_over(
     context: &Arc<GatewayContext>,
     resume: &Resume,
     hello: &Hello,
+    front: Front,
     deadline: Instant,
     left: BoxFuture<'_, ()>,
 ) -> Result<Claimed, OpenRefused> {
@@ -348,6 +364,13 @@ async fn take_over(
     let secret_hash = Secret::shown(resume.secret).hash();
     let from_epoch = epoch_to_claim(context, resume.session, &secret_hash, deadline).await?;
     check_host(context, resume.session)?;
+    let slot = {
+        let view = context.replication.shared_view();
+        let ended = || OpenRefused::new(ErrorCode::NoSuchSession, Rejection::NoSuchSession);
+        let record = view.session(resume.session).ok_or_else(ended)?;
+        let replaces = context.registry.has(resume.session);
+        context.take_slot(record.principal(), record.roles(), front.kind, replaces)?
+    };
     // A client that has given up here may be connected to another node by now.
     if poll_immediate(left).await.is_some() {
         return Err(client_left());
@@ -366,7 +389,7 @@ async fn take_over(
     let (start, verdict) =
         started.inspect_err(|_| detach::detach(context, resume.session, epoch))?;
     let (session, selected_by_others) = (resume.session, resume.selected_by_others.unwrap_or(0));
-    Ok(Claimed { session, epoch, secret: next, start, verdict, lineage, selected_by_others })
+    Ok(Claimed { session, epoch, secret: next, start, verdict, lineage, selected_by_others, slot })
 }
 
 /// The epoch of a session that this secret opens. A claim that cannot succeed is refused here: it
@@ -436,7 +459,10 @@ async fn propose(
             let text = "the principal was changed meanwhile";
             Err(OpenRefused::passing(ErrorCode::NotReady, text, 0))
         }
-        Outcome::Rejected(reason) => Err(OpenRefused::new(refusal::code(reason), reason)),
+        Outcome::Rejected(reason) => {
+            refusal::count(reason);
+            Err(OpenRefused::new(refusal::code(reason), reason))
+        }
         other => {
             let text = format!("the command had an unexpected outcome: {other:?}");
             Err(OpenRefused::new(ErrorCode::Internal, text))

@@ -44,7 +44,6 @@ const CALLS: &str = "";
 pub struct Registry {
     node: NodeId,
     sessions: Mutex<HashMap<SessionId, Entry>>,
-    sessions_max: usize,
     /// Notified when the last session has left.
     emptied: Notify,
     /// What the clients have to answer.
@@ -115,11 +114,10 @@ pub struct Ending {
 impl Registry {
     /// An empty registry of the node `node`.
     #[must_use]
-    pub(crate) fn new(node: NodeId, sessions_max: usize) -> Self {
+    pub(crate) fn new(node: NodeId) -> Self {
         Self {
             node,
             sessions: Mutex::default(),
-            sessions_max,
             emptied: Notify::new(),
             calls: PendingCalls::default(),
             // A client may answer a call of another node or an earlier start. JavaScript reads 53 bits.
@@ -171,10 +169,15 @@ impl Registry {
         self.lock().contains_key(&session)
     }
 
-    /// The node holds as many sessions as it may.
-    #[must_use]
-    pub(crate) fn is_full(&self) -> bool {
-        self.len() >= self.sessions_max
+    /// Ends a connection that keeps memory from others. Its client can resume the session.
+    pub(crate) fn disconnect(&self, session: SessionId, epoch: u32) {
+        if let Some(entry) = self.lock().get(&session).filter(|entry| entry.epoch == epoch) {
+            entry.end(Ending {
+                code: ErrorCode::Overloaded,
+                retry_ms: 1_000,
+                already_recorded: false,
+            });
+        }
     }
 
     /// Registers a connection of a session; an earlier one of a lower epoch is ended. None: a connection of

@@ -54,14 +54,14 @@ fn changed(session: SessionId, epoch: u32, change: SessionChange) -> ChangedSess
 #[test]
 fn a_script_can_read_the_numbers_of_calls() {
     for _ in 0..16 {
-        let first = Registry::new(HERE, 9).next_call.load(Ordering::Relaxed);
+        let first = Registry::new(HERE).next_call.load(Ordering::Relaxed);
         assert!(first < 1 << 52, "{first}");
     }
 }
 
 #[tokio::test]
 async fn a_later_connection_ends_the_earlier_one() {
-    let registry = Arc::new(Registry::new(HERE, 2));
+    let registry = Arc::new(Registry::new(HERE));
     let first = registry.register(SESSION, 1).unwrap();
     assert!(registry.register(SESSION, 1).is_none());
     let second = registry.register(SESSION, 2).unwrap();
@@ -85,7 +85,7 @@ async fn a_later_connection_ends_the_earlier_one() {
 
 #[test]
 fn a_connection_that_ends_late_does_not_end_one_after_the_next() {
-    let registry = Arc::new(Registry::new(HERE, 1));
+    let registry = Arc::new(Registry::new(HERE));
     let first = registry.register(SESSION, 1);
     drop(registry.register(SESSION, 2).unwrap());
     let third = registry.register(SESSION, 3).unwrap();
@@ -95,7 +95,7 @@ fn a_connection_that_ends_late_does_not_end_one_after_the_next() {
 
 #[tokio::test]
 async fn the_end_of_a_session_ends_its_connection() {
-    let registry = Arc::new(Registry::new(HERE, 1));
+    let registry = Arc::new(Registry::new(HERE));
     let view = || state(&[Command::DetachSession(DetachSession { session: SESSION, epoch: 1 })]);
     for (change, code) in [
         (SessionChange::Closed(CloseReason::Expired), ErrorCode::Expired),
@@ -103,19 +103,19 @@ async fn the_end_of_a_session_ends_its_connection() {
         (SessionChange::Detached, ErrorCode::Inquorate),
     ] {
         let registration = registry.register(SESSION, 1).unwrap();
-        assert!(registry.is_full());
+        assert_eq!(registry.len(), 1);
         registry.changed(&changed(SessionId(8), 1, change.clone()), view);
         assert_eq!(registration.ended(), None);
         registry.changed(&changed(SESSION, 1, change), view);
         let ending = registration.ended().unwrap();
         assert_eq!((ending.code, ending.already_recorded), (code, true));
     }
-    assert!(!registry.is_full());
+    assert_eq!(registry.len(), 0);
 }
 
 #[tokio::test]
 async fn a_connection_learns_that_the_roles_or_properties_have_changed() {
-    let registry = Arc::new(Registry::new(HERE, 1));
+    let registry = Arc::new(Registry::new(HERE));
     let registration = registry.register(SESSION, 1).unwrap();
     let mut notices = registration.notices();
     let mut change = changed(SESSION, 1, SessionChange::Detached);
@@ -133,7 +133,7 @@ async fn a_connection_learns_that_the_roles_or_properties_have_changed() {
 
 #[tokio::test]
 async fn a_node_is_left_when_its_last_connection_has_ended() {
-    let registry = Arc::new(Registry::new(HERE, 2));
+    let registry = Arc::new(Registry::new(HERE));
     let early = registry.register(SESSION, 1).unwrap();
     let mut early_notices = early.notices();
     let mut leaving = std::pin::pin!(registry.leave(Duration::ZERO));
@@ -156,7 +156,7 @@ async fn a_node_is_left_when_its_last_connection_has_ended() {
 
 #[tokio::test]
 async fn a_wait_for_a_lock_ends_with_its_connection() {
-    let registry = Arc::new(Registry::new(HERE, 1));
+    let registry = Arc::new(Registry::new(HERE));
     assert!(registry.locks(SESSION).is_none());
     let registration = registry.register(SESSION, 1).unwrap();
     let mut news = registry.locks(SESSION).unwrap();
@@ -179,7 +179,7 @@ fn connections_are_compared_with_the_state() {
         // Claimed here again: the connection that claimed it is about to be registered.
         (vec![detach, moved_to(HERE)], Some(ErrorCode::TakenOver)),
     ] {
-        let registry = Arc::new(Registry::new(HERE, 1));
+        let registry = Arc::new(Registry::new(HERE));
         let registration = registry.register(SESSION, 1).unwrap();
         registry.compare_all(|| state(&then));
         let ending = registration.ended();

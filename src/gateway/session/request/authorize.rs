@@ -118,9 +118,11 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
             globally(GlobalPermission::ViewServer)?;
             at(PathPermission::SelectTopic, below.as_deref().unwrap_or_default())
         }
-        Query::Sessions(_) | Query::SessionEvents(_) | Query::SessionLags | Query::Handlers(_) => {
-            globally(GlobalPermission::ViewSession)
-        }
+        Query::Sessions(_)
+        | Query::SessionEvents(_)
+        | Query::SessionLags
+        | Query::Usage
+        | Query::Handlers(_) => globally(GlobalPermission::ViewSession),
         Query::Request(asked) => at(requests::permission_for(asked), &asked.path),
         Query::Recipients(RecipientsQuery { path, filter }) => {
             at(PathPermission::SendToSession, path)?;

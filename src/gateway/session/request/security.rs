@@ -59,6 +59,13 @@ pub(super) async fn change(
         let store = view.configuration().security().store();
         store.open_templates(&script, change.replaces, &reader.principal)
     };
+    let unguarded = {
+        let view = context.replication.shared_view();
+        let store = view.configuration().security().store();
+        let warns =
+            change.check && view.configuration().feature_level() >= FeatureLevel::FAIR_SHARES;
+        warns.then(|| store.missing_safeguards(&script, change.replaces, &reader.principal))
+    };
     let answer = change_by(context, reader, change, script, patience).await?;
     for text in &warnings {
         let (principal, applied) = (&*reader.principal, !change.check);
@@ -81,6 +88,7 @@ pub(super) async fn change(
         );
     }
     warnings.extend(open);
+    warnings.extend(unguarded.into_iter().flatten());
     warnings.truncate(WARNINGS_LISTED_MAX);
     Ok(match answer {
         Answer::SecurityChanged(version) if change.warns == Some(true) && !warnings.is_empty() => {
@@ -236,9 +244,10 @@ async fn prepare(
                     if check { "$argon2id$".to_owned() } else { hash(context, plain).await? };
                 *password = Password::Hash(hash);
             }
-            new if level < FeatureLevel::BUDGETS && new.needs_level_7() => {
+            new if level < new.feature_level() => {
                 let text = format!(
-                    "line {line}: this statement needs feature level 7; upgrade all nodes first"
+                    "line {line}: this statement needs feature level {}; upgrade all nodes first",
+                    new.feature_level()
                 );
                 return Err(refused(ErrorCode::FeatureLevel, &text, None));
             }

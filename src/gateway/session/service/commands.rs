@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::expense::priced;
 use super::permission::Permission;
 use super::{End, INVALID_OR_EXPENSIVE, RequestedCommand, Response, Session};
 use crate::log::Log;
@@ -15,17 +16,21 @@ use crate::session::request::transaction::path_of_step;
 use crate::session::request::translate::{CheckedCommand, InvalidRequest};
 use crate::session::request_window::{Admission, NamedTopic, Note, Selected};
 use quorate_domain::id::{Index, LOCAL};
+use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Answered;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::server_message::Reply;
 use quorate_replication::log_state::{NumberedCommand, Refusal};
+use quorate_runtime::memory::LARGE_BYTES;
 use quorate_runtime::telemetry::metrics;
 
 /// Changes of a session's interest that have been applied and whose items have not all been sent; further
 /// ones are refused until the client has read some of them.
 const CHANGES_AHEAD_MAX: usize = 4_096;
+/// The copies of an unanswered command: the command itself, and the entry or frame in which it travels.
+const COPIES: usize = 2;
 
 impl Session {
     /// Proposes the commands that have been received.
@@ -85,15 +90,22 @@ impl Session {
             }
         }
         let in_flight = self.context.limits.configured.session_in_flight as usize;
-        if self.commands_for(log).requests.is_over(request, in_flight) {
-            self.submit(out);
-            self.shed(log, request, Refusal::Overloaded { retry_ms: RETRY_MS }, out);
+        let is_end_user = self.entitlement.class == ClientClass::EndUser;
+        let (command, compiling) = if is_end_user { priced(command) } else { (command, 0) };
+        if self.commands_for(log).requests.is_over(request, in_flight)
+            || !self.admit_work(log.mark(request), compiling)
+        {
+            self.postpone(log, request, out);
             return Ok(());
         }
         let permitted = self.parse_and_permit(command, log, now);
         if let Ok((parsed, _)) = &permitted {
-            self.count_command(&parsed.command, now);
-            self.charge_constraint(&parsed.command, log, now);
+            let applying = self.charge_applying(&parsed.command, log, now);
+            if !self.admit_work(log.mark(request), applying) {
+                self.postpone(log, request, out);
+                return Ok(());
+            }
+            self.count_command(&parsed.command, compiling, now);
             if let Some(topic) = NamedTopic::of(&parsed.command) {
                 self.commands_for(log).requests.note_topic(request, topic);
             }
@@ -118,6 +130,10 @@ impl Session {
                 (invalid.command().encode(), Some(Note::InvalidRequest(invalid)))
             }
         };
+        if bytes.len() >= LARGE_BYTES {
+            self.large_commands
+                .insert(log.mark(request), self.buffers.count_copy(COPIES * bytes.len()));
+        }
         let commands = self.commands_for(log);
         if let Some(note) = note {
             commands.requests.note(request, note);
@@ -160,8 +176,17 @@ impl Session {
         Err(InvalidRequest::new(ErrorCode::FeatureLevel, text))
     }
 
+    /// Proposes the earlier requests, and has the client send this one again.
+    fn postpone(&mut self, log: Log, request: u64, out: &mut Vec<Response>) {
+        self.submit(out);
+        self.shed(log, request, Refusal::Overloaded { retry_ms: RETRY_MS }, out);
+    }
+
     /// This request and all above it are not taken.
     fn shed(&mut self, log: Log, first: u64, reason: Refusal, out: &mut Vec<Response>) {
+        let is_shed = |request| Log::of(request) == log && request >= log.mark(first);
+        self.unanswered_work.shed(is_shed);
+        self.large_commands.retain(|request, _| !is_shed(*request));
         if self.commands_for(log).requests.shed_from(first) {
             let (code, retry_ms) = refusal::refusal(reason);
             metrics::request_refused(code.number());
@@ -178,6 +203,8 @@ impl Session {
         let (number, index) = (origin.request, *index);
         let log = Log::of(index.0);
         let request = log.mark(number);
+        self.unanswered_work.answered(request);
+        self.large_commands.remove(&request);
         if let Outcome::Rejected(reason @ (Rejection::StaleEpoch | Rejection::NoSuchSession)) =
             outcome
         {
@@ -264,7 +291,10 @@ impl Session {
             Rejection::TooExpensive => {
                 Some("use fewer steps, or compare versions instead of large values".to_owned())
             }
-            _ => None,
+            other => {
+                refusal::count(other);
+                other.exceeded().map(|it| it.to_string())
+            }
         };
         let refused = InvalidRequest::new(refusal::code(reason), text.unwrap_or_default());
         Some(refused.at_step(step, path.as_str()).into_reply())

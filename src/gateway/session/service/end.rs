@@ -64,7 +64,9 @@ impl Session {
                 if !already_recorded {
                     detach::detach(context, session, self.epoch);
                 }
-                Closing { code, retry_ms, text: code.to_string() }
+                let text =
+                    self.buffers.reason_for_disconnection().unwrap_or_else(|| code.to_string());
+                Closing { code, retry_ms, text }
             }
         };
         metrics::connection_closed(closing.code.number());

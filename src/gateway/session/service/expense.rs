@@ -5,6 +5,7 @@
 
 use tokio::time::Instant;
 
+use super::RequestedCommand;
 use super::{INVALID_OR_EXPENSIVE, Session};
 use crate::log::Log;
 use crate::session::request::translate::{self, InvalidRequest, ParsedCommand};
@@ -34,11 +35,22 @@ impl Session {
         translate::command(asked)
     }
 
-    pub(super) fn charge_constraint(&mut self, command: &Command, log: Log, now: Instant) {
+    /// Charges the constraint of a command, and returns the estimated work of applying the command.
+    pub(super) fn charge_applying(&mut self, command: &Command, log: Log, now: Instant) -> usize {
         let work = large_constraint_work(command, |path| {
             self.context.delivery(log).view().value_bytes_at(path)
         });
         self.charge(work / COMMAND_WORK_MAX, now);
+        match command {
+            // With a regular expression, a page of a removal can spend all the work of a command.
+            Command::RemoveTopics(removal) if !removal.selector.starts_with('>') => {
+                match removal.selector.contains(['{', '(', '[', '\\']) {
+                    true => COMMAND_WORK_MAX,
+                    false => COMMAND_WORK_MAX / 64,
+                }
+            }
+            _ => work,
+        }
     }
 
     fn charge(&mut self, requests: usize, now: Instant) {
@@ -46,4 +58,18 @@ impl Session {
             self.rate_limiter.record(INVALID_OR_EXPENSIVE, now);
         }
     }
+}
+
+/// Decodes a command, and estimates the work of compiling its expressions.
+pub(super) fn priced(command: RequestedCommand) -> (RequestedCommand, usize) {
+    let asked = match command {
+        RequestedCommand::Other(asked) => asked,
+        RequestedCommand::Encoded(body) => match ClientCommand::decode(&body) {
+            Ok(asked) => Box::new(asked),
+            Err(error) => return (RequestedCommand::Undecodable(error), 0),
+        },
+        other => return (other, 0),
+    };
+    let work = translate::parsing_work(&asked, Prices::Current);
+    (RequestedCommand::Other(asked), work)
 }

@@ -16,14 +16,16 @@ mod publish_rate;
 mod reads;
 mod response;
 mod subscriptions;
+mod unanswered_work;
 
 pub use self::end::{Closing, End};
 pub use self::event::{RequestedCommand, SessionEvent};
-pub(crate) use self::publish_rate::PublishRates;
+pub use self::publish_rate::PublishRates;
 pub use self::response::Response;
 pub(super) use self::subscriptions::Events;
 pub use crate::session::calls::request_job::{RequestDone, RequestJob};
 
+use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +34,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
 use self::reads::ReadPermits;
+use self::unanswered_work::UnansweredWork;
+use crate::context::admission::ConnectionSlot;
 use crate::context::{FETCHES_UNSENT_MAX, GatewayContext, READS_MAX};
 use crate::session::local_log::{LocalPart, SessionCommands};
 use crate::session::open::ClientAddress;
@@ -39,11 +43,13 @@ use crate::session::refusal::{self, SUSPENDED_RETRY_MS};
 use crate::session::request::reads::ReadDone;
 use quorate_domain::id::{Index, SessionId, TopicId};
 use quorate_domain::machine::Machine;
+use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::rights::Rights;
 use quorate_domain::session::profile::CLIENT_ADDRESS;
 use quorate_domain::session::record::Session as Record;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::delivery::BY_OTHERS;
+use quorate_runtime::memory::{BufferAccount, Reservation};
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Invalid requests and expensive selectors of one session. To reject an invalid selector, path or value
@@ -76,6 +82,12 @@ pub struct Session {
     reads: ReadPermits,
     /// The reason that the client was given for refusing its commands.
     suspended: Option<ErrorCode>,
+    entitlement: Entitlement,
+    slot: ConnectionSlot,
+    buffers: BufferAccount,
+    unanswered_work: UnansweredWork,
+    /// The memory of large commands until their answers, by their marked request numbers.
+    large_commands: BTreeMap<u64, Reservation>,
     events: Events,
 }
 
@@ -88,6 +100,7 @@ pub(super) struct Attached {
     /// Sends the answers of reads to the session's inbox.
     pub(super) done: mpsc::Sender<Box<ReadDone>>,
     pub(super) events: Events,
+    pub(super) slot: ConnectionSlot,
 }
 
 impl Session {
@@ -98,17 +111,35 @@ impl Session {
         record: &Record,
         attached: Attached,
     ) -> Self {
-        let Attached { client, commands, local, done, events } = attached;
-        let rates = context.permits.publish_rates.as_ref();
-        let limited_until =
-            rates.and_then(|rates| rates.waits_until(record.principal(), context.clock.now()));
+        let Attached { client, commands, local, done, events, slot } = attached;
+        let rights = context.credentials.rights.of(view, record);
+        let principal: Arc<str> = record.principal().into();
+        let entitlement = rights.entitlement(view.configuration().security().store(), &principal);
+        let registry = Arc::downgrade(&context.registry);
+        let session = record.id();
+        let epoch = record.epoch();
+        let buffers =
+            context.buffers.account(Arc::clone(&principal), entitlement.class, move || {
+                if let Some(registry) = registry.upgrade() {
+                    registry.disconnect(session, epoch);
+                }
+            });
+        let rate = publish_rate::rate_of(context, entitlement);
+        let limited_until = rate.and_then(|rate| {
+            context.permits.publish_rates.waits_until(&principal, rate, context.clock.now())
+        });
         Self {
             context: Arc::clone(context),
-            session: record.id(),
-            epoch: record.epoch(),
-            rights: context.credentials.rights.of(view, record),
+            session,
+            epoch,
+            rights,
             permitted: HashSet::default(),
-            principal: record.principal().into(),
+            principal,
+            entitlement,
+            slot,
+            buffers,
+            unanswered_work: UnansweredWork::default(),
+            large_commands: BTreeMap::new(),
             address: record.properties().get(CLIENT_ADDRESS).map_or("", String::as_str).into(),
             client,
             commands,
@@ -135,6 +166,12 @@ impl Session {
     #[must_use]
     pub fn principal(&self) -> &Arc<str> {
         &self.principal
+    }
+
+    /// The account for its large messages.
+    #[must_use]
+    pub fn buffers(&self) -> &BufferAccount {
+        &self.buffers
     }
 
     /// Continues what an earlier connection began. To be called once, before the first event.
@@ -221,7 +258,10 @@ impl Session {
     #[must_use]
     pub fn held_until(&self, now: Instant) -> Option<Instant> {
         let limited_until = self.limited_until.filter(|until| *until > now);
-        self.rate_limiter.waits_until(INVALID_OR_EXPENSIVE, now).max(limited_until)
+        self.rate_limiter
+            .waits_until(INVALID_OR_EXPENSIVE, now)
+            .max(limited_until)
+            .max(self.unanswered_work.held_until(now))
     }
 
     /// Answers are still to come, and can come.
@@ -246,7 +286,15 @@ impl Session {
         self.permitted.clear();
         if *self.principal != *record.principal() {
             self.principal = record.principal().into();
+            // If the new principal has no room, the connection keeps counting for the former one.
+            if let Ok(slot) =
+                self.context.take_slot(record.principal(), record.roles(), self.slot.kind, false)
+            {
+                self.slot = slot;
+            }
         }
+        self.entitlement =
+            self.rights.entitlement(view.configuration().security().store(), &self.principal);
         self.commands.proposer.set_principal(record.principal());
         self.commands.proposer.set_role_version(view.authority(record));
         self.events.subscriber.set_delivery(record.profile().delivery());

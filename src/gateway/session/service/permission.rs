@@ -13,6 +13,8 @@ use quorate_domain::command::authorize::{
 };
 use quorate_domain::command::disclosure::authorize_indirect;
 use quorate_domain::command::step::Step;
+use quorate_domain::command::target::Target;
+use quorate_domain::limits::ClientClass;
 use quorate_domain::limits::READER_TRANSACTION_BYTES_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -171,6 +173,7 @@ fn permit_in_local_log(
 ) -> Result<Permission, InvalidRequest> {
     let topics = local.topics();
     check_rights(command, asker, view, topics)?;
+    check_local_owner(command, asker, view)?;
     if updates_unknown(command, topics) {
         let text = "no topic has this identifier";
         return Err(InvalidRequest::new(ErrorCode::NoSuchTopic, text));
@@ -182,6 +185,26 @@ fn permit_in_local_log(
         return Ok(Permission::CheckAgain);
     }
     Ok(Permission::final_if(is_decided(command, asker.rights, topics)))
+}
+
+/// A local log cannot record that an end user has named an owner, whose access would outlast the user's rights.
+fn check_local_owner(
+    command: &Command,
+    asker: Asker<'_>,
+    view: &Machine,
+) -> Result<(), InvalidRequest> {
+    let configuration = view.configuration();
+    if let Target::Path(_, access) = command.target()
+        && access.specification().is_some_and(|it| it.owner().is_some())
+        && configuration.feature_level() >= FeatureLevel::FAIR_SHARES
+        && asker.rights.entitlement(configuration.security().store(), asker.principal).class
+            == ClientClass::EndUser
+    {
+        let text =
+            "an end user cannot name the owner of a local topic; leave out the property OWNER";
+        return Err(InvalidRequest::new(ErrorCode::PermissionDenied, text));
+    }
+    Ok(())
 }
 
 /// Checks the permissions that the command names, and the permissions for what its outcome discloses.

@@ -1,4 +1,4 @@
-//! The limit `limits.publish_rate_max`. A connection whose principal is over it is not read, so no write is refused.
+//! The publish rate, from the settings or from a role. A connection whose principal is over it is not read, so no write is refused.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -6,22 +6,25 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Session;
+use crate::context::GatewayContext;
 use quorate_domain::command::Command;
 use quorate_domain::command::target::{Access, Target};
+use quorate_domain::security::entitlement::Entitlement;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 use quorate_runtime::telemetry::metrics;
 
 /// The longest wait after a write. A connection that waits is kept, also if its client has gone.
 const WRITE_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The estimated work that counts as one write.
+const WORK_PER_WRITE: usize = 1_000_000;
 /// How often principals that have their whole burst again are forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The writes of each principal on this node. Only principals that have written in the last three seconds take memory,
 /// so none has to be left unlimited for lack of room.
-#[derive(Debug)]
-pub(crate) struct PublishRates {
-    quota: Quota,
+#[derive(Debug, Default)]
+pub struct PublishRates {
     recent: Mutex<Recent>,
 }
 
@@ -32,28 +35,25 @@ struct Recent {
 }
 
 impl PublishRates {
-    /// Allows each principal so many writes a second, and as many at once.
-    pub(crate) fn new(per_s: u32) -> Self {
-        Self { quota: Quota { count: per_s, per_s }, recent: Mutex::default() }
-    }
-
-    /// Counts a write; gives the time until which its connection waits.
-    fn record(&self, principal: &Arc<str>, now: Instant) -> Option<Instant> {
+    /// Counts a write; gives the time until which its connection waits. The rate is also the size of a burst.
+    pub fn record(&self, principal: &Arc<str>, per_s: u32, now: Instant) -> Option<Instant> {
+        let quota = Quota { count: per_s, per_s };
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
             recent.by_principal.retain(|_, limiter| !limiter.is_idle(now));
             recent.swept_at = Some(now);
         }
         let limiter = recent.by_principal.entry(Arc::clone(principal)).or_default();
-        limiter.record_at_most(self.quota, WRITE_PAUSE_MAX, now);
-        limiter.waits_until(self.quota, now)
+        limiter.record_at_most(quota, WRITE_PAUSE_MAX, now);
+        limiter.waits_until(quota, now)
     }
 
     /// The time until which a new connection waits. Without that wait, a client could evade the limit by connecting for
     /// each write.
-    pub(super) fn waits_until(&self, principal: &str, now: Instant) -> Option<Instant> {
+    pub fn waits_until(&self, principal: &str, per_s: u32, now: Instant) -> Option<Instant> {
+        let quota = Quota { count: per_s, per_s };
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        recent.by_principal.get(principal)?.waits_until(self.quota, now)
+        recent.by_principal.get(principal)?.waits_until(quota, now)
     }
 }
 
@@ -61,18 +61,32 @@ impl Session {
     /// Counts a write against the rate of the principal; see [`held_until`](Self::held_until). The session does so itself
     /// for all commands except MQTT messages, whose front reads ahead of the commands that it submits.
     pub fn count_write(&mut self, now: Instant) {
-        let Some(rates) = &self.context.permits.publish_rates else { return };
-        self.limited_until = rates.record(&self.principal, now);
+        let Some(rate) = rate_of(&self.context, self.entitlement) else { return };
+        self.limited_until = self.context.permits.publish_rates.record(&self.principal, rate, now);
         if self.limited_until.is_some() {
             metrics::publish_rate_limited();
         }
     }
 
-    /// Counts the writes of a command.
-    pub(super) fn count_command(&mut self, command: &Command, now: Instant) {
-        if self.context.permits.publish_rates.is_some() {
-            (0..writes(command)).for_each(|_| self.count_write(now));
+    /// Counts the writes of a command, and the work of compiling its expressions.
+    pub(super) fn count_command(&mut self, command: &Command, work: usize, now: Instant) {
+        if rate_of(&self.context, self.entitlement).is_some() {
+            (0..writes(command) + work / WORK_PER_WRITE).for_each(|_| self.count_write(now));
         }
+    }
+
+    /// Whether a role sets its publish rate, in place of the settings.
+    #[must_use]
+    pub fn has_rate_of_role(&self) -> bool {
+        self.entitlement.limits.writes.is_some()
+    }
+}
+
+/// The writes per second of a client; `None` is no limit.
+pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Option<u32> {
+    match entitlement.limits.writes {
+        Some(rate) => u32::try_from(rate).ok(),
+        None => context.limits.configured.publish_rate_max,
     }
 }
 
@@ -94,14 +108,14 @@ mod tests {
 
     #[test]
     fn each_of_many_principals_has_its_rate_and_idle_ones_are_forgotten() {
-        let (rates, now) = (PublishRates::new(2), Clock::system().now());
+        let (rates, now) = (PublishRates::default(), Clock::system().now());
         let after = |ms| Some(now + Duration::from_millis(ms));
         for number in 0..10_000 {
             let principal: Arc<str> = format!("user {number}").into();
-            let waits = [(); 5].map(|()| rates.record(&principal, now));
+            let waits = [(); 5].map(|()| rates.record(&principal, 2, now));
             assert_eq!(waits, [None, None, after(500), after(1_000), after(1_000)]);
         }
-        assert_eq!(rates.record(&Arc::from("user 0"), now + Duration::from_secs(2)), None);
+        assert_eq!(rates.record(&Arc::from("user 0"), 2, now + Duration::from_secs(2)), None);
         assert_eq!(rates.recent.lock().unwrap().by_principal.len(), 1);
     }
 }

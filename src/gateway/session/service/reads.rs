@@ -69,6 +69,7 @@ impl Session {
             seen: None,
         };
         out.push(Response::Read(Box::new(ReadJob {
+            buffers: self.buffers.clone(),
             context: Arc::clone(&self.context),
             subscriber: Arc::clone(&self.events.subscriber),
             reader,

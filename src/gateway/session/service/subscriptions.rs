@@ -70,7 +70,14 @@ impl Session {
 
     pub(super) fn start_events(&mut self, cursor: JournalCursor, out: &mut Vec<Response>) {
         let Events { subscriber, heartbeats, encoding, .. } = &self.events;
-        let source = EventSource::new(&self.context, subscriber, cursor, heartbeats, *encoding);
+        let source = EventSource::new(
+            &self.context,
+            subscriber,
+            cursor,
+            heartbeats,
+            *encoding,
+            &self.buffers,
+        );
         self.events.have_begun = true;
         out.push(Response::Events(Box::new(source)));
     }
@@ -78,8 +85,14 @@ impl Session {
     pub(super) fn start_local_events(&mut self, cursor: JournalCursor, out: &mut Vec<Response>) {
         let Some(local) = &mut self.local else { return };
         let Events { heartbeats, encoding, .. } = &self.events;
-        let source =
-            EventSource::new(&self.context, &local.subscriber, cursor, heartbeats, *encoding);
+        let source = EventSource::new(
+            &self.context,
+            &local.subscriber,
+            cursor,
+            heartbeats,
+            *encoding,
+            &self.buffers,
+        );
         local.events_have_begun = true;
         out.push(Response::Events(Box::new(source)));
     }

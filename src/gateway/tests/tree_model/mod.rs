@@ -462,7 +462,7 @@ fn the_tree_of_a_connected_session_is_remembered() {
     let mut world = World::new(usize::MAX);
     world.take(&Step::Map { branch: 0, row: Some((1, 1)) });
     world.take(&Step::Team { is_blue: true });
-    let registry = Arc::new(Registry::new(NodeId(1), 1));
+    let registry = Arc::new(Registry::new(NodeId(1)));
     let tree_of =
         |world: &World| registry.tree_of(&world.machine, world.machine.session(SESSION).unwrap());
     let _registration = registry.register(SESSION, 1).unwrap();

@@ -1,5 +1,6 @@
 //! The memory that the queues of all sessions share. Pure.
 
+use quorate_domain::limits::{ClientClass, Demand, FairShare};
 use quorate_domain::node::capacity::StateLimit;
 use quorate_domain::session::messaging::queue::Queue;
 
@@ -8,6 +9,8 @@ const GUARANTEED_SHARE: u64 = 64;
 /// The last quarter of the room is reserved for sessions whose queues stay within so many bytes. So sessions with much traffic
 /// cannot displace the one command that another device waits for.
 const SMALL_QUEUE_BYTES: u64 = 16 * 1024;
+/// What a principal may have in any case while the reserve lasts.
+const SMALL_MESSAGE_BYTES: u64 = 2 * 1024;
 
 /// Estimated bytes of the queued messages. Each counts for the principal of the first session that takes it.
 #[derive(Debug)]
@@ -29,14 +32,20 @@ impl Room {
 
     /// Whether a new message fits, for a session whose queue has `queued_bytes`. A principal leaves room for the large queues
     /// of the others, and for their small ones.
-    pub(super) fn admits(&self, bytes: u64, principal: usize, queued_bytes: u64) -> bool {
+    pub(super) fn admits(
+        &self,
+        bytes: u64,
+        principal: usize,
+        class: ClientClass,
+        queued_bytes: u64,
+    ) -> bool {
+        let total = self.bytes + bytes;
+        let own = self.of_principals.get(principal).copied().unwrap_or(0) + bytes;
+        let eighth = self.bytes_max / 8;
+        let pool = FairShare::new(7 * eighth, eighth).with_unit(SMALL_MESSAGE_BYTES);
         let is_small = queued_bytes + bytes <= SMALL_QUEUE_BYTES;
-        let (most, own_max) = match is_small {
-            true => (self.bytes_max, self.bytes_max / 8 * 7),
-            false => (self.bytes_max / 4 * 3, self.bytes_max / 2),
-        };
-        let own = self.of_principals.get(principal).copied().unwrap_or(0);
-        self.bytes + bytes <= most && own + bytes <= own_max
+        (is_small || total <= 6 * eighth && own <= 4 * eighth)
+            && pool.admits(class, Demand { total, own })
     }
 
     pub(super) fn charge(&mut self, bytes: u64, principal: usize) {
@@ -59,7 +68,7 @@ mod tests {
     /// Adds messages of 1 KiB while they fit; gives their number.
     fn fill(room: &mut Room, principal: usize, queued_bytes: u64) -> u64 {
         let mut count = 0;
-        while room.admits(1_024, principal, queued_bytes) {
+        while room.admits(1_024, principal, ClientClass::Backend, queued_bytes) {
             room.charge(1_024, principal);
             count += 1;
         }
@@ -70,9 +79,21 @@ mod tests {
     fn large_queues_leave_room_for_small_ones_and_a_principal_for_the_others() {
         let mut room = Room::new(LIMIT, 0);
         let large = [0, 1].map(|principal| fill(&mut room, principal, SMALL_QUEUE_BYTES));
-        assert_eq!((large, fill(&mut room, 2, 0)), ([4 << 10, 2 << 10], 2 << 10));
+        assert_eq!((large, fill(&mut room, 2, 0)), ([4 << 10, 2 << 10], 1_792));
         let mut room = Room::new(LIMIT, 0);
-        assert_eq!([fill(&mut room, 0, 0), fill(&mut room, 1, 0)], [7 << 10, 1 << 10]);
+        assert_eq!([fill(&mut room, 0, 0), fill(&mut room, 1, 0)], [7 << 10, 768]);
+    }
+
+    #[test]
+    fn a_hundred_end_users_leave_room_for_the_message_of_another() {
+        let mut room = Room::new(LIMIT, 0);
+        for user in 0..100 {
+            while room.admits(512, user, ClientClass::EndUser, 0) {
+                room.charge(512, user);
+            }
+        }
+        assert!(room.admits(2_048, 100, ClientClass::EndUser, 0));
+        assert!(fill(&mut room, 101, 0) >= 256);
     }
 
     #[test]

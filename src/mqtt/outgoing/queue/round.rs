@@ -75,7 +75,7 @@ impl<'a> Round<'a> {
             turn: 0,
             repeated_work: 0,
         };
-        view.sessions().all_remainders().for_each(|it| round.waiters.add_remainder(it));
+        view.sessions().all_remainders().for_each(|it| round.waiters.add_remainder(context, it));
         for session in sessions {
             round.waiters.add_session(context, &view, session);
             round.share_thread().await;

@@ -14,6 +14,7 @@ use crate::message::Envelope;
 use crate::names;
 use crate::outgoing::subscriptions::{awaits_retained, restored};
 use quorate_domain::id::{Index, Position, SessionId};
+use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::{Selections, Selector};
 use quorate_domain::session::messaging::given_name;
@@ -59,6 +60,7 @@ struct Waiter {
     /// `None` for a remainder.
     reader: Option<Reader>,
     principal: usize,
+    class: ClientClass,
     receipts: Receipts,
     /// The newest message that it was offered.
     offered: Position,
@@ -146,7 +148,8 @@ impl Waiters {
         let is_detached = session.detached_at_ms().is_some();
         let overflows_until = messaging.overflows_until();
         let reader = Reader { session: id, is_detached, overflows_until, interest };
-        self.add(Some(reader), session.principal(), messaging.receipts().clone());
+        let class = context.entitlement(session.principal(), session.roles()).class;
+        self.add(Some(reader), session.principal(), class, messaging.receipts().clone());
     }
 
     /// Adds a filter for the whole branches that may have its topics. Its session has branch mappings, or it is too long for a
@@ -162,17 +165,33 @@ impl Waiters {
         }
     }
 
-    pub(super) fn add_remainder(&mut self, remainder: &Remainder) {
+    pub(super) fn add_remainder(&mut self, context: &GatewayContext, remainder: &Remainder) {
         self.members.insert(remainder.since, self.all.len());
         let receipts = Receipts { position: remainder.after, ..Receipts::default() };
-        self.add(None, &remainder.principal, receipts);
+        // Its roles have ended with its session.
+        let class = context.entitlement(&remainder.principal, &[]).class;
+        self.add(None, &remainder.principal, class, receipts);
     }
 
-    fn add(&mut self, reader: Option<Reader>, principal: &str, receipts: Receipts) {
+    fn add(
+        &mut self,
+        reader: Option<Reader>,
+        principal: &str,
+        class: ClientClass,
+        receipts: Receipts,
+    ) {
         let next = self.principals.len();
         let principal = *self.principals.entry(principal.to_owned()).or_insert(next);
         let offered = Position::START;
-        self.all.push(Waiter { reader, principal, receipts, offered, messages: 0, bytes: 0 });
+        self.all.push(Waiter {
+            reader,
+            principal,
+            class,
+            receipts,
+            offered,
+            messages: 0,
+            bytes: 0,
+        });
         self.work += WORK_PER_ITEM;
     }
 
@@ -191,7 +210,7 @@ impl Waiters {
         let wanting = || self.wanting.iter().filter_map(|place| self.all.get(*place));
         let payer = wanting().filter(|it| is_below_limits(it)).find(|it| match offer {
             Offer::Queued => true,
-            Offer::New => self.room.admits(bytes, it.principal, it.bytes),
+            Offer::New => self.room.admits(bytes, it.principal, it.class, it.bytes),
             Offer::TooLarge => false,
         });
         let Some(principal) = payer.map(|it| it.principal) else {

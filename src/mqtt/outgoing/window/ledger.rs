@@ -14,6 +14,7 @@ use super::Bound;
 use super::copies::Copies;
 use super::progress::Tracker;
 use crate::codec::{Acknowledgement, Reason, ServerPacket, Step, Version};
+use crate::connection::output::Output;
 use quorate_domain::id::{Index, Position};
 use quorate_domain::session::messaging::progress::Progress;
 use quorate_domain::session::messaging::receipts::{Exchange, Receipts, Stage};
@@ -39,7 +40,7 @@ const BEHIND_ENTRIES: u64 = 1_024;
 #[derive(Debug, Default)]
 struct Held {
     /// From the first new message with QoS 2 on.
-    messages: BytesMut,
+    messages: Output,
     releases: BytesMut,
 }
 
@@ -68,7 +69,7 @@ pub(super) struct Ledger {
     /// What waits for the record that is on its way.
     recording: Option<Held>,
     /// What has waited for the last one.
-    ready: BytesMut,
+    ready: Output,
 }
 
 /// The packet identifier of a copy of the event at a position. Neighbours in an entry have different ones.
@@ -102,7 +103,7 @@ impl Ledger {
             is_unconfirmed: false,
             held: Held::default(),
             recording: None,
-            ready: BytesMut::new(),
+            ready: Output::default(),
         };
         if is_planted(PlantedFault::ForgetsSent) {
             new.exchanges.clear();
@@ -173,7 +174,7 @@ impl Ledger {
     }
 
     /// Where the next message is appended, if not to the output.
-    pub(super) fn buffer(&mut self, is_new_exchange: bool) -> Option<&mut BytesMut> {
+    pub(super) fn buffer(&mut self, is_new_exchange: bool) -> Option<&mut Output> {
         (is_new_exchange || !self.held.messages.is_empty()).then_some(&mut self.held.messages)
     }
 
@@ -268,13 +269,13 @@ impl Ledger {
     pub(super) fn recorded(&mut self) {
         let Held { messages, releases } = self.recording.take().unwrap_or_default();
         self.ready.unsplit(releases);
-        self.ready.unsplit(messages);
+        self.ready.append(messages);
     }
 
     /// Appends the packets that have waited for a record.
-    pub(super) fn put_ready(&mut self, output: &mut BytesMut) {
+    pub(super) fn put_ready(&mut self, output: &mut Output) {
         if !self.ready.is_empty() {
-            output.unsplit(std::mem::take(&mut self.ready));
+            output.append(std::mem::take(&mut self.ready));
         }
     }
 }

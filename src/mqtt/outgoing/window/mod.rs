@@ -7,12 +7,11 @@ mod progress;
 
 use std::time::Duration;
 
-use bytes::BytesMut;
-
 use self::in_flight::InFlight;
 use self::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use self::progress::Tracker;
 use crate::codec::{Acknowledgement, Qos, Reason, Step};
+use crate::connection::output::Output;
 use quorate_domain::id::{Index, Position};
 use quorate_domain::limits::EXCHANGES_MAX;
 use quorate_domain::session::messaging::Messaging;
@@ -416,12 +415,12 @@ impl Window {
     }
 
     /// The buffer for the packet of a ticket, if that packet has to wait for a record of receipts.
-    pub(super) fn held_buffer(&mut self, ticket: Ticket) -> Option<&mut BytesMut> {
+    pub(super) fn held_buffer(&mut self, ticket: Ticket) -> Option<&mut Output> {
         self.ledger.as_mut()?.buffer(ticket.qos == Qos::ExactlyOnce && !ticket.is_repeated)
     }
 
     /// Appends the packets that have waited for a record of receipts.
-    pub(super) fn put_ready(&mut self, output: &mut BytesMut) {
+    pub(super) fn put_ready(&mut self, output: &mut Output) {
         self.ledger.iter_mut().for_each(|ledger| ledger.put_ready(output));
     }
 

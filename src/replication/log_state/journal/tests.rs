@@ -227,6 +227,7 @@ pub(in crate::log_state) fn values(entry: u64, paths: &[&str]) -> Arc<Block> {
             specification: Arc::clone(&specification),
             added: Index::new(0, 0),
             derivation: 0,
+            owner_needs_permission: false,
         });
         let headers = Headers::none();
         let value = Effect::Value { topic, value: None, headers, transient: false, dealt: None };

@@ -58,6 +58,11 @@ impl ReaderBudget {
         self.0.limit.saturating_add(self.0.state_share.saturating_sub(state).min(state))
     }
 
+    /// Whether states of this total size fit into the memory that is planned for the state and for readers.
+    pub(crate) fn has_room_for_states(&self, bytes: u64) -> bool {
+        bytes.saturating_add(self.used()) <= self.0.state_share.saturating_add(self.0.limit)
+    }
+
     /// The size of the states of all logs, as it was recorded last.
     #[must_use]
     pub fn state_bytes(&self) -> u64 {

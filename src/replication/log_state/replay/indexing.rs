@@ -416,6 +416,7 @@ mod tests {
         };
         let published = |offset, derivation| {
             let topic = Arc::new(quorate_domain::topic::info::TopicInfo {
+                owner_needs_permission: false,
                 id: TopicId(1),
                 path: TopicPath::parse("a").unwrap(),
                 specification: Arc::new(Specification::plain(TopicType::String)),

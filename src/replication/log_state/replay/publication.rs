@@ -75,6 +75,7 @@ impl Publication {
             specification,
             added: index,
             derivation: 0,
+            owner_needs_permission: false,
         });
         let event = |ordinal, effect| Event {
             position: Position { index, ordinal },

@@ -348,7 +348,7 @@ settings! { written;
 
     /// Bounds of one node.
     LimitSettings "limits." {
-        /// The maximum number of connections, and of sessions, that the node serves.
+        /// The connections that any client may fill. Another quarter is reserved for small users and administrators.
         connections: u32 = 20_000, from 1 => 1_000_000;
         /// The maximum number of commands in flight on the node. A command is in flight from when the node accepts it
         /// until the node answers.
@@ -372,7 +372,7 @@ settings! { written;
             from Duration::ZERO => session_reconnect_timeout_max;
         /// How much memory the node uses to keep recent events.
         journal_bytes: u64 = 64 << 20, from 1 << 20 => 1 << 40;
-        /// The amount of memory from which the node calculates state_bytes and reader_bytes. Set it if the node shares
+        /// The amount of memory from which the node calculates state_bytes, reader_bytes and the room for connections. Set it if the node shares
         /// its machine with other programs.
         #[see = "docs/operate/sizing.md#memory"]
         memory_bytes: Option<u64> = None, shown "what the machine or container has",

@@ -5,6 +5,7 @@ import { ask } from '../parts/dialog.mjs';
 import { lags, lagText, sessionOf } from '../parts/lags.mjs';
 import { address, change } from '../parts/route.mjs';
 import { table } from '../parts/table.mjs';
+import { usage } from '../parts/usage.mjs';
 
 const REFRESH_MS = 5000;
 /** Sessions that one command may name. */
@@ -115,6 +116,7 @@ export function sessions({ read, command, me }) {
   const timer = setInterval(load, REFRESH_MS);
   return {
     element: article('Sessions', bar(() => change({ filter: filter.value, after: '' }), field('Filter', filter), h('button', 'Show'),
+      button('Largest users', async () => fill(detail, usage((await read('usage')).json)), problem),
       button('Close all of these …', async () => close(await all()), problem)), problem,
     detail, list.element, first, ' ', last),
     update(now) {

@@ -29,7 +29,7 @@ impl Reader {
         let legal = match self.version {
             0..WITH_LEVELS => 3,
             WITH_LEVELS..WITH_VIEWS => 7,
-            _ => 15,
+            _ => 31,
         };
         let flags = body.flags(legal, "flags")?;
         let derivation = if flags & 8 != 0 { body.u8()? } else { 0 };
@@ -37,6 +37,9 @@ impl Reader {
             return Err(body.illegal("derivation"));
         }
         let specification = self.specifications.read(body)?;
+        if flags & 16 != 0 && (derivation != 0 || specification.owner().is_none()) {
+            return Err(body.illegal("flags"));
+        }
         let path = body.path()?;
         let stream = match flags & 2 {
             0 => None,
@@ -75,6 +78,7 @@ impl Reader {
             stream,
             headers,
             derivation,
+            owner_needs_permission: flags & 16 != 0,
         };
         if self.machine.topics.restore(topic) {
             Ok(())

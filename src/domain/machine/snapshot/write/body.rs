@@ -80,7 +80,10 @@ pub(super) fn put_topic(record: &mut BytesMut, topic: &Topic) {
     let has_value = u8::from(topic.value().is_some());
     let has_stream = u8::from(topic.stream().is_some()) << 1;
     let has_headers = u8::from(!topic.headers().is_empty()) << 2;
-    record.put_u8(has_value | has_stream | has_headers | u8::from(info.is_reference()) << 3);
+    let ownership = u8::from(info.owner_needs_permission) << 4;
+    record.put_u8(
+        has_value | has_stream | has_headers | ownership | u8::from(info.is_reference()) << 3,
+    );
     if info.is_reference() {
         record.put_u8(info.derivation);
     }

@@ -8,6 +8,7 @@ use super::{
     AnonymousPolicy, Password, Problem, Script, ScriptError, ScriptLine, Statement, Trust,
 };
 use crate::limits;
+use crate::security::permission::Safeguard;
 use crate::security::permission::{GlobalPermission, PathPermission};
 use crate::security::template::PathTemplate;
 use crate::selector::whole_value;
@@ -69,6 +70,8 @@ impl<'a> Reader<'a> {
             "limit",
             "map",
             "unmap",
+            "enable",
+            "disable",
         ];
         match self.one_of(&verbs)? {
             "set" => self.set(),
@@ -107,6 +110,15 @@ impl<'a> Reader<'a> {
                 _ => self.trust(),
             },
             "limit" => self.limit(),
+            verb @ ("enable" | "disable") => {
+                self.words(&["safeguard"])?;
+                let end = self.end;
+                let Some(&safeguard) = Safeguard::ALL.iter().find(|it| self.skip(it.name())) else {
+                    let names: Vec<_> = Safeguard::ALL.iter().map(|it| it.name()).collect();
+                    return Err(unexpected(&names.join(" or "), self.next(), end));
+                };
+                Ok(Statement::SetSafeguard { safeguard, is_enabled: verb == "enable" })
+            }
             "map" => self.mapping(),
             "unmap" => self.unmapping(),
             "ignore" => {
@@ -199,10 +211,7 @@ impl<'a> Reader<'a> {
             return Ok(Statement::RemovePathPermissions { role, path: self.path()? });
         }
         match self.one_of(&["principal", "token", "tokens", "limit", "issuer", "authority"])? {
-            "limit" => {
-                self.words(&["below"])?;
-                self.path().map(Statement::RemoveLimit)
-            }
+            "limit" => self.removed_limit(),
             "issuer" => self.provider().map(Statement::RemoveIssuer),
             "authority" => self.provider().map(Statement::RemoveAuthority),
             "principal" => self.principal().map(Statement::RemovePrincipal),

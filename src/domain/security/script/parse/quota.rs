@@ -1,7 +1,8 @@
-//! The statement that limits branches.
+//! The statements that limit branches and identities.
 
 use super::{Parsed, Reader, expected, unexpected};
 use crate::limits;
+use crate::security::entitlement::{RoleLimits, UNLIMITED};
 use crate::security::script::lexer::{Token, TokenKind};
 use crate::security::script::{Problem, Statement, UNITS};
 use crate::security::store::Quota;
@@ -9,7 +10,11 @@ use crate::security::store::Quota;
 impl Reader<'_> {
     /// After `limit`.
     pub(super) fn limit(&mut self) -> Parsed<Statement> {
-        self.words(&["each", "branch", "below"])?;
+        self.words(&["each"])?;
+        if self.one_of(&["branch", "identity"])? == "identity" {
+            return self.identity_limits();
+        }
+        self.words(&["below"])?;
         self.subject = self.column();
         let below = self.path()?;
         self.words(&["to"])?;
@@ -28,6 +33,53 @@ impl Reader<'_> {
             quota.bytes = Some(self.size(column, count)?);
         }
         Ok(Statement::LimitBranches { below, quota })
+    }
+
+    /// After `remove limit`.
+    pub(super) fn removed_limit(&mut self) -> Parsed<Statement> {
+        if self.one_of(&["below", "for"])? == "below" {
+            return self.path().map(Statement::RemoveLimit);
+        }
+        self.words(&["role"])?;
+        Ok(Statement::LimitIdentities { role: self.role()?, limits: RoleLimits::default() })
+    }
+
+    /// After `limit each identity`.
+    fn identity_limits(&mut self) -> Parsed<Statement> {
+        self.words(&["with", "role"])?;
+        let role = self.role()?;
+        self.words(&["to"])?;
+        let mut limits = RoleLimits::default();
+        while limits == RoleLimits::default() || !self.tokens.is_empty() {
+            let column = self.column();
+            let mut count = if self.skip("unlimited") { UNLIMITED } else { self.number()?.1 };
+            if count == 0 {
+                return Err((column, expected("a number above 0", "0".to_owned())));
+            }
+            let limit = if self.skip("connections") || self.skip("connection") {
+                &mut limits.connections
+            } else if self.skip("sessions") || self.skip("session") {
+                &mut limits.sessions
+            } else if self.skip("writes") || self.skip("write") {
+                self.words(&["per", "second"])?;
+                &mut limits.writes
+            } else if let Some((_, unit)) = UNITS.into_iter().find(|(name, _)| self.skip(name)) {
+                count = count.checked_mul(unit).ok_or_else(|| too_large(column))?;
+                &mut limits.bytes
+            } else {
+                let end = self.end;
+                let kinds =
+                    "connections or sessions or writes per second or B or KiB or MiB or GiB";
+                return Err(unexpected(kinds, self.next(), end));
+            };
+            if limit.replace(count).is_some() {
+                return Err((
+                    column,
+                    expected("another kind of limit", "a repeated one".to_owned()),
+                ));
+            }
+        }
+        Ok(Statement::LimitIdentities { role, limits })
     }
 
     /// The bytes of `count` times the unit that follows.

@@ -2,4 +2,5 @@
 
 mod command;
 mod entry;
+mod outcome;
 mod snapshot;

@@ -29,6 +29,7 @@ fn tree<'a>(topics: impl IntoIterator<Item = (&'a str, TopicType, Option<&'stati
             specification: Specification::plain(topic_type).into(),
             added: Index(1),
             derivation: 0,
+            owner_needs_permission: false,
         };
         (path(at), (Arc::new(info), value.map(|text| Bytes::from_static(text.as_bytes()))))
     };

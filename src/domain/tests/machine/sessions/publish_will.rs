@@ -14,6 +14,7 @@ use quorate_domain::topic::specification::TopicType;
 use quorate_domain::topic::update_options::UpdateOptions;
 
 use crate::machine::fixture::{Fixture, ONE, TWO, claim, opening, path, plain, string, with};
+use quorate_domain::node::feature_level::FeatureLevel;
 
 fn will(at: &str, value: &str, delay_ms: u64) -> Command {
     let will = Will {
@@ -150,7 +151,7 @@ fn an_owner_has_a_will_for_its_topic_and_not_for_the_next_one() {
     let own = with(TopicType::String, &[("OWNER", "$Principal is \"principal 1\"")]);
     for lost in [detach(), close(CloseReason::Expired)] {
         for (next, expected) in [(&own, Some("gone")), (&plain(TopicType::String), None)] {
-            let mut fixture = Fixture::newest();
+            let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
             fixture.add("w", own.clone());
             fixture.send(ONE, will("w", "gone", 0));
             let remove = RemoveTopics { selector: ">w".to_owned(), from: None };
@@ -166,7 +167,7 @@ fn an_owner_has_a_will_for_its_topic_and_not_for_the_next_one() {
 /// The leader proposes it a moment after the end, and others may have replaced the topic by then.
 #[test]
 fn a_will_of_an_ended_session_does_not_reach_the_next_topic_at_its_path() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
     let admin = SessionId(9);
     let roles = vec!["ADMINISTRATOR".to_owned()];
     fixture.cluster(Command::OpenSession(OpenSession { roles, ..opening(admin) }));

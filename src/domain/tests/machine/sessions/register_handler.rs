@@ -10,6 +10,7 @@ use quorate_domain::outcome::{Outcome, Rejection};
 use quorate_domain::session::handlers::HandlerKind;
 
 use crate::machine::fixture::{Fixture, ONE, TWO, claim, open, path};
+use quorate_domain::node::feature_level::FeatureLevel;
 
 fn register(kind: HandlerKind, at: &str) -> Command {
     let properties = Vec::new();
@@ -81,7 +82,7 @@ fn a_list_continues_after_any_handler() {
 
 #[test]
 fn handlers_are_bounded() {
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
     let kind = HandlerKind::Requests;
     for number in 0..limits::HANDLERS_MAX {
         assert_eq!(fixture.send(ONE, register(kind, &number.to_string())).0, Outcome::Done);

@@ -87,7 +87,7 @@ fn shared_subscriptions_have_a_lower_limit_where_they_can_select_the_same_value(
 #[test]
 fn the_cluster_has_four_times_the_shared_subscriptions_of_a_principal() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 1 };
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
     let outcomes = [11, 12, 13, 14, 15].map(|id| {
         let open = OpenSession { principal: format!("p{id}"), ..opening(SessionId(id)) };
         fixture.cluster(Command::OpenSession(open));
@@ -116,7 +116,7 @@ fn a_group_counts_once_for_every_forty_members() {
 #[test]
 fn a_group_counts_once_for_every_sixteen_members_towards_the_limit_of_the_cluster() {
     let limits = SubscriptionLimits { of_session: 100, shared: 100, overlapping: 1 };
-    let mut fixture = Fixture::newest();
+    let mut fixture = Fixture::of_level(FeatureLevel::BUDGETS);
     for number in 0..=64 {
         let (id, principal) = (SessionId(100 + number), format!("p{}", number % 2));
         fixture.cluster(Command::OpenSession(OpenSession { principal, ..opening(id) }));

@@ -5,5 +5,6 @@ pub(super) mod membership;
 pub(crate) mod snapshots;
 mod status_json;
 pub(crate) mod upgrade_check;
+pub(crate) mod usage;
 
 pub use status_json::{node_status_json, status_json, waiting_json};

@@ -222,6 +222,12 @@ fn describe(consequence: Consequence) -> (Severity, &'static str, &'static str) 
             "The filters of these session trees are so slow that a shared subscription may deliver a message below \
              the tree to several members. Simplify the filters.",
         ),
+        Consequence::PolicyLosesSubscribers => (
+            Severity::Changes,
+            "policy_loses_subscribers",
+            "The removal policies of these topics count subscribers that may not read them. Without these subscribers, \
+             the policies may remove the topics. Give the subscribers READ_TOPIC to keep the topics.",
+        ),
         Consequence::MqttSessionChanges => (
             Severity::Changes,
             "mqtt_behaviour",

@@ -69,8 +69,9 @@ async fn propose(context: &GatewayContext, command: SetConsoleToken) -> Result<(
             let text = "the principal was changed meanwhile".to_owned();
             Err(OpenRefused { code: ErrorCode::NotReady, text, retry_ms: Some(0) })
         }
-        Outcome::Rejected(Rejection::TooMany) => {
-            Err(OpenRefused::new(ErrorCode::TooMany, "the cluster has too many console logins"))
+        Outcome::Rejected(reason) if reason == Rejection::TooMany => {
+            refusal::count(reason);
+            Err(OpenRefused::new(ErrorCode::TooMany, reason))
         }
         Outcome::Rejected(reason) => Err(OpenRefused::new(refusal::code(reason), reason)),
         _ => {

@@ -15,6 +15,7 @@ use crate::context::GatewayContext;
 use crate::metrics::{definitions, members};
 use crate::remotes;
 use crate::session::calls::requests;
+use crate::session::request::cluster::usage;
 use crate::session::request::cluster::{
     backups, membership, snapshots, status_json, upgrade_check,
 };
@@ -117,6 +118,7 @@ fn dispatch<'a>(
         Query::UpgradeCheck(level) => {
             upgrade_check::check(context, reader, *level, view, left).boxed()
         }
+        Query::Usage => usage::largest(context, view).boxed(),
         Query::BeginBackup => backups::begin(context, reader, level, left).boxed(),
         Query::BackupPart(at) => backups::part(context, session, *at).boxed(),
         Query::TransferLeadership(to) => {

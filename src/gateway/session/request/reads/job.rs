@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::reply::counted_bytes;
 use super::reply::{HeldPermits, ReadDone, send_reply};
 use super::{Found, Reader, answer};
 use crate::context::GatewayContext;
@@ -11,12 +12,14 @@ use crate::delivery::subscriber::Subscriber;
 use crate::session::network_permits::NetworkPermit;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
 use quorate_protocol::read::{Answer, INLINE_ROWS_MAX, Limit, Query, Read, Row};
+use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
 
 /// A read of a session that is to be answered in a separate task.
 #[derive(Debug)]
 pub struct ReadJob {
     pub(crate) context: Arc<GatewayContext>,
     pub(crate) subscriber: Arc<Subscriber>,
+    pub(crate) buffers: BufferAccount,
     pub(crate) reader: Reader,
     pub(crate) correlation: u64,
     pub(crate) read: Read,
@@ -38,7 +41,7 @@ impl ReadJob {
     }
 
     async fn answer_with(self, inline_bytes_max: usize) -> Option<RowsOrder> {
-        let Self { context, subscriber, reader, correlation, read, permit, done } = self;
+        let Self { context, subscriber, buffers, reader, correlation, read, permit, done } = self;
         let mut stop = context.supervisor.stop_signal();
         let abandoned = async {
             done.closed().await;
@@ -49,6 +52,17 @@ impl ReadJob {
             // A node that stops does not wait for what no session awaits.
             () = abandoned => return None,
         };
+        let bytes = match &reply.answer {
+            Answer::Rows { rows, .. } if inline_bytes_max == usize::MAX => json_bytes(rows),
+            other => counted_bytes(other),
+        };
+        let memory = match bytes >= LARGE_BYTES {
+            true => tokio::select! {
+                memory = buffers.reserve(bytes) => Some(memory),
+                () = done.closed() => return None,
+            },
+            false => None,
+        };
         let (order, permits) = match &mut reply.answer {
             Answer::Rows { rows, more } if rows_bytes(rows) > inline_bytes_max => {
                 let order = RowsOrder {
@@ -57,16 +71,24 @@ impl ReadJob {
                     entry: reply.index.entry(),
                     rows: std::mem::take(rows),
                     more: *more,
-                    permits: HeldPermits::new(Arc::clone(&permit), fetch_permit, node_permit),
+                    permits: HeldPermits::new(Arc::clone(&permit), fetch_permit, node_permit)
+                        .with(memory),
                 };
                 reply.answer = Answer::Bulk { bulk: order.bulk };
                 (Some(order), HeldPermits::new(permit, None, None))
             }
-            _ => (None, HeldPermits::new(permit, fetch_permit, node_permit)),
+            _ => (None, HeldPermits::new(permit, fetch_permit, node_permit).with(memory)),
         };
         send_reply(&done, correlation, reply, permits);
         order
     }
+}
+
+/// About the size of rows as JSON, in which a control character takes six bytes, and base64 a third more.
+fn json_bytes(rows: &[Row]) -> usize {
+    let texts = rows.iter().filter_map(|row| std::str::from_utf8(row.value.as_ref()?).ok());
+    let escaped = texts.flat_map(str::bytes).filter(|byte| *byte < b' ').count();
+    rows_bytes(rows) / 3 * 4 + 5 * escaped
 }
 
 /// Rows of a fetch that are too many for a reply: they are sent on a stream of their own. Holds the

@@ -13,6 +13,7 @@ use crate::session::request::{history, series};
 use quorate_domain::id::Index;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{Answer, ReadReply};
+use quorate_runtime::memory::Reservation;
 use quorate_runtime::telemetry::metrics;
 
 /// A reply, and the permits that it holds until the connection takes it, which it does while little else
@@ -27,6 +28,7 @@ pub struct ReadDone {
 /// The permits that an answer holds until it is sent.
 #[derive(Debug)]
 pub(crate) struct HeldPermits {
+    _memory: Option<Reservation>,
     _unanswered: Arc<OwnedSemaphorePermit>,
     _fetch: Option<OwnedSemaphorePermit>,
     /// The node's permit for a large answer.
@@ -40,7 +42,11 @@ impl HeldPermits {
         fetch: Option<OwnedSemaphorePermit>,
         node: Option<NetworkPermit>,
     ) -> Self {
-        Self { _unanswered: unanswered, _fetch: fetch, node }
+        Self { _unanswered: unanswered, _fetch: fetch, node, _memory: None }
+    }
+
+    pub(super) fn with(self, memory: Option<Reservation>) -> Self {
+        Self { _memory: memory, ..self }
     }
 }
 
@@ -89,7 +95,7 @@ pub(crate) fn hold_if_large(
 }
 
 /// The size of an answer, roughly, if it is of a kind that counts against the node's limit of unsent rows.
-fn counted_bytes(answer: &Answer) -> usize {
+pub(super) fn counted_bytes(answer: &Answer) -> usize {
     match answer {
         Answer::Rows { rows, .. } => rows_bytes(rows),
         Answer::History(page) => history::page_bytes(page),

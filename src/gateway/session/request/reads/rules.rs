@@ -50,6 +50,7 @@ impl QueryRules {
             Query::Metrics(_)
             | Query::MetricHistory
             | Query::NodeDetails(_)
+            | Query::Usage
             | Query::SessionLags => Self { needs_fetch_permit: true, ..PLAIN },
             Query::Audit(_) => Self { checks_rights_again: true, ..PLAIN },
             Query::NextCredentials(_) | Query::BeginBackup => {

@@ -109,12 +109,15 @@ pub(super) fn put_event(record: &mut Vec<u8>, event: &Event, logged: Option<&Log
     }
 }
 
+/// A flag in the byte of the derivation, which is at most 8.
+const OWNER_NEEDS_PERMISSION: u8 = 128;
+
 pub(super) fn put_topic(record: &mut Vec<u8>, topic: &TopicInfo) {
-    let TopicInfo { id, path, specification, added, derivation } = topic;
+    let TopicInfo { id, path, specification, added, derivation, owner_needs_permission } = topic;
     record.put_u64_le(id.0);
     record.put_u64_le(added.0);
     put_bytes(record, path.as_str().as_bytes());
-    record.put_u8(*derivation);
+    record.put_u8(*derivation | if *owner_needs_permission { OWNER_NEEDS_PERMISSION } else { 0 });
     record.put_u8(specification.topic_type().code());
     put_list(record, specification.property_texts(), put_pair);
 }
@@ -288,7 +291,16 @@ impl<'a> Fields<'a> {
         let (path, derivation) = (TopicPath::parse(path).ok()?, self.u8()?);
         let topic_type = TopicType::from_code(self.u8()?)?;
         let specification = Arc::new(Specification::new(topic_type, self.list(Self::pair)?).ok()?);
-        Some(Arc::new(TopicInfo { id, path, specification, added, derivation }))
+        let owner_needs_permission = derivation & OWNER_NEEDS_PERMISSION != 0;
+        let derivation = derivation & !OWNER_NEEDS_PERMISSION;
+        Some(Arc::new(TopicInfo {
+            id,
+            path,
+            specification,
+            added,
+            derivation,
+            owner_needs_permission,
+        }))
     }
 
     pub(super) fn mapping(&mut self) -> Option<BranchMapping> {

@@ -128,7 +128,7 @@ impl Outline {
     }
 
     /// The budget of this log's readers.
-    pub(super) fn budget(&self) -> ReaderBudget {
+    pub(crate) fn budget(&self) -> ReaderBudget {
         self.lock().charge.budget().clone()
     }
 

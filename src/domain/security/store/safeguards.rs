@@ -1,0 +1,56 @@
+//! The safeguards of the rules, and the warnings for rules that admit end users without them.
+
+use super::SecurityStore;
+use crate::security::permission::{Safeguard, Safeguards};
+use crate::security::script::Script;
+use crate::security::template::{PathTemplate, TemplateSegment};
+
+impl SecurityStore {
+    #[must_use]
+    pub fn safeguards(&self) -> Safeguards {
+        self.safeguards
+    }
+
+    /// The warnings about the rules as they would be after a script of the principal `by`.
+    #[must_use]
+    pub fn missing_safeguards(&self, script: &Script, replaces: bool, by: &str) -> Vec<String> {
+        let changed = if replaces { self.replaced(script, by) } else { self.changed(script, by) };
+        changed.map(|store| store.warnings_about_end_users()).unwrap_or_default()
+    }
+
+    fn warnings_about_end_users(&self) -> Vec<String> {
+        let has_tickets = self.roles.values().any(|role| !role.ticket_roles.is_empty());
+        let providers = self.issuers.len() + self.authorities.len();
+        let is_public = has_tickets || providers > 0;
+        let missing = Safeguard::ALL.iter().filter(|it| !self.safeguards.has(**it));
+        let risks = missing.filter_map(|safeguard| {
+            let (applies, risk) = match safeguard {
+                Safeguard::TicketsNeedUser => (
+                    has_tickets,
+                    "a ticket request without a user returns all permissions of the backend",
+                ),
+                Safeguard::WriterLocksNeedPermission => (
+                    is_public,
+                    "a user who may write a branch can lock all other writers out of it",
+                ),
+                Safeguard::PoliciesNeedPermission => (
+                    is_public,
+                    "a user can write a removal policy that removes foreign topics after an import",
+                ),
+                Safeguard::RemovalEndsSessions => {
+                    (is_public, "the sessions of a removed principal keep their roles")
+                }
+            };
+            applies.then(|| format!("{risk}; to prevent this, add: enable safeguard {safeguard}"))
+        });
+        let mut warnings: Vec<String> = risks.collect();
+        let templates = self.templates.values().flat_map(|of_role| of_role.keys());
+        let mut segments = templates.flat_map(PathTemplate::segments);
+        if providers > 1 && segments.any(|it| matches!(it, TemplateSegment::Subject)) {
+            let text = "users of different issuers or authorities share the branch of a template with {$Subject} if they have \
+                        the same subject and role; to separate them, use {$Principal}";
+            warnings.push(text.to_owned());
+        }
+        warnings
+    }
+}

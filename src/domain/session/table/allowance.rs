@@ -1,0 +1,81 @@
+//! What the sender of a command may take of the resources that all sessions share.
+
+use super::SessionTable;
+use crate::limits::{ClientClass, Demand, Exceeded, FairShare, Limit, SMALL_SESSION_BYTES_MAX};
+use crate::session::record::{Session, Usage};
+
+/// An end user can have so much in small sessions that end with their connections, even in a full cluster. Below it, the user
+/// can also set wills and deselect.
+const EXEMPT_BYTES_MAX: usize = 4 * SMALL_SESSION_BYTES_MAX;
+
+/// What the rules and the state limit allow to the principal of one command.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Allowance {
+    pub(crate) class: ClientClass,
+    pub(crate) sessions_max: u64,
+    pub(crate) bytes_max: u64,
+    /// The memory that the topics leave to all sessions.
+    pub(crate) room_bytes: u64,
+    /// An existing client cannot do without the command.
+    pub(crate) is_upkeep: bool,
+}
+
+impl SessionTable {
+    /// Sets the allowance for the next command. It is no part of the state.
+    pub(crate) fn set_allowance(&mut self, allowance: Option<Allowance>) {
+        self.allowance = allowance;
+    }
+
+    /// Whether the present command is known to come from an end user.
+    pub(crate) fn is_sender_end_user(&self) -> bool {
+        self.allowance.is_some_and(|it| it.class == ClientClass::EndUser)
+    }
+
+    /// Checks a limit of the cluster. Earlier feature levels have no allowance, and no reserve above the limit.
+    pub(super) fn check_pool(
+        &self,
+        limit: Limit,
+        value: u64,
+        demand: Demand,
+    ) -> Result<(), Exceeded> {
+        let is_admitted = match self.allowance {
+            Some(allowance) => FairShare::above(value).admits(allowance.class, demand),
+            None => demand.total <= value,
+        };
+        if is_admitted { Ok(()) } else { Err(limit.at(value)) }
+    }
+
+    /// Checks the number of sessions that the roles of a principal allow, with one more.
+    pub(super) fn check_session_count(&self, own: Usage) -> Result<(), Exceeded> {
+        let most = self.allowance.map_or(u64::MAX, |it| it.sessions_max);
+        Limit::RoleSessions.check_at(own.sessions + 1, most)
+    }
+
+    /// Checks the memory that the roles of a principal allow, and the share of an end user.
+    pub(super) fn check_allowance(
+        &self,
+        session: &Session,
+        growth: usize,
+        small_and_transient: bool,
+    ) -> Result<(), Exceeded> {
+        let Some(Allowance { class, bytes_max, room_bytes, is_upkeep, .. }) = self.allowance else {
+            return Ok(());
+        };
+        let own = self.usage_of(session.principal());
+        Limit::RoleSessionBytes.check_at(own.bytes + growth, bytes_max)?;
+        let is_exempt =
+            (small_and_transient || is_upkeep) && own.bytes + growth <= EXEMPT_BYTES_MAX;
+        if class != ClientClass::EndUser || is_exempt {
+            return Ok(());
+        }
+        // The last eighth of the fixed limit is closed to the lasting sessions of every class.
+        let capacity = room_bytes.min(self.bounds.all.bytes as u64 / 8 * 7);
+        let pool = FairShare::within(capacity).with_unit(SMALL_SESSION_BYTES_MAX as u64);
+        let grown = |usage: Usage| (usage.bytes + usage.answers_bytes + growth) as u64;
+        match pool.admits(class, Demand { total: grown(self.usage), own: grown(own) }) {
+            true => Ok(()),
+            false if capacity == room_bytes => Err(Limit::SessionBytes.at(capacity)),
+            false => Err(Limit::ClusterSessionBytes.at(capacity)),
+        }
+    }
+}

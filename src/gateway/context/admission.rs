@@ -1,0 +1,207 @@
+//! Shares the connections of a node, and the memory that they take, among its principals.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::GatewayContext;
+use crate::session::refusal::OpenRefused;
+use quorate_domain::limits::{Demand, Exceeded, FairShare, Limit};
+use quorate_domain::security::entitlement::Entitlement;
+use quorate_domain::security::identity::Identity;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::memory::MemoryPlan;
+use quorate_runtime::telemetry::metrics;
+
+/// The estimated memory of a connection with the native protocol, and of any other connection.
+const NATIVE_BYTES: u64 = 48 * 1024;
+const OTHER_BYTES: u64 = 24 * 1024;
+
+/// What a connection is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionKind {
+    NativeSession,
+    OtherSession,
+    /// An HTTP connection. The limit of a role does not count it, because browsers open several.
+    Requests,
+    /// A session on an HTTP connection.
+    EventStream,
+    /// A session that carries out HTTP requests. Their pool has a separate limit.
+    PooledSession,
+}
+
+/// The connections of one node whose principals are known.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    connections_max: u64,
+    plan: MemoryPlan,
+    /// The same as in `counts`, for readers that take no lock.
+    bytes: AtomicU64,
+    counts: Mutex<Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    all: Count,
+    by_principal: HashMap<Arc<str>, (Count, Arc<AtomicUsize>)>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Count {
+    connections: u64,
+    sessions: u64,
+    bytes: u64,
+}
+
+/// Counts one connection until it is dropped.
+#[derive(Debug)]
+pub struct ConnectionSlot {
+    admission: Arc<Admission>,
+    principal: Arc<str>,
+    pub(crate) kind: ConnectionKind,
+    /// The estimated work of the principal's unanswered commands on this node.
+    pub(crate) work: Arc<AtomicUsize>,
+}
+
+impl ConnectionKind {
+    fn bytes(self) -> u64 {
+        match self {
+            Self::NativeSession => NATIVE_BYTES,
+            _ => OTHER_BYTES,
+        }
+    }
+
+    fn is_connection(self) -> bool {
+        !matches!(self, Self::EventStream | Self::PooledSession)
+    }
+
+    fn is_session(self) -> bool {
+        !matches!(self, Self::Requests | Self::PooledSession)
+    }
+}
+
+impl Count {
+    fn changed(self, kind: ConnectionKind, change: fn(u64, u64) -> u64) -> Self {
+        Self {
+            connections: change(self.connections, kind.is_connection().into()),
+            sessions: change(self.sessions, kind.is_session().into()),
+            bytes: change(self.bytes, kind.bytes()),
+        }
+    }
+}
+
+impl Admission {
+    pub(super) fn new(connections_max: u32, plan: MemoryPlan) -> Arc<Self> {
+        Arc::new(Self {
+            connections_max: connections_max.into(),
+            plan,
+            bytes: AtomicU64::new(0),
+            counts: Mutex::default(),
+        })
+    }
+
+    /// The estimated memory of all connections.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    fn take(
+        self: &Arc<Self>,
+        principal: &str,
+        entitlement: Entitlement,
+        kind: ConnectionKind,
+        replaces: bool,
+        state_bytes: u64,
+    ) -> Result<ConnectionSlot, Exceeded> {
+        let mut counts = self.lock();
+        let own = counts.by_principal.get(principal).map(|it| it.0).unwrap_or_default();
+        let [all, own] = [counts.all, own].map(|it| it.changed(kind, u64::saturating_add));
+        if !replaces && kind != ConnectionKind::PooledSession {
+            self.check(entitlement, kind, all, own, state_bytes)?;
+        }
+        counts.all = all;
+        self.bytes.store(all.bytes, Ordering::Relaxed);
+        let entry = counts.by_principal.entry(principal.into());
+        let principal = Arc::clone(entry.key());
+        let (count, work) = entry.or_default();
+        *count = own;
+        Ok(ConnectionSlot { admission: Arc::clone(self), principal, kind, work: Arc::clone(work) })
+    }
+
+    fn check(
+        &self,
+        Entitlement { class, limits }: Entitlement,
+        kind: ConnectionKind,
+        all: Count,
+        own: Count,
+        state_bytes: u64,
+    ) -> Result<(), Exceeded> {
+        if kind.is_session() {
+            Limit::RoleConnections
+                .check_at(own.sessions as usize, limits.connections.unwrap_or(u64::MAX))?;
+        }
+        let fits = |total, own| {
+            FairShare::above(self.connections_max).admits(class, Demand { total, own })
+        };
+        if kind.is_connection() && !fits(all.connections, own.connections)
+            || kind.is_session() && !fits(all.sessions, own.sessions)
+        {
+            return Err(Limit::Connections.at(self.connections_max));
+        }
+        let capacity = self.plan.connection_bytes(state_bytes);
+        let by_memory = FairShare::within(capacity).with_unit(NATIVE_BYTES);
+        match by_memory.admits(class, Demand { total: all.bytes, own: own.bytes }) {
+            true => Ok(()),
+            false => Err(Limit::ConnectionMemory.at(capacity / kind.bytes())),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        let mut counts = self.admission.lock();
+        counts.all = counts.all.changed(self.kind, u64::saturating_sub);
+        self.admission.bytes.store(counts.all.bytes, Ordering::Relaxed);
+        if let Some((own, _)) = counts.by_principal.get_mut(&self.principal) {
+            *own = own.changed(self.kind, u64::saturating_sub);
+            if own.bytes == 0 {
+                counts.by_principal.remove(&self.principal);
+            }
+        }
+    }
+}
+
+impl GatewayContext {
+    /// What the rules let a principal with these roles take.
+    #[must_use]
+    pub fn entitlement(&self, principal: &str, roles: &[String]) -> Entitlement {
+        let view = self.replication.shared_view();
+        let rights = self.credentials.rights.of_identity(&view, Identity::named(principal, roles));
+        rights.entitlement(view.configuration().security().store(), principal)
+    }
+
+    /// Counts a connection. One that `replaces` another connection to this node is always admitted.
+    ///
+    /// # Errors
+    /// [`OpenRefused`], which names the limit.
+    pub fn take_slot(
+        &self,
+        principal: &str,
+        roles: &[String],
+        kind: ConnectionKind,
+        replaces: bool,
+    ) -> Result<ConnectionSlot, OpenRefused> {
+        let entitlement = self.entitlement(principal, roles);
+        let state_bytes = self.reader_budget().state_bytes();
+        self.admission.take(principal, entitlement, kind, replaces, state_bytes).map_err(
+            |exceeded| {
+                metrics::limit_exceeded(exceeded.limit);
+                OpenRefused::new(ErrorCode::TooManySessions, exceeded)
+            },
+        )
+    }
+}

@@ -1,0 +1,56 @@
+//! Finds the principals that use the most of each shared resource.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::context::GatewayContext;
+use quorate_domain::machine::Machine;
+use quorate_protocol::read::Answer;
+
+/// The principals that are listed for each resource.
+const LISTED_MAX: usize = 5;
+const RESOURCES: [&str; 7] = [
+    "connections",
+    "detached_sessions",
+    "session_bytes",
+    "shared_subscriptions",
+    "shared_overlap",
+    "mqtt_topics",
+    "buffer_bytes",
+];
+
+/// Looks at the principals that have sessions. Only the buffers are those of this node.
+pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<Answer, Answer> {
+    let sessions = view.sessions();
+    let mut rankings = RESOURCES.map(|resource| (resource, 0, BTreeSet::new()));
+    for principal in sessions.principals() {
+        let usage = sessions.usage_of(principal);
+        let (members, overlap) = sessions.sharing_of(principal);
+        let amounts = [
+            usage.sessions - usage.detached,
+            usage.detached,
+            usage.bytes + usage.answers_bytes,
+            members as usize,
+            overlap as usize,
+            view.topics().of_messages().count_of(principal),
+            context.buffers.used_by(principal) as usize,
+        ];
+        for ((_, total, largest), used) in rankings.iter_mut().zip(amounts).filter(|it| it.1 > 0) {
+            *total += used;
+            largest.insert((Reverse(used), &**principal));
+            if largest.len() > LISTED_MAX {
+                largest.pop_last();
+            }
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    let rows = rankings.into_iter().flat_map(|(resource, total, largest)| {
+        largest.into_iter().map(move |(Reverse(used), principal)| {
+            json!({ "resource": resource, "principal": principal, "used": used, "total": total })
+        })
+    });
+    Ok(Answer::Usage { json: Bytes::from(rows.collect::<Value>().to_string()) })
+}

@@ -1,0 +1,69 @@
+//! Lets the expensive commands of an end user enter the log one at a time, so that the commands of others pass between them.
+//!
+//! The session that has sent such a command is not read until the answer. The user's other sessions have to send their
+//! expensive commands again, as after an overload.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Session;
+use quorate_domain::limits::{COMPILING_WORK_MAX, ClientClass};
+
+/// The estimated work of a user's unanswered commands from which on further expensive commands wait.
+const WORK_MAX: usize = COMPILING_WORK_MAX / 2;
+/// The answer ends the wait of a session sooner.
+const HOLD_TIME: Duration = Duration::from_millis(100);
+
+/// The expensive commands of one session, by their marked request numbers.
+#[derive(Debug, Default)]
+pub(super) struct UnansweredWork(BTreeMap<u64, Charge>);
+
+#[derive(Debug)]
+struct Charge {
+    work: usize,
+    of_principal: Arc<AtomicUsize>,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.of_principal.fetch_sub(self.work, Ordering::Relaxed);
+    }
+}
+
+impl UnansweredWork {
+    pub(super) fn held_until(&self, now: Instant) -> Option<Instant> {
+        let (_, newest) = self.0.last_key_value()?;
+        (newest.of_principal.load(Ordering::Relaxed) >= WORK_MAX).then(|| now + HOLD_TIME)
+    }
+
+    pub(super) fn answered(&mut self, request: u64) {
+        self.0.remove(&request);
+    }
+
+    /// Forgets the requests that the client has to send again.
+    pub(super) fn shed(&mut self, is_shed: impl Fn(u64) -> bool) {
+        self.0.retain(|request, _| !is_shed(*request));
+    }
+}
+
+impl Session {
+    /// Counts work of a request until its answer. Returns false if the request has to wait for the user's earlier ones.
+    pub(super) fn admit_work(&mut self, request: u64, work: usize) -> bool {
+        if work == 0 || self.entitlement.class != ClientClass::EndUser {
+            return true;
+        }
+        let charges = &mut self.unanswered_work.0;
+        if !charges.contains_key(&request) && self.slot.work.load(Ordering::Relaxed) >= WORK_MAX {
+            return false;
+        }
+        let new = || Charge { work: 0, of_principal: Arc::clone(&self.slot.work) };
+        let charge = charges.entry(request).or_insert_with(new);
+        charge.work += work.min(WORK_MAX);
+        charge.of_principal.fetch_add(work.min(WORK_MAX), Ordering::Relaxed);
+        true
+    }
+}

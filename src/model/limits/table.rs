@@ -1,0 +1,244 @@
+//! The limits that a refusal can name. Error texts, metric labels and the table in the manual derive from these rows.
+
+use std::fmt;
+
+/// What a limit applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Each item of this kind.
+    Item(&'static str),
+    /// Each session.
+    Session,
+    /// Each principal.
+    Principal,
+    /// The clients of a node, by the rule of [`FairShare`](super::FairShare).
+    NodePool,
+    /// The clients of the cluster, by the same rule.
+    ClusterPool,
+    /// The cluster.
+    Cluster,
+}
+
+/// Where the value of a limit comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// A constant.
+    Fixed(usize),
+    /// This setting.
+    Setting(&'static str),
+    /// Four times this setting.
+    FourTimes(&'static str),
+    /// The security rule `limit each identity`.
+    Rule,
+    /// The memory that the topics leave.
+    Memory,
+}
+
+/// The description of a limit.
+#[derive(Debug, Clone, Copy)]
+pub struct Row {
+    /// The name in error texts and metrics.
+    pub name: &'static str,
+    /// What the limit applies to.
+    pub scope: Scope,
+    /// Where its value comes from.
+    pub source: Source,
+    /// What it counts.
+    pub counts: &'static str,
+    /// What a refused client can do.
+    pub remedy: &'static str,
+}
+
+macro_rules! limits {
+    ($($limit:ident = $name:literal, $scope:expr, $source:expr, $counts:literal, $remedy:literal;)+) => {
+        /// A limit that users can meet.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Limit {
+            $(#[doc = $counts] $limit,)+
+        }
+
+        impl Limit {
+            /// All limits.
+            pub const ALL: &[Self] = &[$(Self::$limit),+];
+            /// The names of all limits.
+            pub const NAMES: &[&str] = &[$($name),+];
+
+            /// The description of the limit.
+            #[must_use]
+            pub fn row(self) -> Row {
+                use Scope::*;
+                use Source::*;
+                match self {
+                    $(Self::$limit => Row { name: $name, scope: $scope, source: $source, counts: $counts, remedy: $remedy },)+
+                }
+            }
+        }
+    };
+}
+
+limits! {
+    Selections = "selections", Session, Fixed(super::SELECTIONS_MAX),
+        "selections", "unsubscribe, or use wider selectors";
+    SelectionBytes = "selection_bytes", Session, Fixed(super::SESSION_INTERESTS_BYTES_MAX),
+        "bytes of selections and listeners", "use fewer or shorter selectors";
+    CompiledSelectionBytes = "compiled_selection_bytes", Session, Fixed(super::SELECTIONS_COMPILED_BYTES_MAX),
+        "bytes of compiled regular expressions", "use fewer or simpler expressions";
+    Listeners = "listeners", Session, Fixed(super::LISTENERS_MAX),
+        "topic listeners", "give one listener several selectors";
+    Locks = "locks", Session, Fixed(super::LOCKS_MAX),
+        "held or awaited locks", "release a lock, or use another session";
+    Handlers = "handlers", Session, Fixed(super::HANDLERS_MAX),
+        "handlers", "register one handler for a whole branch";
+    Roles = "roles", Session, Fixed(super::ROLES_MAX),
+        "roles", "let one role include others";
+    Properties = "properties", Session, Fixed(super::PROPERTIES_MAX),
+        "properties", "use fewer properties";
+    UnreadAnswerBytes = "unread_answer_bytes", Session, Fixed(super::ANSWER_DETAILS_BYTES_MAX),
+        "bytes of unread answers to removals", "wait for the answers to earlier removals";
+    MqttFilters = "mqtt_filters", Session, Setting("mqtt.filters_max"),
+        "MQTT filters", "use wildcards";
+    PrincipalNameBytes = "principal_name_bytes", Item("principal name"), Fixed(super::PRINCIPAL_BYTES_MAX),
+        "bytes", "use a shorter name";
+    RoleNameBytes = "role_name_bytes", Item("role name"), Fixed(super::ROLE_BYTES_MAX),
+        "bytes", "use a shorter name";
+    PropertyBytes = "property_bytes", Item("session property"), Fixed(super::PROPERTY_BYTES_MAX),
+        "bytes", "shorten its key or value";
+    LockWaiters = "lock_waiters", Item("lock"), Fixed(super::LOCK_WAITERS_MAX),
+        "waiting sessions", "retry later without waiting";
+    PolicySessions = "policy_sessions", Item("removal policy"), Fixed(super::REMOVAL_SESSIONS_MAX),
+        "sessions", "use the condition `no session has`";
+    RequestItems = "request_items", Item("request"), Fixed(super::PAGE_ITEMS_MAX),
+        "items", "send several smaller requests";
+    RemoteTopics = "remote_topics", Item("remote server"), Fixed(super::REMOTE_TOPICS_MAX),
+        "copied topics", "use a narrower selector";
+    RoleConnections = "role_connections", Principal, Rule,
+        "connections to one node", "close a connection";
+    RoleSessions = "role_sessions", Principal, Rule,
+        "sessions", "close a session";
+    RoleSessionBytes = "role_session_bytes", Principal, Rule,
+        "bytes of sessions", "close a session or unsubscribe";
+    PrincipalSessionBytes = "principal_session_bytes", Principal, Fixed(super::PRINCIPAL_SESSIONS_BYTES_MAX),
+        "bytes of sessions", "close unused sessions, or use several principals";
+    PrincipalDetachedSessions = "principal_detached_sessions", Principal, Fixed(super::PRINCIPAL_DETACHED_SESSIONS_MAX),
+        "disconnected sessions", "use a shorter reconnect timeout";
+    MqttTopics = "mqtt_topics", Principal, Setting("mqtt.topics_max"),
+        "topics that MQTT messages have added", "remove some topics";
+    MqttLeadingWildcards = "mqtt_leading_wildcards", Principal, Setting("mqtt.leading_wildcards_max"),
+        "MQTT filters that begin with a wildcard", "close unused sessions";
+    SharedSubscriptions = "shared_subscriptions", Principal, Setting("mqtt.shared_subscriptions_max"),
+        "shared subscriptions", "close unused sessions";
+    SharedOverlap = "shared_overlap", Principal, Setting("mqtt.shared_overlap_max"),
+        "shared groups (of up to 40 members) that can match one name", "close unused sessions";
+    Connections = "connections", NodePool, Setting("limits.connections"),
+        "connections", "close unused connections";
+    ConnectionMemory = "connection_memory", NodePool, Memory,
+        "connections", "close unused connections";
+    BufferBytes = "buffer_bytes", NodePool, Memory,
+        "bytes of large messages in transit", "send and read large messages faster";
+    ClusterSessionBytes = "cluster_session_bytes", Cluster, Fixed(super::SESSIONS_BYTES_MAX),
+        "bytes of sessions", "close unused sessions or unsubscribe";
+    SessionBytes = "session_bytes", ClusterPool, Memory,
+        "bytes of sessions", "close unused sessions or unsubscribe";
+    DetachedSessions = "detached_sessions", ClusterPool, Fixed(super::DETACHED_SESSIONS_MAX),
+        "disconnected sessions", "use a shorter reconnect timeout";
+    DetachedAnswerBytes = "detached_answer_bytes", ClusterPool, Fixed(super::DETACHED_ANSWERS_BYTES_MAX),
+        "bytes of answers for disconnected sessions", "use a shorter reconnect timeout";
+    ClusterSharedSubscriptions = "cluster_shared_subscriptions", ClusterPool, FourTimes("mqtt.shared_subscriptions_max"),
+        "shared subscriptions", "close unused sessions";
+    ClusterSharedOverlap = "cluster_shared_overlap", ClusterPool, FourTimes("mqtt.shared_overlap_max"),
+        "shared groups (of up to 16 members) that can match one name", "close unused sessions";
+    ClusterHandlers = "cluster_handlers", ClusterPool, Fixed(super::ALL_HANDLERS_MAX),
+        "handlers", "register one handler for a whole branch";
+    Members = "members", Cluster, Fixed(super::MEMBERS_MAX),
+        "members", "remove a member";
+    Principals = "principals", Cluster, Fixed(super::PRINCIPALS_MAX),
+        "stored principals", "use tokens of an issuer or device certificates";
+    ConsoleLogins = "console_logins", Cluster, Fixed(super::CONSOLE_LOGINS_MAX),
+        "console logins", "log out of unused consoles";
+    RemovalPolicies = "removal_policies", Cluster, Fixed(super::REMOVAL_POLICIES_MAX),
+        "removal policies below feature level 8 or on local topics", "remove some topics, or finish the upgrade";
+    Views = "views", Cluster, Fixed(super::VIEWS_MAX),
+        "topic views", "remove a view";
+    ViewBytes = "view_bytes", Cluster, Fixed(super::VIEWS_BYTES_MAX),
+        "bytes of view definitions", "remove or simplify a view";
+    BranchMappings = "branch_mappings", Cluster, Fixed(super::BRANCH_MAPPINGS_MAX),
+        "branch mappings", "remove a mapping";
+    BranchMappingBytes = "branch_mapping_bytes", Cluster, Fixed(super::BRANCH_MAPPINGS_BYTES_MAX),
+        "bytes of branch mappings", "remove some rows";
+    RemoteServers = "remote_servers", Cluster, Fixed(super::REMOTES_MAX),
+        "remote servers", "remove a remote server";
+    Collectors = "collectors", Cluster, Fixed(super::COLLECTORS_MAX),
+        "metric collectors", "remove a collector";
+}
+
+/// A limit that has refused something, with its value at that time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Exceeded {
+    /// The limit.
+    pub limit: Limit,
+    /// The type is narrow because every kept answer has room for it.
+    value: u32,
+}
+
+impl Limit {
+    /// The refusal by this limit at this value.
+    #[must_use]
+    pub fn at(self, value: u64) -> Exceeded {
+        Exceeded { limit: self, value: u32::try_from(value).unwrap_or(u32::MAX) }
+    }
+
+    /// The refusal by a [fixed](Source::Fixed) limit.
+    #[must_use]
+    pub fn exceeded(self) -> Exceeded {
+        self.at(if let Source::Fixed(value) = self.row().source { value as u64 } else { u64::MAX })
+    }
+
+    /// Compares an amount with a [fixed](Source::Fixed) limit.
+    ///
+    /// # Errors
+    /// [`Exceeded`] if the amount is larger.
+    pub fn check(self, amount: usize) -> Result<(), Exceeded> {
+        self.check_at(amount, self.exceeded().value.into())
+    }
+
+    /// Compares an amount with the present value of the limit.
+    ///
+    /// # Errors
+    /// [`Exceeded`] if the amount is larger.
+    pub fn check_at(self, amount: usize, value: u64) -> Result<(), Exceeded> {
+        if amount as u64 <= value { Ok(()) } else { Err(self.at(value)) }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str(match self {
+            Self::Item(kind) => kind,
+            Self::Session => "session",
+            Self::Principal => "principal",
+            Self::NodePool => "node",
+            Self::ClusterPool | Self::Cluster => "cluster",
+        })
+    }
+}
+
+impl fmt::Display for Exceeded {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Row { name, scope, source, counts, remedy } = self.limit.row();
+        let value = self.value;
+        write!(to, "the limit {name} allows {value} {counts} per {scope}")?;
+        if matches!(scope, Scope::NodePool | Scope::ClusterPool) {
+            to.write_str(", and the remainder is reserved for other clients")?;
+        }
+        write!(to, "; {remedy}")?;
+        match source {
+            Source::Fixed(_) => Ok(()),
+            Source::Setting(key) => write!(to, ", or raise the setting {key} = {value}"),
+            Source::FourTimes(key) => write!(to, ", or raise the setting {key} = {}", value / 4),
+            Source::Rule => to.write_str(", or raise the limit of the role in the security rules"),
+            Source::Memory => to.write_str(", or give the nodes more memory"),
+        }
+    }
+}
+
+impl std::error::Error for Exceeded {}

@@ -1,0 +1,358 @@
+//! The memory for large messages on their way from and to clients, whatever their protocol.
+//!
+//! Input is [reserved](BufferAccount::reserve) when its length becomes known. Output is [shared](BufferAccount::share) when it has
+//! been encoded, and needs a reservation before that only while memory is [scarce](BufferAccount::is_scarce). Small messages never
+//! wait. While a transfer waits, the clients that hold memory for too long are disconnected.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ledger::{Key, Ledger};
+use super::pace::Pace;
+use crate::clock::Clock;
+use crate::telemetry::metrics;
+use quorate_model::limits::{ClientClass, Demand, FairShare, Limit};
+
+/// The size from which a message counts. Smaller ones are part of the cost of a connection.
+pub const LARGE_BYTES: usize = 16 * 1024;
+/// The largest message of any protocol.
+pub(super) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The largest reservation: a value whose bytes all need an escape in JSON.
+const RESERVATION_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
+/// Less is no progress of a large message, and is not worth a lock.
+const PROGRESS_BYTES_MIN: usize = 256;
+/// The bytes at each end of encoded events by which equal ones are found. They include a position in the log.
+const SAMPLE_BYTES: usize = 128;
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pool of one node.
+pub struct Buffers {
+    ledger: Mutex<Ledger>,
+    capacity: Box<dyn Fn() -> u64 + Send + Sync>,
+    is_scarce: AtomicBool,
+    clock: Clock,
+}
+
+/// One client's access to the pool; clones share it.
+#[derive(Clone)]
+pub struct BufferAccount(Arc<Account>);
+
+struct Account {
+    pool: Arc<Buffers>,
+    principal: Arc<str>,
+    class: ClientClass,
+    disconnect: Box<dyn Fn() + Send + Sync>,
+    is_disconnected: AtomicBool,
+    pace: Mutex<Pace>,
+}
+
+/// Memory that a client holds or waits for, until this is dropped.
+#[derive(Debug)]
+pub struct Reservation {
+    account: BufferAccount,
+    id: u64,
+    is_granted: bool,
+}
+
+struct Counted {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl Buffers {
+    /// `capacity` returns the present size of the pool in bytes, without taking a lock.
+    pub fn new(clock: Clock, capacity: impl Fn() -> u64 + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            ledger: Mutex::default(),
+            capacity: Box::new(capacity),
+            is_scarce: AtomicBool::new(false),
+            clock,
+        })
+    }
+
+    /// The account of a client. `disconnect` has to make the client drop what it holds.
+    pub fn account(
+        self: &Arc<Self>,
+        principal: Arc<str>,
+        class: ClientClass,
+        disconnect: impl Fn() + Send + Sync + 'static,
+    ) -> BufferAccount {
+        BufferAccount(Arc::new(Account {
+            pool: Arc::clone(self),
+            principal,
+            class,
+            disconnect: Box::new(disconnect),
+            is_disconnected: AtomicBool::new(false),
+            pace: Mutex::default(),
+        }))
+    }
+
+    /// The bytes that are counted for a principal.
+    pub fn used_by(&self, principal: &str) -> u64 {
+        self.lock().used_by(principal)
+    }
+
+    /// Follows the capacity, and disconnects the clients that keep others waiting.
+    pub async fn review(self: Arc<Self>) {
+        loop {
+            self.change(|_| ());
+            let overdue = {
+                let ledger = self.lock();
+                let waiting = ledger.waiting();
+                metrics::buffer_memory(ledger.used(), (self.capacity)(), waiting);
+                if waiting > 0 { ledger.overdue(self.clock.now()) } else { Vec::new() }
+            };
+            for BufferAccount(account) in overdue {
+                if !account.is_disconnected.swap(true, Ordering::Relaxed) {
+                    metrics::limit_exceeded(Limit::BufferBytes);
+                    (account.disconnect)();
+                }
+            }
+            tokio::time::sleep(REVIEW_INTERVAL).await;
+        }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let pool = FairShare::within((self.capacity)()).with_unit(MESSAGE_BYTES_MAX as u64);
+        let mut ledger = self.lock();
+        let result = change(&mut ledger);
+        let wakers =
+            if ledger.has_waiting() { ledger.grant(pool, self.clock.now()) } else { Vec::new() };
+        let total = ledger.used() + MESSAGE_BYTES_MAX as u64;
+        let is_open = pool.admits(ClientClass::EndUser, Demand { total, own: u64::MAX });
+        self.is_scarce.store(!is_open, Ordering::Relaxed);
+        drop(ledger);
+        wakers.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BufferAccount {
+    pub(super) fn principal(&self) -> &Arc<str> {
+        &self.0.principal
+    }
+
+    pub(super) fn class(&self) -> ClientClass {
+        self.0.class
+    }
+
+    pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.0.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records bytes that the client has sent or taken, which shows that it has not stalled.
+    pub fn transferred(&self, bytes: usize) {
+        if bytes >= PROGRESS_BYTES_MIN {
+            self.pace().record(bytes as u64, self.0.pool.clock.now());
+        }
+    }
+
+    /// An account of the same principal for a transfer that can be ended on its own.
+    #[must_use]
+    pub fn for_transfer(&self, end: impl Fn() + Send + Sync + 'static) -> Self {
+        self.0.pool.account(Arc::clone(self.principal()), self.class(), end)
+    }
+
+    /// The explanation for a client that has held memory for too long; `None` for any other client.
+    #[must_use]
+    pub fn reason_for_disconnection(&self) -> Option<String> {
+        let reason = || Limit::BufferBytes.at((self.0.pool.capacity)()).to_string();
+        self.0.is_disconnected.load(Ordering::Relaxed).then(reason)
+    }
+
+    /// Whether large output needs a reservation before it is encoded.
+    #[must_use]
+    pub fn is_scarce(&self) -> bool {
+        self.0.pool.is_scarce.load(Ordering::Relaxed)
+    }
+
+    /// Queues for memory.
+    #[must_use]
+    pub fn request(&self, bytes: usize) -> Reservation {
+        let id = self
+            .0
+            .pool
+            .change(|ledger| ledger.request(self, bytes.min(RESERVATION_BYTES_MAX) as u64));
+        Reservation { account: self.clone(), id, is_granted: false }
+    }
+
+    /// Counts a copy that the node keeps while it works on a message. The client is not at fault if that takes long.
+    #[must_use]
+    pub fn count_copy(&self, bytes: usize) -> Reservation {
+        let id = self.0.pool.change(|ledger| ledger.count_copy(self, bytes as u64));
+        Reservation { account: self.clone(), id, is_granted: true }
+    }
+
+    /// Waits for memory.
+    pub async fn reserve(&self, bytes: usize) -> Reservation {
+        let mut reservation = self.request(bytes);
+        poll_fn(|context| reservation.poll_granted(context)).await;
+        reservation
+    }
+
+    /// Counts large output until the last slice of the result is dropped. Clients with equal output get one allocation.
+    /// The bytes must not be counted already.
+    #[must_use]
+    pub fn share(&self, bytes: Bytes) -> Bytes {
+        let ends = bytes.first_chunk::<SAMPLE_BYTES>().zip(bytes.last_chunk::<SAMPLE_BYTES>());
+        let Some((first, last)) = ends.filter(|_| bytes.len() >= LARGE_BYTES) else { return bytes };
+        let key = (bytes.len(), xxh3_64(first) ^ xxh3_64(last).rotate_left(1));
+        self.hold(key, self.find(key, &bytes).unwrap_or(bytes))
+    }
+
+    /// As [`Self::share`], for bytes that are copied only if no other client has them.
+    #[must_use]
+    pub fn share_copy(&self, bytes: &[u8]) -> Bytes {
+        let key = (bytes.len(), xxh3_64(bytes));
+        self.hold(key, self.find(key, bytes).unwrap_or_else(|| Bytes::copy_from_slice(bytes)))
+    }
+
+    fn find(&self, key: Key, bytes: &[u8]) -> Option<Bytes> {
+        let found = self.0.pool.lock().payload(key)?;
+        (found.as_ptr() == bytes.as_ptr() || found == bytes).then_some(found)
+    }
+
+    fn hold(&self, key: Key, bytes: Bytes) -> Bytes {
+        let pool = &self.0.pool;
+        let id = pool.change(|ledger| ledger.hold(self, key, &bytes, pool.clock.now()));
+        let reservation = Reservation { account: self.clone(), id, is_granted: true };
+        Bytes::from_owner(Counted { bytes, _reservation: reservation })
+    }
+}
+
+impl Reservation {
+    /// Ready once the memory may be used.
+    pub fn poll_granted(&mut self, context: &Context<'_>) -> Poll<()> {
+        self.is_granted =
+            self.is_granted || self.account.0.pool.lock().is_granted(self.id, context.waker());
+        if self.is_granted { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Whether the last poll was ready.
+    pub(super) fn was_granted(&self) -> bool {
+        self.is_granted
+    }
+
+    /// Keeps the reservation until the last slice of the result is dropped.
+    #[must_use]
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Counted { bytes, _reservation: self })
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.account.0.pool.change(|ledger| ledger.release(self.id));
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl fmt::Debug for Buffers {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("Buffers")
+    }
+}
+
+impl fmt::Debug for BufferAccount {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.debug_tuple("BufferAccount").field(self.principal()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientClass::{Administrator, Backend, EndUser};
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn pool() -> Arc<Buffers> {
+        Buffers::new(Clock::system(), || 32 << 20)
+    }
+
+    fn account(pool: &Arc<Buffers>, name: impl ToString, class: ClientClass) -> BufferAccount {
+        pool.account(name.to_string().into(), class, || ())
+    }
+
+    fn is_granted(reservation: &mut Reservation) -> bool {
+        reservation.poll_granted(&Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn equal_output_takes_memory_once_and_similar_output_keeps_its_content() {
+        let pool = pool();
+        let payload = vec![7; MIB];
+        let share = |user, bytes: &[u8]| account(&pool, user, EndUser).share(bytes.to_vec().into());
+        let shared: Vec<_> = (0..100).map(|user| share(user, &payload)).collect();
+        assert_eq!(pool.lock().used(), MIB as u64);
+        let mut similar = payload;
+        similar[MIB / 2] = 8;
+        let other = share(0, &similar);
+        assert!(other == similar);
+        assert_eq!(pool.lock().used(), 2 * MIB as u64);
+        drop((shared, other));
+        assert_eq!(pool.lock().used(), 0);
+        assert_eq!(pool.used_by("0"), 0);
+    }
+
+    #[test]
+    fn greedy_users_delay_no_backend_and_a_new_user_by_one_round() {
+        for users in [1, 100] {
+            let pool = pool();
+            let request = |user| account(&pool, user % users, EndUser).request(MIB);
+            let mut greedy: Vec<_> = (0..2_000).map(request).collect();
+            for class in [Backend, Administrator] {
+                assert!(is_granted(&mut account(&pool, "service", class).request(MIB)));
+            }
+            let mut new = account(&pool, "new", EndUser).request(MIB);
+            while !is_granted(&mut new) {
+                assert!(pool.lock().used() <= 28 << 20);
+                let done = greedy.iter_mut().position(is_granted).unwrap();
+                greedy.remove(done);
+            }
+            assert!(2_000 - greedy.len() <= users + 1);
+            drop((greedy, new));
+            assert!(!pool.lock().has_waiting() && !account(&pool, "", EndUser).is_scarce());
+        }
+    }
+
+    #[test]
+    fn output_of_end_users_beyond_the_pool_delays_no_backend() {
+        let pool = pool();
+        let _unread = account(&pool, "ann", EndUser).share(vec![0; 40 * MIB].into());
+        assert!(is_granted(&mut account(&pool, "service", Backend).request(MIB)));
+        assert!(!is_granted(&mut account(&pool, "ann", EndUser).request(MIB)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_client_is_disconnected_only_while_another_one_waits() {
+        let pool = pool();
+        let [stalled, steady] = ["stalled", "steady"].map(|name| account(&pool, name, EndUser));
+        let _held: Vec<_> = (0..23).map(|_| stalled.request(MIB)).collect();
+        let _upload = steady.reserve(MIB).await;
+        steady.transferred(MIB / 2);
+        let review = || tokio::time::timeout(Duration::from_secs(8), Arc::clone(&pool).review());
+        review().await.unwrap_err();
+        assert_eq!(stalled.reason_for_disconnection(), None);
+        let _waiting = stalled.request(MIB);
+        review().await.unwrap_err();
+        assert!(stalled.reason_for_disconnection().unwrap().contains("buffer_bytes"));
+        assert_eq!(steady.reason_for_disconnection(), None);
+    }
+}

@@ -1,0 +1,73 @@
+//! Holds a large message back in the network until the node has memory for it.
+
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+
+use super::{BufferAccount, LARGE_BYTES, Reservation};
+
+/// The reservation for the message that a connection is receiving. Without an account, as before a login, nothing waits.
+#[derive(Debug, Default)]
+pub struct InputGate {
+    account: Option<BufferAccount>,
+    reservation: Option<Reservation>,
+    reported_bytes: usize,
+}
+
+impl InputGate {
+    #[must_use]
+    pub fn new(account: BufferAccount) -> Self {
+        Self { account: Some(account), ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn account(&self) -> Option<&BufferAccount> {
+        self.account.as_ref()
+    }
+
+    /// Ready if more may be read of a message of `length` bytes, of which `received` have arrived.
+    pub fn poll_admitted(
+        &mut self,
+        context: &Context<'_>,
+        length: usize,
+        received: usize,
+    ) -> Poll<()> {
+        let Some(account) = self.account.as_ref().filter(|_| length >= LARGE_BYTES) else {
+            return Poll::Ready(());
+        };
+        let reservation = self.reservation.get_or_insert_with(|| account.request(length));
+        ready!(reservation.poll_granted(context));
+        if received >= self.reported_bytes + LARGE_BYTES {
+            account.transferred(received - self.reported_bytes);
+            self.reported_bytes = received;
+        }
+        Poll::Ready(())
+    }
+
+    /// Records bytes that the same client has taken.
+    pub fn written(&self, bytes: usize) {
+        if let Some(account) = &self.account {
+            account.transferred(bytes);
+        }
+    }
+
+    /// Whether the node holds the client back, which is no silence of the client.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.reservation.as_ref().is_some_and(|it| !it.was_granted())
+    }
+
+    /// Ends the present message.
+    pub fn finish(&mut self) -> Option<Reservation> {
+        self.reported_bytes = 0;
+        self.reservation.take()
+    }
+
+    /// Ends the present message, which counts until the last slice of the result is dropped.
+    pub fn finish_as(&mut self, message: Bytes) -> Bytes {
+        match self.finish() {
+            Some(reservation) => reservation.attach(message),
+            None => message,
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Who holds the memory for large messages, who waits for it, and who has held it for too long. The caller passes the time.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::BufferAccount;
+use super::buffers::MESSAGE_BYTES_MAX;
+use quorate_model::limits::{ClientClass, Demand, FairShare};
+
+/// A payload that several clients share costs less for each of them, so they get up to so many times longer.
+const SHARERS_MAX: u32 = 8;
+
+/// The length and a hash of a payload. Different payloads can have the same key.
+pub(super) type Key = (usize, u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    usage: Usage,
+    leases: BTreeMap<u64, Lease>,
+    payloads: HashMap<Key, Payload>,
+    /// The waiting leases of each principal. The principals of a class take turns.
+    waiting: HashMap<(ClientClass, Arc<str>), VecDeque<u64>>,
+    rounds: BTreeMap<ClientClass, VecDeque<Arc<str>>>,
+    last_id: u64,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    total: u64,
+    of_end_users: u64,
+    by_principal: HashMap<Arc<str>, u64>,
+}
+
+#[derive(Debug)]
+struct Lease {
+    account: BufferAccount,
+    bytes: u64,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Waiting(Option<Waker>),
+    /// The node works on it, so it is never overdue.
+    InProgress,
+    Held {
+        since: Instant,
+        payload: Option<Key>,
+    },
+}
+
+#[derive(Debug)]
+struct Payload {
+    bytes: Bytes,
+    sharers: u32,
+    /// Its first client.
+    payer: BufferAccount,
+}
+
+impl Usage {
+    fn add(&mut self, account: &BufferAccount, bytes: u64) {
+        let principal = account.principal();
+        if account.class() == ClientClass::EndUser {
+            self.of_end_users += bytes;
+        }
+        self.total += bytes;
+        *self.by_principal.entry(Arc::clone(principal)).or_default() += bytes;
+    }
+
+    fn remove(&mut self, account: &BufferAccount, bytes: u64) {
+        let principal = account.principal();
+        if account.class() == ClientClass::EndUser {
+            self.of_end_users -= bytes;
+        }
+        self.total -= bytes;
+        if let Some(own) = self.by_principal.get_mut(principal) {
+            *own -= bytes;
+            if *own == 0 {
+                self.by_principal.remove(principal);
+            }
+        }
+    }
+}
+
+impl Ledger {
+    pub(super) fn used(&self) -> u64 {
+        self.usage.total
+    }
+
+    pub(super) fn used_by(&self, principal: &str) -> u64 {
+        self.usage.by_principal.get(principal).copied().unwrap_or(0)
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.values().map(VecDeque::len).sum()
+    }
+
+    pub(super) fn payload(&self, key: Key) -> Option<Bytes> {
+        self.payloads.get(&key).map(|payload| payload.bytes.clone())
+    }
+
+    /// Queues a request for memory, and returns its lease.
+    pub(super) fn request(&mut self, account: &BufferAccount, bytes: u64) -> u64 {
+        let id = self.insert(account, bytes, State::Waiting(None));
+        let queue = self.waiting.entry((account.class(), Arc::clone(account.principal())));
+        let queue = queue.or_insert_with(|| {
+            self.rounds
+                .entry(account.class())
+                .or_default()
+                .push_back(Arc::clone(account.principal()));
+            VecDeque::new()
+        });
+        queue.push_back(id);
+        id
+    }
+
+    /// Counts bytes that are already in memory, unless another lease has the same allocation.
+    pub(super) fn hold(
+        &mut self,
+        account: &BufferAccount,
+        key: Key,
+        bytes: &Bytes,
+        since: Instant,
+    ) -> u64 {
+        let length = bytes.len() as u64;
+        let payload = self.payloads.entry(key).or_insert_with(|| {
+            self.usage.add(account, length);
+            Payload { bytes: bytes.clone(), sharers: 0, payer: account.clone() }
+        });
+        let is_shared = payload.bytes.as_ptr() == bytes.as_ptr();
+        match is_shared {
+            true => payload.sharers += 1,
+            false => self.usage.add(account, length),
+        }
+        self.insert(account, length, State::Held { since, payload: is_shared.then_some(key) })
+    }
+
+    pub(super) fn count_copy(&mut self, account: &BufferAccount, bytes: u64) -> u64 {
+        self.usage.add(account, bytes);
+        self.insert(account, bytes, State::InProgress)
+    }
+
+    fn insert(&mut self, account: &BufferAccount, bytes: u64, state: State) -> u64 {
+        self.last_id += 1;
+        self.leases.insert(self.last_id, Lease { account: account.clone(), bytes, state });
+        self.last_id
+    }
+
+    /// Whether a lease has its memory. Otherwise `waker` is woken when it gets it.
+    pub(super) fn is_granted(&mut self, id: u64, waker: &Waker) -> bool {
+        let Some(Lease { state: State::Waiting(waiting), .. }) = self.leases.get_mut(&id) else {
+            return true;
+        };
+        *waiting = Some(waker.clone());
+        false
+    }
+
+    pub(super) fn release(&mut self, id: u64) {
+        let Some(Lease { account, bytes, state }) = self.leases.remove(&id) else { return };
+        match state {
+            State::Waiting(_) => {
+                let queue =
+                    self.waiting.get_mut(&(account.class(), Arc::clone(account.principal())));
+                if let Some(queue) = queue
+                    && let Ok(place) = queue.binary_search(&id)
+                {
+                    queue.remove(place);
+                }
+            }
+            State::InProgress | State::Held { payload: None, .. } => {
+                self.usage.remove(&account, bytes)
+            }
+            State::Held { payload: Some(key), .. } => {
+                let Some(payload) = self.payloads.get_mut(&key) else { return };
+                payload.sharers -= 1;
+                if payload.sharers == 0 {
+                    self.usage.remove(&payload.payer, bytes);
+                    self.payloads.remove(&key);
+                }
+            }
+        }
+    }
+
+    /// Grants the requests that fit, and returns their wakers.
+    pub(super) fn grant(&mut self, pool: FairShare, now: Instant) -> Vec<Waker> {
+        let mut wakers = Vec::new();
+        for (class, round) in self.rounds.iter_mut().rev() {
+            let mut passed = 0;
+            while passed < round.len()
+                && let Some(principal) = round.pop_front()
+            {
+                let key = (*class, principal);
+                let Some(queue) = self.waiting.get_mut(&key) else { continue };
+                let Some(lease) = queue.front().and_then(|id| self.leases.get_mut(id)) else {
+                    self.waiting.remove(&key);
+                    continue;
+                };
+                let own = self.usage.by_principal.get(&key.1).copied().unwrap_or(0);
+                // Output is counted after it has been encoded. What end users hold beyond their part delays no higher class.
+                let excess = match class {
+                    ClientClass::EndUser => 0,
+                    _ => self.usage.of_end_users.saturating_sub(pool.end_user_capacity()),
+                };
+                let demand = Demand {
+                    total: self.usage.total - excess + lease.bytes,
+                    own: own + lease.bytes,
+                };
+                if pool.admits(*class, demand) {
+                    self.usage.add(&lease.account, lease.bytes);
+                    let held = State::Held { since: now, payload: None };
+                    if let State::Waiting(waker) = std::mem::replace(&mut lease.state, held) {
+                        wakers.extend(waker);
+                    }
+                    queue.pop_front();
+                    passed = 0;
+                } else if own == 0 && lease.bytes <= MESSAGE_BYTES_MAX as u64 {
+                    // It keeps its turn, or smaller requests would pass it for ever.
+                    round.push_front(key.1);
+                    break;
+                } else {
+                    passed += 1;
+                }
+                round.push_back(key.1);
+            }
+        }
+        wakers
+    }
+
+    /// The clients whose transfers have used up their time.
+    pub(super) fn overdue(&self, now: Instant) -> Vec<BufferAccount> {
+        let is_overdue = |lease: &&Lease| {
+            let State::Held { since, payload } = lease.state else { return false };
+            let sharers =
+                payload.and_then(|key| self.payloads.get(&key)).map_or(1, |it| it.sharers);
+            lease.account.pace().is_overdue(since, lease.bytes, sharers.min(SHARERS_MAX), now)
+        };
+        self.leases.values().filter(is_overdue).map(|lease| lease.account.clone()).collect()
+    }
+}

@@ -1,0 +1,54 @@
+//! Counts a large body, or a long line of one, towards the node's memory for large messages.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Notify;
+
+use crate::problem::Problem;
+use quorate_protocol::ErrorCode;
+use quorate_runtime::memory::{BufferAccount, InputGate};
+
+/// The default counts nothing, for the small bodies of clients that are not known yet.
+#[derive(Debug, Default)]
+pub(crate) struct Upload {
+    gate: InputGate,
+    overdue: Arc<Notify>,
+}
+
+impl Upload {
+    pub(super) fn of(account: &BufferAccount) -> Self {
+        let overdue = Arc::<Notify>::default();
+        let notify = Arc::clone(&overdue);
+        Self { gate: InputGate::new(account.for_transfer(move || notify.notify_one())), overdue }
+    }
+
+    /// Waits until more may be read of at most `length` bytes, of which `received` have arrived.
+    pub(crate) async fn admitted(&mut self, length: usize, received: usize) {
+        poll_fn(|context| self.gate.poll_admitted(context, length, received)).await;
+    }
+
+    /// Waits for the next part.
+    ///
+    /// # Errors
+    /// [`Problem`]: the client is too slow, and others wait for the memory.
+    pub(crate) async fn unless_overdue<T>(
+        &self,
+        part: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        tokio::select! {
+            biased;
+            part = part => part,
+            () = self.overdue.notified() => {
+                let reason = self.gate.account().and_then(BufferAccount::reason_for_disconnection);
+                Err(Problem::new(ErrorCode::Overloaded, reason.unwrap_or_default()))
+            }
+        }
+    }
+
+    /// Ends the body or line, which counts until the last slice of the result is dropped.
+    pub(crate) fn finish(&mut self, bytes: Bytes) -> Bytes {
+        self.gate.finish_as(bytes)
+    }
+}
