@@ -9,7 +9,6 @@ use quorate_domain::session::messaging::SubscriptionOptions;
 
 use super::{Public, put};
 use crate::machine::fixture::path;
-use crate::machine::sample::Sample as _;
 
 fn subscribe(name: u64, selector: String, is_shared: bool) -> Command {
     let options = SubscriptionOptions { is_queued: true, is_shared, of_front: 0 };
@@ -40,7 +39,8 @@ fn take(
             Limit::ClusterSharedOverlap => subscribe(number, "?.*//".to_owned(), true),
             Limit::ClusterHandlers => Command::RegisterHandler(RegisterHandler {
                 path: path(&number.to_string()),
-                ..RegisterHandler::sample()
+                kind: quorate_domain::session::handlers::HandlerKind::Requests,
+                properties: Vec::new(),
             }),
             Limit::DetachedSessions => break,
             other => panic!("the test does not know how to take {other:?}"),
