@@ -4,6 +4,7 @@
 //! connections of one address, and the process would spend its CPU time on handshakes that time out.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -17,7 +18,13 @@ const HANDSHAKES_PER_NODE_MAX: usize = 64;
 type Route = (Id, IpAddr, SocketAddr);
 
 /// The routes with handshakes in progress.
-static SLOTS: Mutex<Vec<(Route, Weak<Semaphore>)>> = Mutex::new(Vec::new());
+static SLOTS: Mutex<Vec<(Route, Weak<Slots>)>> = Mutex::new(Vec::new());
+
+#[derive(Debug)]
+struct Slots {
+    free: Arc<Semaphore>,
+    is_answering: AtomicBool,
+}
 
 /// The turn for one handshake, which lasts until this is dropped.
 #[derive(Debug)]
@@ -25,26 +32,42 @@ pub(super) struct Slot {
     _permit: OwnedSemaphorePermit,
     /// Many other clients are dialling the node, so its answers are slow.
     pub(super) has_waited: bool,
+    slots: Arc<Slots>,
+}
+
+impl Slot {
+    /// Whether the last handshake of the present crowd with this node has succeeded.
+    pub(super) fn is_answering(&self) -> bool {
+        self.slots.is_answering.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_answering(&self, is_answering: bool) {
+        self.slots.is_answering.store(is_answering, Ordering::Relaxed);
+    }
 }
 
 /// Waits for the turn to dial a node. `None` if it has not come within `patience`.
 pub(super) async fn take(from: IpAddr, to: SocketAddr, patience: Duration) -> Option<Slot> {
     let slots = slots_of((Handle::current().id(), from, to));
-    if let Ok(permit) = Arc::clone(&slots).try_acquire_owned() {
-        return Some(Slot { _permit: permit, has_waited: false });
+    if let Ok(permit) = Arc::clone(&slots.free).try_acquire_owned() {
+        return Some(Slot { _permit: permit, has_waited: false, slots });
     }
-    let permit = tokio::time::timeout(patience, slots.acquire_owned()).await.ok()?.ok()?;
-    Some(Slot { _permit: permit, has_waited: true })
+    let permit =
+        tokio::time::timeout(patience, Arc::clone(&slots.free).acquire_owned()).await.ok()?.ok()?;
+    Some(Slot { _permit: permit, has_waited: true, slots })
 }
 
-fn slots_of(route: Route) -> Arc<Semaphore> {
+fn slots_of(route: Route) -> Arc<Slots> {
     let mut all = SLOTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut known = all.iter().filter(|(other, _)| *other == route);
     if let Some(slots) = known.find_map(|(_, slots)| slots.upgrade()) {
         return slots;
     }
     all.retain(|(_, slots)| slots.strong_count() > 0);
-    let slots = Arc::new(Semaphore::new(HANDSHAKES_PER_NODE_MAX));
+    let slots = Arc::new(Slots {
+        free: Arc::new(Semaphore::new(HANDSHAKES_PER_NODE_MAX)),
+        is_answering: AtomicBool::new(false),
+    });
     all.push((route, Arc::downgrade(&slots)));
     slots
 }

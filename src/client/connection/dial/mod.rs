@@ -193,17 +193,22 @@ impl Dialer {
         if slot.has_waited && attempt.is_none() {
             return Err(ConnectError::TimedOut { address: to });
         }
+        // A dead node has a queue too, and waiting for it must not cost the turn at a live one.
+        let attempt = attempt.filter(|_| slot.is_answering());
         let first_limit = if slot.has_waited { patience } else { HANDSHAKE_TIME };
         let (mut limit, mut left, mut is_second) = (first_limit, patience, false);
         loop {
             let time = limit.min(left);
             let used = UsedSocket { owner: self.endpoint.clone(), socket: self.endpoint.socket() };
             let dialed = used.socket.connect(to, name, &self.tls, time).await;
+            slot.set_answering(dialed.is_ok());
             if dialed.is_err() {
                 used.failed();
             }
             left -= time;
             if !matches!(dialed, Err(ConnectError::TimedOut { .. })) || left.is_zero() {
+                let attempt =
+                    attempt.or_else(|| Arc::clone(&self.attempt).try_acquire_owned().ok());
                 return dialed.map(|connection| (connection, used, attempt));
             }
             // The limit doubles after every second try, so that a handshake on a slow network can
