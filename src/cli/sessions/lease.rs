@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 
 use quorate_client::{Client, SessionLock};
 use quorate_runtime::clock::{Clock, since_boot};
@@ -21,6 +20,8 @@ const MARGIN_MAX: Duration = Duration::from_secs(2);
 const LEASE_MIN: Duration = Duration::from_secs(3);
 /// Questions in the time of the lease.
 const QUESTIONS: u32 = 12;
+/// The longest time until a question shows that a change of the rules has taken the lock away.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 const UNCONFIRMED: &str = "the lock may soon pass to another session, because no node is responding or this command was suspended";
 
 /// Why the program has to end now.
@@ -55,31 +56,37 @@ pub(super) async fn lapses(
     mut renewed: impl FnMut(Duration),
 ) -> Lapse {
     let (clock, lease) = (Clock::system(), client.reconnect_timeout().max(LEASE_MIN));
-    let (Times { silence, grace }, pause) = (Times::of(lease), lease / QUESTIONS);
+    let (Times { silence, grace }, pause) = (Times::of(lease), PAUSE_MAX.min(lease / QUESTIONS));
     let mut states = client.states();
     let mut answered = clock.now();
     let late = |reason| Lapse { reason, grace: GRACE_LATE };
     renewed(since_boot() + silence + grace);
+    let mut next = answered;
     loop {
-        let (asked, end): (Instant, _) = (clock.now(), since_boot() + silence + grace);
+        let asking = async {
+            tokio::time::sleep_until(next).await;
+            (clock.now(), since_boot() + silence + grace, lock.is_held().await)
+        };
         tokio::select! {
-                   is_held = lock.is_held() => match is_held {
-                       Ok(true) => {
-        answered = asked;
-        renewed(end);
+            (asked, end, is_held) = asking => {
+                next = asked + pause;
+                match is_held {
+                    Ok(true) => {
+                        answered = asked;
+                        renewed(end);
+                    }
+                    Ok(false) => return late("this command has lost the lock"),
+                    Err(_) => {}
+                }
+            }
+            // The client lives as long as this.
+            _ = states.wait_for(|state| state.ended().is_some()) => {
+                return late("the session has ended, so the lock is lost");
+            }
+            () = tokio::time::sleep_until(answered + silence) => {
+                return Lapse { reason: UNCONFIRMED, grace };
+            }
         }
-                       Ok(false) => return late("this command has lost the lock"),
-                       Err(_) => {}
-                   },
-                   // The client lives as long as this.
-                   _ = states.wait_for(|state| state.ended().is_some()) => {
-                       return late("the session has ended, so the lock is lost");
-                   }
-                   () = tokio::time::sleep_until(answered + silence) => {
-                       return Lapse { reason: UNCONFIRMED, grace };
-                   }
-               }
-        tokio::time::sleep_until((asked + pause).min(answered + silence)).await;
     }
 }
 

@@ -57,7 +57,7 @@ enum Subcommands {
         after_help = "The program receives the lock's name in QUORATE_LOCK and its fencing token in QUORATE_LOCK_SEQUENCE. The \
 token is higher for each new holder. `quorate topics set --locked` uses both.
 
-The program always exits before another session acquires the lock. A disconnected client loses its lock when \
+Unless an administrator takes the lock away, the program exits before another session acquires the lock. A disconnected client loses its lock when \
 --reconnect-timeout expires. If no node responds, the program receives SIGTERM shortly before this timeout, and \
 SIGKILL at most 10 s after SIGTERM. Killing `quorate locks run` also kills the program. If `quorate locks run` stays \
 suspended for nearly the whole timeout, the program is killed as well. Child processes of the program are not stopped, \
