@@ -91,6 +91,10 @@ pub(super) fn rate_of(context: &GatewayContext, entitlement: Entitlement) -> Opt
 }
 
 fn writes(command: &Command) -> usize {
+    // The MQTT front has counted the packet.
+    if matches!(command, Command::PublishMessage(_) | Command::AddMessageTopic(_)) {
+        return 0;
+    }
     match command.target() {
         Target::Nothing
         | Target::Copies(_)
