@@ -176,7 +176,8 @@ impl Server {
         http.timer(TokioTimer::new())
             .header_read_timeout(self.context.gateway.limits.head_timeout)
             .max_header_size(HEAD_BYTES_MAX)
-            .max_buf_size(BUFFER_BYTES_MAX);
+            // This buffer doubles when it is full, and keeps its size for as long as the connection lasts.
+            .max_buf_size(BUFFER_BYTES_MAX / 2);
         let (gateway, known) = (&self.context.gateway, Arc::clone(&client.connection));
         let connection = http.serve_connection(TokioIo::new(stream), self.service(client));
         let connection = connection.with_upgrades();

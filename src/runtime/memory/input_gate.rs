@@ -4,6 +4,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
+use super::buffers::MESSAGE_BYTES_MAX;
 use super::{BufferAccount, LARGE_BYTES, Reservation};
 
 /// The reservation for the message that a connection is receiving. Without an account, as before a login, nothing waits.
@@ -35,7 +36,9 @@ impl InputGate {
         let Some(account) = self.account.as_ref().filter(|_| length >= LARGE_BYTES) else {
             return Poll::Ready(());
         };
-        let reservation = self.reservation.get_or_insert_with(|| account.request(length));
+        // Messages that end at the same time are all copied at once.
+        let request = || account.request((2 * length).min(MESSAGE_BYTES_MAX));
+        let reservation = self.reservation.get_or_insert_with(request);
         ready!(reservation.poll_granted(context));
         if received >= self.reported_bytes + LARGE_BYTES {
             account.transferred(received - self.reported_bytes);
