@@ -116,7 +116,7 @@ error_codes! {
         `TooManyRequests` (106), `Undecodable` (110) or `FeatureLevel` (514)."]
     RefusedByHost = 207, "the node refused the command";
     /// A limit on the number of items is reached, such as a session's selections, locks or handlers.
-    #[remedy = "See the [limits](docs/reference/limits.md)."]
+    #[remedy = "The message names the [limit](docs/reference/named-limits.md) and the remedy."]
     TooMany = 208, "a limit on subscribed selectors, locks, members or other items has been reached";
     /// The host has restarted since it sent the command.
     #[remedy = "Reconnect, and resume the same session."]
@@ -313,9 +313,9 @@ error_codes! {
     /// The node's state differs from the majority's; use another one.
     #[remedy = "Retry on another node. This node has stopped serving clients because its data cannot be trusted."]
     Quarantined = 507, "the node is quarantined";
-    /// The node has reached its limit of sessions.
-    #[remedy = "Retry on another node."]
-    TooManySessions = 508, "the node has too many sessions";
+    /// The principal, the node or the cluster has reached a limit of sessions.
+    #[remedy = "The message names the [limit](docs/reference/named-limits.md). If it is a node's limit, retry on another node."]
+    TooManySessions = 508, "there are too many sessions";
     /// The node's disk is full: it answers reads, and accepts commands when there is space again.
     #[remedy = "Retry after freeing disk space."]
     DiskFull = 509, "the node's disk is full";

@@ -17,7 +17,7 @@ use crate::security::store::{PRINCIPAL_REMOVED, ROLE_CLIENT, ROLE_TOPIC_CONTROL}
 /// Estimated memory of a role or a property without its text, in bytes.
 const TEXT_BYTES: usize = 64;
 /// The fixed properties.
-pub const FIXED: [&str; 16] = [
+pub const FIXED: [&str; 18] = [
     "$SessionId",
     "$Principal",
     "$Roles",
@@ -34,6 +34,8 @@ pub const FIXED: [&str; 16] = [
     "$Language",
     "$Latitude",
     "$Longitude",
+    "$PrincipalRemoved",
+    "$Protocol",
 ];
 /// The fixed properties that may be changed; the cluster sets all others.
 const CHANGEABLE: [&str; 6] =

@@ -200,7 +200,10 @@ impl GatewayContext {
         self.admission.take(principal, entitlement, kind, replaces, state_bytes).map_err(
             |exceeded| {
                 metrics::limit_exceeded(exceeded.limit);
-                OpenRefused::new(ErrorCode::TooManySessions, exceeded)
+                OpenRefused::new(
+                    ErrorCode::TooManySessions,
+                    format!("for {principal:?}, {exceeded}"),
+                )
             },
         )
     }

@@ -1,8 +1,9 @@
 //! The safeguards of the rules, and the warnings for rules that admit end users without them.
 
-use super::SecurityStore;
+use super::{Role, SecurityStore};
+use crate::security::entitlement::RoleLimits;
 use crate::security::permission::{Safeguard, Safeguards};
-use crate::security::script::Script;
+use crate::security::script::{Script, quoted};
 use crate::security::template::{PathTemplate, TemplateSegment};
 
 impl SecurityStore {
@@ -44,6 +45,19 @@ impl SecurityStore {
             applies.then(|| format!("{risk}; to prevent this, add: enable safeguard {safeguard}"))
         });
         let mut warnings: Vec<String> = risks.collect();
+        for (name, role) in
+            self.roles.iter().filter(|(_, role)| role.limits != RoleLimits::default())
+        {
+            let has_only_limits = *role == Role { limits: role.limits, ..Role::default() }
+                && !self.templates.contains_key(name)
+                && !self.paths.values().any(|roles| roles.contains_key(name));
+            if has_only_limits {
+                warnings.push(format!(
+                    "the role {} has limits but no permissions; check its spelling",
+                    quoted(name)
+                ));
+            }
+        }
         let templates = self.templates.values().flat_map(|of_role| of_role.keys());
         let mut segments = templates.flat_map(PathTemplate::segments);
         if providers > 1 && segments.any(|it| matches!(it, TemplateSegment::Subject)) {

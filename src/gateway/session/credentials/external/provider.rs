@@ -128,7 +128,10 @@ async fn get(supervisor: &Supervisor, url: &Url) -> Result<Vec<u8>, String> {
         Err(error) if has_tls && error.is_connect() => Box::pin(send(ClientBuilder::new())).await,
         direct => direct,
     };
-    let mut response = sent.map_err(|error| root_cause(&error))?;
+    let has_proxy = has_tls
+        && ["HTTPS_PROXY", "https_proxy"].iter().any(|name| std::env::var_os(name).is_some());
+    let hint = if has_proxy { "; check HTTPS_PROXY and NO_PROXY too" } else { "" };
+    let mut response = sent.map_err(|error| root_cause(&error) + hint)?;
     if response.status() != StatusCode::OK {
         return Err(format!("the answer has status {}", response.status()));
     }
