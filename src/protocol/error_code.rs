@@ -314,7 +314,7 @@ error_codes! {
     #[remedy = "Retry on another node. This node has stopped serving clients because its data cannot be trusted."]
     Quarantined = 507, "the node is quarantined";
     /// The principal, the node or the cluster has reached a limit of sessions.
-    #[remedy = "The message names the [limit](docs/reference/named-limits.md). If it is a node's limit, retry on another node."]
+    #[remedy = "Retry on another node if the [limit](docs/reference/named-limits.md) in the message is per node."]
     TooManySessions = 508, "there are too many sessions";
     /// The node's disk is full: it answers reads, and accepts commands when there is space again.
     #[remedy = "Retry after freeing disk space."]

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-
 use quorate_client::{Client, SessionLock};
 use quorate_runtime::clock::{Clock, since_boot};
 

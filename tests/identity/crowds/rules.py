@@ -2,14 +2,19 @@
 
 import json
 import re
+import signal
+import subprocess
 import time
 from collections.abc import Awaitable
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 
 from crowds.clients import QUOTA_EXCEEDED, TAKEN_OVER, Mqtt, Refused, WebSocket
 from crowds.nodes import Checks, Cluster
 
 TOO_MANY_SESSIONS = 508
 RATE = 5
+CONNECTIONS = 30
 SAFEGUARDS = {"TICKETS_NEED_USER", "WRITER_LOCKS_NEED_PERMISSION", "POLICIES_NEED_PERMISSION", "REMOVAL_ENDS_SESSIONS"}
 
 
@@ -50,6 +55,8 @@ async def unlimited_writes(cluster: Cluster) -> None:
 
     cluster.apply('limit each identity with role "BACKEND" to unlimited writes per second')
     assert await writing_s("backend", 20 * RATE) < 10
+    # A burst fits only if each message counts once.
+    await writing_s("bob", RATE)
     assert cluster.metric("publish_rate_limited_total") == 0
     assert await writing_s("ann", 3 * RATE) > 1.5
     assert cluster.metric("publish_rate_limited_total") > 0
@@ -86,7 +93,32 @@ async def usage(cluster: Cluster) -> None:
     assert refused.returncode != 0 and "VIEW_SESSION" in refused.stderr, refused
 
 
+async def http_connections(cluster: Cluster) -> None:
+    """A connection counts once, and also after its event stream has ended."""
+    with ExitStack() as kept:
+        for number in range(2 * CONNECTIONS):
+            web = kept.enter_context(closing(HTTPConnection("127.0.0.1", cluster.port("web_listen", 0), timeout=60)))
+            web.request("HEAD", "/v1/events?select=a", headers={"Authorization": cluster.authorization("ann")})
+            assert web.getresponse().status == 200
+            assert number >= CONNECTIONS - 5 or cluster.refusals("connections") == 0
+        assert cluster.refusals("connections") >= CONNECTIONS
+        await Mqtt(cluster, "bob").log_in()
+        cluster.quorate("security", "revoke", "app:ann")
+
+
+async def taken_lock(cluster: Cluster) -> None:
+    """The program would end by itself long before the next regular renewal of its lease."""
+    holder = [cluster.program, "locks", cluster.profile("backend", 0), "run", "writer:a", "--reconnect-timeout", "3600"]
+    holder += ["--", "sh", "-c", "echo started; exec sleep 30"]
+    with subprocess.Popen(holder, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"started\n", process.stderr.read()
+        cluster.quorate("sessions", "close", "--filter", '$Principal is "backend"')
+        assert process.wait() == 128 + signal.SIGTERM
+
+
 CHECKS: Checks = {
+    "http_connections": (http_connections, {"limits_connections": str(CONNECTIONS)}),
+    "taken_lock": (taken_lock, {}),
     "role_connections": (role_connections, {}),
     "unlimited_writes": (unlimited_writes, {"limits_publish_rate_max": str(RATE)}),
     "tickets_need_user": (tickets_need_user, {}),
