@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -43,10 +43,12 @@ pub(crate) struct Heartbeats {
     has_woken: AtomicBool,
     /// Heartbeats since the last activity other than events, up to [`QUIET_BEATS`].
     passive_beats: AtomicU8,
-    /// The idle session has received events since the last heartbeat.
+    /// The session has received events since the last heartbeat.
     has_events: AtomicBool,
     /// Heartbeats for which the session still counts as overloaded, because its events have waited in a large fan-out.
     late_beats: AtomicU8,
+    /// The time from the last heartbeat of an idle session to the next, in milliseconds.
+    idle_period_ms: AtomicU32,
     load: Arc<WorkerLoad>,
     timer: AtomicWaker,
 }
@@ -62,6 +64,7 @@ impl Heartbeats {
             passive_beats: AtomicU8::new(QUIET_BEATS),
             has_events: AtomicBool::new(false),
             late_beats: AtomicU8::new(0),
+            idle_period_ms: AtomicU32::new(0),
             load,
             timer: AtomicWaker::new(),
         }
@@ -85,9 +88,10 @@ impl Heartbeats {
     /// The session receives events. On a crowded node, it takes two deliveries between two heartbeats to end idleness.
     /// Otherwise one update to all sessions would cause six more heartbeats for each of them.
     pub(crate) fn note_events(&self) {
-        let stays_idle = self.is_idle()
-            && self.load.is_crowded()
-            && (self.is_overloaded() || !self.has_events.swap(true, Ordering::Relaxed));
+        let is_first = !self.has_events.load(Ordering::Relaxed);
+        self.has_events.store(true, Ordering::Relaxed);
+        let stays_idle =
+            self.is_idle() && self.load.is_crowded() && (is_first || self.is_overloaded());
         if !stays_idle {
             self.activate();
         }
@@ -116,7 +120,7 @@ impl Heartbeats {
     /// Counts a heartbeat. If the session is idle, returns the longest time until the next one.
     pub(crate) fn count(&self, needs_quick_failover: impl FnOnce() -> bool) -> Option<Duration> {
         let is_passive = reaches_quiet(&self.passive_beats);
-        self.has_events.store(false, Ordering::Relaxed);
+        let had_events = self.has_events.swap(false, Ordering::Relaxed);
         let is_overloaded = self.is_overloaded();
         let late_beats = self.late_beats.load(Ordering::Relaxed);
         self.late_beats.store(late_beats.saturating_sub(1), Ordering::Relaxed);
@@ -127,7 +131,15 @@ impl Heartbeats {
         if is_passive && is_overloaded {
             self.quiet_beats.store(QUIET_BEATS, Ordering::Relaxed);
         }
-        reaches_quiet(&self.quiet_beats).then(|| IDLE_HEARTBEAT + self.load.margin(is_overloaded))
+        let margin = self.load.margin(is_overloaded);
+        // A subscriber with traffic is slowed only as far as the number of sessions demands. A failover overloads the
+        // remaining nodes, and their clients must still notice a second failure soon.
+        let period = match is_overloaded && had_events {
+            true => margin.max(self.interval).min(IDLE_HEARTBEAT),
+            false => IDLE_HEARTBEAT,
+        };
+        self.idle_period_ms.store(period.as_millis() as u32, Ordering::Relaxed);
+        reaches_quiet(&self.quiet_beats).then(|| period + margin)
     }
 }
 
@@ -174,7 +186,10 @@ impl HeartbeatTimer {
             && self.heartbeats.is_idle()
         {
             let run_us = ticked.saturating_duration_since(self.origin).as_micros() as u64;
-            self.ticks.reset_at(ticked + IDLE_HEARTBEAT - Duration::from_micros(run_us % GRID_US));
+            let period = Duration::from_millis(
+                self.heartbeats.idle_period_ms.load(Ordering::Relaxed).into(),
+            );
+            self.ticks.reset_at(ticked + period - Duration::from_micros(run_us % GRID_US));
         }
         self.ticked = Some(ready!(self.ticks.poll_tick(context)));
         Poll::Ready(())
@@ -279,6 +294,18 @@ mod tests {
             [(); 3].map(|()| heartbeats.count(|| false).unwrap_or(INTERVAL).as_secs())
         });
         assert_eq!(intervals, [[20, 20, 12], [2, 2, 2]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overload_slows_busy_subscribers_in_proportion_to_their_number() {
+        let (load, _running) = load_of(2_500).await;
+        let heartbeats = Arc::new(Heartbeats::new(INTERVAL, true, load));
+        stall(400).await;
+        let mut timer = HeartbeatTimer::new(Arc::clone(&heartbeats), Clock::system().now());
+        timer.tick().await;
+        heartbeats.note_events();
+        assert_eq!(heartbeats.count(|| false), Some(Duration::from_millis(3_250)));
+        assert_eq!(beats(&mut timer, 2, false).await, [(2_000, true), (12_000, true)]);
     }
 
     #[test]
