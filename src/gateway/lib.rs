@@ -192,7 +192,9 @@ impl Gateway {
         let front = self.context.stream_front.get().cloned();
         let Some((front, permit)) = front.zip(self.endpoint.permit(remote)) else { return };
         self.supervisor.spawn("MQTT client", async move {
-            front.serve(stream, remote, None, &permit).await;
+            front
+                .serve(stream, quorate_runtime::memory::InputGate::default(), remote, None, &permit)
+                .await;
         });
     }
 

@@ -8,15 +8,14 @@ use crate::context::GatewayLimits;
 use crate::session::network_permits::NetworkPermits;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
+use quorate_domain::limits::{Exceeded, FairShare, Limit, MISSING_TOPICS_MAX, VALUE_BYTES_MAX};
+use quorate_runtime::memory::{Holder, Share, SharedPool};
+use quorate_runtime::telemetry::metrics;
 
 /// Large fetches that are evaluated at once.
 const FETCHES_MAX: usize = 2;
 /// Fetches whose expressions may take milliseconds that are evaluated at once.
 const EXPENSIVE_FETCHES_MAX: usize = 1;
-/// Requests to other clients with large values that wait for their answers, each of 1 MiB at most.
-const LARGE_REQUESTS_MAX: usize = 256;
-/// Selections whose missing topics are notified at once; further ones are left out.
-const MISSING_TOPICS_MAX: usize = 512;
 
 /// A permit is taken before its work starts. [`NetworkPermits`] also limit the share of one network.
 #[derive(Debug)]
@@ -25,12 +24,13 @@ pub struct Permits {
     /// For writing to a bulk stream.
     pub bulk: Semaphore,
     /// For rows that wait to be sent on bulk streams.
-    pub(super) unsent_rows: Arc<NetworkPermits>,
+    unread_results: SharedPool,
+    unread_results_max: u64,
     /// For large fetches, and for texts of metrics.
     pub(super) fetches: Semaphore,
     pub(super) expensive_fetches: Semaphore,
-    pub(super) large_requests: Arc<NetworkPermits>,
-    pub(super) missing_topics: Arc<Semaphore>,
+    pub(super) request_bytes: SharedPool,
+    missing_topics: SharedPool,
     pub(super) backups: BackupSlots,
     pub(super) publish_rates: PublishRates,
 }
@@ -40,13 +40,89 @@ impl Permits {
         Self {
             handshakes: NetworkPermits::new(limits.handshakes_max),
             bulk: Semaphore::new(limits.bulk_streams),
-            unsent_rows: NetworkPermits::new(limits.fetches_unsent),
+            unread_results: SharedPool::default(),
+            unread_results_max: limits.fetches_unsent as u64,
             fetches: Semaphore::new(FETCHES_MAX),
             expensive_fetches: Semaphore::new(EXPENSIVE_FETCHES_MAX),
-            large_requests: NetworkPermits::new(LARGE_REQUESTS_MAX),
-            missing_topics: Arc::new(Semaphore::new(MISSING_TOPICS_MAX)),
+            request_bytes: SharedPool::default(),
+            missing_topics: SharedPool::default(),
             backups: BackupSlots::default(),
             publish_rates: PublishRates::default(),
         }
+    }
+
+    /// Counts a large result of a read until its client has taken it.
+    pub(super) fn take_result(&self, holder: &Holder) -> Result<Share, Exceeded> {
+        let most = self.unread_results_max;
+        let share = self.unread_results.take(FairShare::doubled(most), holder, 1);
+        share.ok_or_else(|| counted(Limit::UnreadResults.at(most)))
+    }
+
+    /// Counts the value of a large request, or of its answer. A handler may take minutes, so these values have a pool of
+    /// their own, which is half as large as `buffer_bytes`.
+    pub(super) fn take_request(
+        &self,
+        holder: &Holder,
+        bytes: usize,
+        buffer_bytes: u64,
+    ) -> Result<Share, Exceeded> {
+        let most = buffer_bytes / 2;
+        let size = FairShare::above(most).with_unit(VALUE_BYTES_MAX as u64);
+        let share = self.request_bytes.take(size, holder, bytes as u64);
+        share.ok_or_else(|| counted(Limit::RequestBytes.at(most)))
+    }
+
+    /// Counts a selection until the handlers have received its missing topics.
+    pub(super) fn take_notice(&self, holder: &Holder) -> Result<Share, Exceeded> {
+        let share =
+            self.missing_topics.take(FairShare::doubled(MISSING_TOPICS_MAX as u64), holder, 1);
+        share.ok_or_else(|| counted(Limit::MissingTopicNotices.exceeded()))
+    }
+}
+
+fn counted(exceeded: Exceeded) -> Exceeded {
+    metrics::limit_exceeded(exceeded.limit);
+    exceeded
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use quorate_domain::limits::ClientClass;
+
+    /// One end user and then a hundred take all that they can. Returns what the first got, and which classes are still served.
+    pub(crate) fn after_a_crowd<T>(take: impl Fn(&Holder) -> Option<T>) -> (usize, [bool; 3]) {
+        let take_all = |number: usize| {
+            let user = Holder { class: ClientClass::EndUser, principal: number.to_string().into() };
+            std::iter::from_fn(|| take(&user)).collect::<Vec<T>>()
+        };
+        let held: Vec<_> = (0..=100).map(take_all).collect();
+        assert!(!held[1].is_empty());
+        let classes = [ClientClass::EndUser, ClientClass::Backend, ClientClass::Administrator];
+        (
+            held[0].len(),
+            classes.map(|class| take(&Holder { class, principal: "new".into() }).is_some()),
+        )
+    }
+
+    #[test]
+    fn unread_results_are_shared() {
+        let permits = Permits::new(&GatewayLimits::default());
+        assert_eq!(after_a_crowd(|it| permits.take_result(it).ok()), (1_024, [true; 3]));
+    }
+
+    #[test]
+    fn missing_topic_notices_are_shared() {
+        let permits = Permits::new(&GatewayLimits::default());
+        assert_eq!(after_a_crowd(|it| permits.take_notice(it).ok()), (512, [true; 3]));
+    }
+
+    /// A further end user has to retry a large request. Small requests do not use this pool.
+    #[test]
+    fn request_bytes_are_shared() {
+        let permits = Permits::new(&GatewayLimits::default());
+        let take = |it: &Holder| permits.take_request(it, VALUE_BYTES_MAX, 32 << 20).ok();
+        assert_eq!(after_a_crowd(take), (16, [false, true, true]));
+        assert_eq!(permits.request_bytes.used_by("0"), 0);
     }
 }

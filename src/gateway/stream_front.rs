@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use quorate_runtime::memory::InputGate;
 use quorate_transport::{ConnectionPermit, DeviceChain};
 
 /// The carrier of a connection's bytes.
@@ -23,6 +24,7 @@ pub trait StreamFront: Debug + Send + Sync {
     fn serve(
         self: Arc<Self>,
         stream: Box<dyn Stream>,
+        gate: InputGate,
         remote: SocketAddr,
         device: Option<DeviceChain>,
         permit: &ConnectionPermit,

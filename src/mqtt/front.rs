@@ -13,11 +13,13 @@ use super::handshake::PACKET_BYTES_MAX;
 use super::outgoing::advances::Advances;
 use super::outgoing::{RETAINED_PER_TURN, queue};
 use super::server_reference;
+use crate::socket::Socket;
 use quorate_gateway::Gateway;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::open::handover;
 use quorate_gateway::session::service::PublishRates;
 use quorate_gateway::stream_front::{Stream, StreamFront};
+use quorate_runtime::memory::InputGate;
 use quorate_runtime::rate_limit::{Quota, RateLimiters};
 use quorate_transport::{ConnectionPermit, DeviceChain};
 
@@ -71,13 +73,16 @@ impl StreamFront for MqttFront {
     fn serve(
         self: Arc<Self>,
         stream: Box<dyn Stream>,
+        gate: InputGate,
         remote: SocketAddr,
         device: Option<DeviceChain>,
         permit: &ConnectionPermit,
     ) -> BoxFuture<'_, ()> {
         async move {
             let Some(context) = self.gateway.upgrade() else { return };
-            super::serve(&context, &self, stream, None, remote, device, permit).await;
+            let mut socket = Box::new(Socket::new(stream, None));
+            socket.gate = gate;
+            super::serve(&context, &self, socket, remote, device, permit).await;
         }
         .boxed()
     }

@@ -131,7 +131,8 @@ async fn serve_tcp(
         }
     };
     metrics::connection_accepted(tcp::EDGE);
-    serve(&context, &front, stream, Some(port), client.remote, device, &client.permit).await;
+    let socket = Box::new(Socket::new(stream, Some(port)));
+    serve(&context, &front, socket, client.remote, device, &client.permit).await;
     drop(client.placement);
 }
 
@@ -140,14 +141,13 @@ async fn serve_tcp(
 async fn serve(
     context: &Arc<GatewayContext>,
     front: &Arc<MqttFront>,
-    stream: Box<dyn Stream>,
-    port: Option<Port>,
+    socket: Box<Socket>,
     remote: SocketAddr,
     device: Option<DeviceChain>,
     permit: &ConnectionPermit,
 ) {
     let Some((mut connection, inbox)) =
-        Box::pin(connect(context, front, stream, port, remote, device, permit)).await
+        Box::pin(connect(context, front, socket, remote, device, permit)).await
     else {
         return;
     };
@@ -161,13 +161,12 @@ async fn serve(
 async fn connect(
     context: &Arc<GatewayContext>,
     front: &Arc<MqttFront>,
-    stream: Box<dyn Stream>,
-    port: Option<Port>,
+    socket: Box<Socket>,
     remote: SocketAddr,
     device: Option<DeviceChain>,
     permit: &ConnectionPermit,
 ) -> Option<(Box<Connection>, Box<Inbox>)> {
-    let (mut socket, mut stop) = (Socket::new(stream, port), context.supervisor.stop_signal());
+    let (mut socket, mut stop) = (*socket, context.supervisor.stop_signal());
     let certificate = device.map(ClientCertificate::Device);
     let client = ClientAddress { remote, network: permit.network_of(remote), certificate };
     let opened = tokio::select! {

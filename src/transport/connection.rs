@@ -19,7 +19,7 @@ use super::frame_receiver::{FrameReceiver, ReceiveHalf};
 use super::frame_sender::{FrameSender, SendHalf};
 #[cfg(feature = "server")]
 use super::listening::{ClientCertificate, ConnectionPermit};
-use super::profile::EndpointRole;
+use super::profile::{CLIENT_RECEIVE_WINDOW_BYTES, EndpointRole};
 #[cfg(feature = "simulation")]
 use super::simulated;
 #[cfg(feature = "websocket")]
@@ -250,6 +250,24 @@ impl Connection {
         }
     }
 
+    /// Makes the node acknowledge a packet, also while flow control blocks all streams. Returns the number of packets that
+    /// have arrived so far; `None` without QUIC.
+    #[must_use]
+    pub fn probe_node(&self) -> Option<u64> {
+        match &self.inner {
+            Inner::Quic(connection) => {
+                // The library has no call for a ping, but it announces a window that has grown.
+                connection.set_receive_window((CLIENT_RECEIVE_WINDOW_BYTES - 1).into());
+                connection.set_receive_window(CLIENT_RECEIVE_WINDOW_BYTES.into());
+                Some(connection.stats().udp_rx.datagrams)
+            }
+            #[cfg(feature = "websocket")]
+            Inner::WebSocket(_) => None,
+            #[cfg(feature = "simulation")]
+            Inner::Simulated(_) => None,
+        }
+    }
+
     /// The shortest round trip so far, which does not grow with the load. Without QUIC, the estimate.
     #[must_use]
     pub fn min_rtt(&self) -> Duration {
@@ -313,6 +331,21 @@ impl Connection {
     fn framed(&self, send: SendHalf, receive: ReceiveHalf) -> (FrameSender, FrameReceiver) {
         let bytes_max = self.role.frame_bytes_max();
         (FrameSender::new(send, bytes_max), FrameReceiver::new(receive, bytes_max))
+    }
+}
+
+#[cfg(feature = "server")]
+impl quorate_runtime::memory::FlowControl for Connection {
+    fn set_receive_window(&self, bytes: usize) {
+        match &self.inner {
+            Inner::Quic(connection) => {
+                connection.set_receive_window(u32::try_from(bytes).unwrap_or(u32::MAX).into());
+            }
+            #[cfg(feature = "websocket")]
+            Inner::WebSocket(end) => end.set_read_ahead(bytes),
+            #[cfg(feature = "simulation")]
+            Inner::Simulated(_) => {}
+        }
     }
 }
 

@@ -77,8 +77,9 @@ impl FrameReceiver {
 
     /// Makes large frames wait for memory of this account.
     #[cfg(feature = "server")]
-    pub fn charge_to(&mut self, account: BufferAccount) {
-        self.gate = InputGate::new(account);
+    pub fn charge_to(&mut self, account: BufferAccount, connection: &crate::Connection) {
+        self.gate.control(connection.clone());
+        self.gate.charge_to(account);
     }
 
     /// The next frame, or `None` after the clean end of the stream. Cancel-safe: no received byte is
@@ -155,6 +156,15 @@ impl FrameReceiver {
 
     /// A whole frame from the received bytes, if there is one.
     fn take(&mut self) -> Result<Option<Frame>, ReceiveError> {
+        let frame = self.split_frame()?;
+        #[cfg(feature = "server")]
+        if let Some(frame) = &frame {
+            self.gate.received(frame.body.len());
+        }
+        Ok(frame)
+    }
+
+    fn split_frame(&mut self) -> Result<Option<Frame>, ReceiveError> {
         let bytes_max = self.bytes_max;
         loop {
             let started = !self.assembly.is_empty();

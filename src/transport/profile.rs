@@ -126,6 +126,7 @@ impl EndpointRole {
         let mut config = self.common(packet_bytes);
         match self {
             Self::Client => {
+                config.receive_window((quorate_runtime::memory::NARROW_WINDOW_BYTES as u32).into());
                 config.max_concurrent_bidi_streams(CLIENT_STREAMS_MAX.into());
                 config.max_concurrent_uni_streams(CLIENT_STREAMS_MAX.into());
             }

@@ -306,8 +306,12 @@ async fn write(
         let now = shared.clock.now();
         let taken = shared.outbox().take(now);
         if let Some(frames) = taken {
-            if sender.send_frames(frames).await.is_err() {
-                return End::Lost;
+            tokio::select! {
+                biased;
+                sent = sender.send_frames(frames) => if sent.is_err() {
+                    return End::Lost;
+                },
+                () = stops_acknowledging(connection, thresholds.dead) => return End::Lost,
             }
             continue;
         }
@@ -346,6 +350,17 @@ async fn write(
             () = last_seen.shortened() => {}
             () = alarm.rung() => {}
         }
+    }
+}
+
+/// Completes when the node has sent no packet for the time `dead`. A write that waits for credit also holds back the pings.
+async fn stops_acknowledging(connection: &Connection, dead: Duration) {
+    const PROBES: u32 = 4;
+    let (mut packets, mut unanswered) = (None, 0);
+    while unanswered < PROBES {
+        tokio::time::sleep(dead / (PROBES + 1)).await;
+        let before = std::mem::replace(&mut packets, connection.probe_node());
+        unanswered = if packets.is_some() && packets == before { unanswered + 1 } else { 0 };
     }
 }
 

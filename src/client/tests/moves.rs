@@ -280,3 +280,35 @@ async fn only_a_node_with_the_same_history_ends_a_session() {
     let code = ErrorCode::NoSuchSession;
     assert_eq!(*end_of(&client).await, SessionEnded::ByCluster { code, text: String::new() });
 }
+
+#[tokio::test]
+async fn a_write_without_credit_waits_for_a_live_node_and_leaves_a_dead_one() {
+    let certificates = TestCertificates::new();
+    let [one, two] = ["n1", "n2"].map(|name| certificates.node(name));
+    let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let dead = Duration::from_secs(1);
+    let mut config = certificates.config(&[&one, &two]).patience(Patience { dead, ..patient() });
+    config.addresses[0] = relay.local_addr().unwrap().to_string();
+    let relaying = async {
+        let node: std::net::SocketAddr = one.address().parse().unwrap();
+        let (mut client, mut packet) = (node, vec![0; 65_536]);
+        loop {
+            let (length, from) = relay.recv_from(&mut packet).await.unwrap();
+            client = if from == node { client } else { from };
+            relay
+                .send_to(&packet[..length], if from == node { client } else { node })
+                .await
+                .unwrap();
+        }
+    };
+    let blocked = async {
+        let (client, served) = connected(config, &one).await;
+        assert!(
+            tokio::time::timeout(2 * dead, client.set("a", "x".repeat(600_000))).await.is_err()
+        );
+        assert!(matches!(*client.states().borrow(), crate::ConnectionState::Connected { .. }));
+        (client, served)
+    };
+    let _both = tokio::select! { both = blocked => both, () = relaying => unreachable!() };
+    assert!(two.next_client().await.hello.resume.is_some());
+}

@@ -11,6 +11,7 @@ use crate::configuration::Configuration;
 use crate::context::{Context, Decision};
 use crate::id::SessionId;
 use crate::limits::Limit;
+use crate::limits::{CONSOLE_LOGINS_MAX, ClientClass, Demand, FairShare};
 use crate::node::feature_level::FeatureLevel;
 use crate::outcome::{Outcome, Rejection};
 use crate::security::audit::{AuditAct, AuditNote};
@@ -119,7 +120,16 @@ impl SetConsoleToken {
         }
         let mut tokens = security.store().console_tokens().clone();
         tokens.remove_expired(context.wall_time_ms, EXPIRED_MAX);
-        Limit::ConsoleLogins.check(tokens.count() + 1)?;
+        if let Err(exceeded) = Limit::ConsoleLogins.check(tokens.count() + 1) {
+            let own = tokens.hashes_of(&principal).count() as u64 + 1;
+            let demand = Demand { total: tokens.count() as u64 + 1, own };
+            let pool = FairShare::above(CONSOLE_LOGINS_MAX as u64);
+            if context.feature_level < FeatureLevel::FAIR_SHARES
+                || !pool.admits(ClientClass::Backend, demand)
+            {
+                return Err(exceeded.into());
+            }
+        }
         if hash.len() > HASH_BYTES {
             return Err(Rejection::TooMany);
         }

@@ -87,7 +87,7 @@ impl SettleRemainder {
             return Ok(Outcome::Unchanged);
         };
         if let Some(after) = self.until {
-            remainders.add(match after > former.after {
+            remainders.restore(match after > former.after {
                 true => Remainder { after, passes: 0, ..former },
                 false => Remainder { passes: former.passes.saturating_add(1), ..former },
             });

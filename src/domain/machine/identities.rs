@@ -25,6 +25,7 @@ impl Machine {
         if context.feature_level >= FeatureLevel::FAIR_SHARES {
             let allowance = self.allowance_for(command, context);
             self.sessions.set_allowance(allowance);
+            self.sessions.remainders_mut().has_reserve = true;
         } else if self.sessions.is_crowded() && context.feature_level >= FeatureLevel::BUDGETS {
             let store = self.configuration.security().store().clone();
             self.sessions.set_identities(Some(Arc::new(store)));
@@ -44,7 +45,14 @@ impl Machine {
         let room_bytes = context.state_limit.map_or(u64::MAX, |limit| {
             limit.topics_bytes().saturating_sub(self.topics_bytes()).max(limit.reserve_bytes())
         });
+        let new_roles: Vec<String>;
         let (principal, roles) = match command {
+            Command::Reauthenticate(login)
+                if self.sessions.get(login.session)?.principal() != login.principal =>
+            {
+                new_roles = login.roles.iter().cloned().collect();
+                (login.principal.as_str(), new_roles.as_slice())
+            }
             Command::OpenSession(open) => (open.principal.as_str(), open.roles.as_slice()),
             // The frequent commands take nothing, and a controller's limits do not apply to the sessions that it changes.
             Command::Update(_)

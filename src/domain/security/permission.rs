@@ -123,6 +123,8 @@ permissions! {
     PoliciesNeedPermission = "POLICIES_NEED_PERMISSION",
     /// The sessions of a removed principal end.
     RemovalEndsSessions = "REMOVAL_ENDS_SESSIONS",
+    /// An end user cannot name the owner of a local topic.
+    LocalOwnersNeedBackend = "LOCAL_OWNERS_NEED_BACKEND",
 }
 
 impl GlobalPermissions {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::GatewayContext;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{Demand, Exceeded, FairShare, Limit};
+use quorate_domain::machine::Machine;
 use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::identity::Identity;
 use quorate_protocol::ErrorCode;
@@ -16,6 +17,8 @@ use quorate_runtime::telemetry::metrics;
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
 const OTHER_BYTES: u64 = 24 * 1024;
+/// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
+const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +152,7 @@ impl Admission {
             return Err(Limit::Connections.at(self.connections_max));
         }
         let capacity = self.plan.connection_bytes(state_bytes);
-        let by_memory = FairShare::within(capacity).with_unit(NATIVE_BYTES);
+        let by_memory = FairShare::new(capacity, RESERVE_BYTES).with_unit(NATIVE_BYTES);
         match by_memory.admits(class, Demand { total: all.bytes, own: own.bytes }) {
             true => Ok(()),
             false => Err(Limit::ConnectionMemory.at(capacity / kind.bytes())),
@@ -179,8 +182,16 @@ impl GatewayContext {
     /// What the rules let a principal with these roles take.
     #[must_use]
     pub fn entitlement(&self, principal: &str, roles: &[String]) -> Entitlement {
-        let view = self.replication.shared_view();
-        let rights = self.credentials.rights.of_identity(&view, Identity::named(principal, roles));
+        self.entitlement_in(&self.replication.shared_view(), principal, roles)
+    }
+
+    pub(crate) fn entitlement_in(
+        &self,
+        view: &Machine,
+        principal: &str,
+        roles: &[String],
+    ) -> Entitlement {
+        let rights = self.credentials.rights.of_identity(view, Identity::named(principal, roles));
         rights.entitlement(view.configuration().security().store(), principal)
     }
 

@@ -54,7 +54,7 @@ impl Default for GatewayLimits {
             body_timeout: Duration::from_secs(60),
             bulk_timeout: Duration::from_secs(30),
             bulk_streams: 64,
-            fetches_unsent: 1_024,
+            fetches_unsent: quorate_domain::limits::UNREAD_RESULTS_MAX,
             backup_timeout: Duration::from_secs(300),
         }
     }

@@ -26,9 +26,6 @@ use quorate_runtime::telemetry::metrics;
 use quorate_runtime::woken::WhenWoken;
 use quorate_transport::{CloseCode, Connection, Frame, FrameReceiver, FrameSender, ReceiveError};
 
-/// Bytes that wait on the control stream from which on no more requests are read, nor replies of reads
-/// added.
-const BACKLOG_BYTES_MAX: usize = 256 * 1024;
 /// Frames that are handled before answers are.
 const FRAMES_PER_TURN: usize = 256;
 /// Reads and requests that are handled before the worker's other tasks run: half of the requests that a session can have in
@@ -62,7 +59,7 @@ pub(crate) fn run(
 ) -> impl Future<Output = ()> + Send {
     let OpenConnection { session, mut inbox, mut sender, mut receiver } = *opened;
     sender.report_to(session.buffers());
-    receiver.charge_to(session.buffers().clone());
+    receiver.charge_to(session.buffers().clone(), &connection);
     let pulse = Pulse::new(session.heartbeat());
     let mut client = NativeConnection {
         context,
@@ -95,7 +92,7 @@ pub(crate) fn run(
             tokio::task::coop::consume_budget().await;
             let backlog = sender.queued_bytes();
             let held_until = client.session.held_until(client.context.clock.now());
-            let has_room = backlog < BACKLOG_BYTES_MAX;
+            let has_room = backlog < client.session.buffers().backlog_bytes_max();
             let yields = std::mem::take(&mut client.should_yield);
             let reads = !yields && !inbox.is_draining() && has_room && held_until.is_none();
             let awaits_answers = !inbox.is_draining() || client.session.awaits_answers();

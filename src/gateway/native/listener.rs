@@ -8,6 +8,7 @@ use crate::context::GatewayContext;
 use crate::native::connection;
 use crate::native::handshake;
 use quorate_protocol::handshake::NodeAddress;
+use quorate_runtime::memory::InputGate;
 use quorate_runtime::supervisor::{Placement, StopSignal};
 use quorate_runtime::telemetry::metrics;
 use quorate_transport::{
@@ -66,7 +67,9 @@ async fn serve_stream(
         accepted = accepting => {
             if let (Ok(Some(stream)), Some(front)) = (accepted, context.stream_front.get()) {
                 let device = connection.client_certificate().and_then(ClientCertificate::into_device);
-                Arc::clone(front).serve(Box::new(stream), connection.remote(), device, permit).await;
+                let mut gate = InputGate::default();
+                gate.control(connection.clone());
+                Arc::clone(front).serve(Box::new(stream), gate, connection.remote(), device, permit).await;
             }
         }
         () = stop.stopped() => {}

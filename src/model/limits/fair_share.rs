@@ -53,6 +53,12 @@ impl FairShare {
         Self::new(limit, (limit / 4).max(RESERVE_MIN))
     }
 
+    /// As [`Self::above`] for a low limit, a quarter of which could not serve a hundred users. The reserve equals the limit.
+    #[must_use]
+    pub fn doubled(limit: u64) -> Self {
+        Self::new(limit, limit.max(RESERVE_MIN))
+    }
+
     /// Sets the amount up to which a holder always counts as small. A client cannot work with less.
     #[must_use]
     pub fn with_unit(self, unit: u64) -> Self {

@@ -84,6 +84,12 @@ pub const EXCHANGES_MAX: usize = 128;
 pub const HANDLERS_MAX: usize = 64;
 /// The same of all sessions together.
 pub const ALL_HANDLERS_MAX: usize = 50_000;
+/// Calls that wait for the answers of one client, without the reserve.
+pub const HANDLER_REQUESTS_MAX: usize = 256;
+/// Large results of reads that wait for the clients of one node, without the reserve.
+pub const UNREAD_RESULTS_MAX: usize = 1_024;
+/// Selections whose missing topics one node notifies at once, without the reserve.
+pub const MISSING_TOPICS_MAX: usize = 512;
 /// Properties of a session that one handler receives, with their keys.
 pub const CALL_PROPERTIES_BYTES_MAX: usize = 48 * 1024;
 /// Sessions that one request selects by a filter.

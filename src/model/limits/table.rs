@@ -135,6 +135,16 @@ limits! {
         "connections", "close unused connections";
     BufferBytes = "buffer_bytes", NodePool, Memory,
         "bytes of large messages in transit", "send and read large messages faster";
+    RequestBytes = "request_bytes", NodePool, Memory,
+        "bytes of large requests to clients and of their answers", "wait for the answers to earlier requests";
+    HandlerRequests = "handler_requests", NodePool, Fixed(super::HANDLER_REQUESTS_MAX),
+        "unanswered requests to each handler", "retry later, or run more handlers";
+    UnreadResults = "unread_results", NodePool, Fixed(super::UNREAD_RESULTS_MAX),
+        "large results of reads in transit", "read the earlier results first";
+    MissingTopicNotices = "missing_topic_notices", NodePool, Fixed(super::MISSING_TOPICS_MAX),
+        "subscriptions that wait for a missing-topic handler", "subscribe again later";
+    UnansweredCommands = "unanswered_commands", NodePool, Setting("limits.permits"),
+        "unanswered commands", "send the commands again, as the client libraries do";
     ClusterSessionBytes = "cluster_session_bytes", Cluster, Fixed(super::SESSIONS_BYTES_MAX),
         "bytes of sessions", "close unused sessions or unsubscribe";
     SessionBytes = "session_bytes", ClusterPool, Memory,

@@ -33,7 +33,6 @@ use quorate_gateway::context::GatewayContext;
 use quorate_gateway::session::inbox::{Inbox, wait_until};
 use quorate_gateway::session::service::{End, Response, Session};
 use quorate_protocol::ErrorCode;
-use quorate_runtime::memory::InputGate;
 use quorate_runtime::telemetry::metrics::{self, PacketCounts};
 
 /// Packets that are handled before other tasks take their turn.
@@ -67,7 +66,7 @@ impl Connection {
         let conversation = Conversation::new(context, front, &accepted);
         let Accepted { opened, keep_alive_s, .. } = accepted;
         let now = context.clock.now();
-        socket.gate = InputGate::new(opened.session.buffers().clone());
+        socket.gate.charge_to(opened.session.buffers().clone());
         let mut timers = Timers::new(keep_alive_s, now);
         timers.limit(publish_rate::waits_until(front, &opened.session, now));
         let connection = Self {
@@ -160,7 +159,8 @@ impl Connection {
 
     /// The state of the input; `None` while no packet is read.
     fn input(&self, now: Instant) -> Option<Input> {
-        self.phase.input(self.socket.output.len()).filter(|_| !self.holds(now))
+        let backlog_max = self.session.buffers().backlog_bytes_max();
+        self.phase.input(self.socket.output.len(), backlog_max).filter(|_| !self.holds(now))
     }
 
     /// The reason why the last batch of messages ended; `None` while no further one may be appended.
@@ -244,6 +244,7 @@ impl Connection {
                 return if self.socket.has_ended() { Err(Exit::LOST) } else { Ok(()) };
             };
             counted.add(first >> 4);
+            self.socket.gate.received(body.len());
             let packet = self.conversation.format.decode(first, body)?;
             if let ClientPacket::Publish(message) = &packet {
                 if message.qos == Qos::AtMostOnce {

@@ -4,9 +4,6 @@ use crate::conversation::Exit;
 use crate::outgoing::Pause;
 use crate::socket::Progress;
 
-/// Bytes of answers that a client has not read, from which on no more of its packets are.
-const BACKLOG_BYTES_MAX: usize = 256 * 1024;
-
 #[derive(Debug)]
 pub(super) enum Phase {
     /// Packets are read and messages are sent, independently of each other.
@@ -45,9 +42,9 @@ impl Phase {
     }
 
     /// The state of the input; `None` if no packet is read while the socket has `output_bytes` to write.
-    pub(super) fn input(&self, output_bytes: usize) -> Option<Input> {
+    pub(super) fn input(&self, output_bytes: usize, backlog_max: usize) -> Option<Input> {
         let Self::Serving { input, output } = self else { return None };
-        (output_bytes < output.unwritten_bytes + BACKLOG_BYTES_MAX).then_some(*input)
+        (output_bytes < output.unwritten_bytes + backlog_max).then_some(*input)
     }
 
     /// The reason why the last batch ended; `None` if no further one may be appended.
@@ -106,13 +103,13 @@ mod tests {
     #[test]
     fn unread_answers_stop_the_input_and_unread_messages_do_not() {
         let mut phase = Phase::START;
-        assert_eq!(phase.input(BACKLOG_BYTES_MAX - 1), Some(Input::Buffered));
-        assert_eq!(phase.input(BACKLOG_BYTES_MAX), None);
+        assert_eq!(phase.input(99, 100), Some(Input::Buffered));
+        assert_eq!(phase.input(100, 100), None);
         phase.appended(1, Pause::Waits);
         phase.exhausted();
-        assert_eq!(phase.input(BACKLOG_BYTES_MAX), Some(Input::Exhausted));
+        assert_eq!(phase.input(100, 100), Some(Input::Exhausted));
         phase.progressed(Progress::Read);
-        assert_eq!(phase.input(BACKLOG_BYTES_MAX), Some(Input::Buffered));
+        assert_eq!(phase.input(100, 100), Some(Input::Buffered));
     }
 
     #[test]
@@ -122,7 +119,7 @@ mod tests {
         phase = Phase::Leaving(Exit::by_node(Reason::SHUTTING_DOWN, "draining"));
         phase.progressed(Progress::Read);
         phase.progressed(Progress::Written);
-        assert_eq!((phase.input(0), phase.pause()), (None, None));
+        assert_eq!((phase.input(0, 100), phase.pause()), (None, None));
         assert_eq!(phase.take_exit().unwrap().reason.unwrap().0, Reason::SHUTTING_DOWN);
     }
 }

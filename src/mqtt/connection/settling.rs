@@ -71,7 +71,8 @@ impl Connection {
     /// A client that exceeds its rate, or does not read its answers, loses its unread packets instead of delaying the takeover.
     fn has_packets_to_settle(&mut self, until_bytes: u64, now: Instant) -> bool {
         let is_limited = self.timers.is_limited() || self.session.held_until(now).is_some();
-        match self.phase.input(self.socket.output.len()).filter(|_| !is_limited) {
+        let backlog_max = self.session.buffers().backlog_bytes_max();
+        match self.phase.input(self.socket.output.len(), backlog_max).filter(|_| !is_limited) {
             None => false,
             Some(Input::Buffered) => true,
             Some(Input::Exhausted) => {

@@ -1,5 +1,6 @@
 //! Snapshots of a log state: written from O(1) clones of its state, and loaded in place of it.
 
+use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use quorate_storage::snapshot::{
 };
 use quorate_storage::{Log, LogState};
 
+use super::replay::budget::ReaderMemory;
 use crate::log_state::replay::replayer::restore;
 use crate::log_state::replay::start_time::{ReplayBacklog, load_time, pause_after};
 use crate::log_state::state::EntryId;
@@ -83,7 +85,8 @@ impl AppliedLog {
             });
             loaded.await.map_err(io::Error::other)?
         } else {
-            self.load_in_place(&reader)
+            self.load_in_place(&reader);
+            Ok(())
         };
         loaded.inspect_err(|error| {
             // The first request counts, and consensus would report a failure of the storage.
@@ -174,7 +177,11 @@ impl AppliedLog {
             state_hash: machine.hash(),
             meta,
         };
-        let written = self.write(head, machine.clone()).await?;
+        let written = tokio::select! {
+            biased;
+            written = self.write(head, machine.clone()) => written?,
+            never = self.count_replaced(machine.state_bytes()) => match never {},
+        };
         // This clone alone holds what has been replaced or removed meanwhile.
         offload(|| drop(machine));
         if self.state.lock().resyncs != resyncs {
@@ -192,6 +199,19 @@ impl AppliedLog {
             "a snapshot was written"
         );
         Ok(written)
+    }
+
+    /// Counts what a former state of this size keeps in memory, so that readers and large messages get less meanwhile.
+    async fn count_replaced(&self, state_bytes: u64) -> Infallible {
+        let mut charge = self.journal.outline().budget().charge(ReaderMemory::Snapshots, 0);
+        let before = self.journal.written();
+        loop {
+            tokio::time::sleep(SPACE_INTERVAL).await;
+            let written = self.journal.written().saturating_sub(before);
+            charge.set(
+                (written + state_bytes).saturating_sub(self.state.size().now).min(state_bytes),
+            );
+        }
     }
 
     /// Writes a snapshot; waits while the disk is full, since nothing depends on this one. Removes
@@ -291,11 +311,13 @@ impl AppliedLog {
 
     /// Frees the state before it loads a snapshot whose checksums have been verified. The lock is held meanwhile, so the node
     /// pauses and nobody sees an empty state. This runs on the applying thread, to which the allocator returns the freed memory.
-    fn load_in_place(&self, reader: &SnapshotReader) -> io::Result<()> {
+    fn load_in_place(&self, reader: &SnapshotReader) {
         let SnapshotHead { index, term, ref meta, .. } = *reader.head();
         let mut state = self.state.lock();
         state.machine = Machine::default();
-        let machine = restore(reader).unwrap_or_else(|error| {
+        let readable =
+            |machine| self.check_level(&machine).map(|()| machine).map_err(io::Error::other);
+        let machine = restore(reader).and_then(readable).unwrap_or_else(|error| {
             // An orderly stop would serve the empty state. The next start checks the snapshot again, as after a crash.
             let _unseen = writeln!(
                 io::stderr(),
@@ -305,12 +327,10 @@ impl AppliedLog {
                 if Outdated::is_in(&error) { ExitCode::WRONG_CLUSTER } else { ExitCode::POISONED };
             std::process::exit(code.0.into())
         });
-        let is_readable = self.check_level(&machine);
         state.replace(machine, EntryId { term, index }, meta.clone());
         state.backlog = ReplayBacklog::default();
         drop(state);
         self.journal.reset(index);
-        is_readable.map_err(io::Error::other)
     }
 
     fn replace_state(&self, head: &SnapshotHead, machine: Machine) -> io::Result<()> {

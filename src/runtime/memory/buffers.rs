@@ -12,10 +12,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ledger::{Key, Ledger};
 use super::pace::Pace;
+use super::{Holder, Share, SharedPool, WIDE_WINDOW_BYTES};
 use crate::clock::Clock;
 use crate::telemetry::metrics;
 use quorate_model::limits::{ClientClass, Demand, FairShare, Limit};
@@ -30,6 +32,7 @@ const RESERVATION_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
 const PROGRESS_BYTES_MIN: usize = 256;
 /// The bytes at each end of encoded events by which equal ones are found. They include a position in the log.
 const SAMPLE_BYTES: usize = 128;
+const BACKLOG_BYTES_MAX: usize = 256 * 1024;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pool of one node.
@@ -37,6 +40,7 @@ pub struct Buffers {
     ledger: Mutex<Ledger>,
     capacity: Box<dyn Fn() -> u64 + Send + Sync>,
     is_scarce: AtomicBool,
+    windows: SharedPool,
     clock: Clock,
 }
 
@@ -46,8 +50,7 @@ pub struct BufferAccount(Arc<Account>);
 
 struct Account {
     pool: Arc<Buffers>,
-    principal: Arc<str>,
-    class: ClientClass,
+    holder: Mutex<Holder>,
     disconnect: Box<dyn Fn() + Send + Sync>,
     is_disconnected: AtomicBool,
     pace: Mutex<Pace>,
@@ -73,6 +76,7 @@ impl Buffers {
             ledger: Mutex::default(),
             capacity: Box::new(capacity),
             is_scarce: AtomicBool::new(false),
+            windows: SharedPool::default(),
             clock,
         })
     }
@@ -86,12 +90,16 @@ impl Buffers {
     ) -> BufferAccount {
         BufferAccount(Arc::new(Account {
             pool: Arc::clone(self),
-            principal,
-            class,
+            holder: Mutex::new(Holder { class, principal }),
             disconnect: Box::new(disconnect),
             is_disconnected: AtomicBool::new(false),
             pace: Mutex::default(),
         }))
+    }
+
+    /// The present size of the pool in bytes.
+    pub fn capacity(&self) -> u64 {
+        (self.capacity)()
     }
 
     /// The bytes that are counted for a principal.
@@ -139,12 +147,35 @@ impl Buffers {
 }
 
 impl BufferAccount {
-    pub(super) fn principal(&self) -> &Arc<str> {
-        &self.0.principal
+    #[must_use]
+    pub fn holder(&self) -> Holder {
+        self.0.holder.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn class(&self) -> ClientClass {
-        self.0.class
+    /// Charges further messages to another principal or class, as after a new login.
+    pub fn set_holder(&self, holder: Holder) {
+        *self.0.holder.lock().unwrap_or_else(PoisonError::into_inner) = holder;
+    }
+
+    /// The unread answers from which on a connection reads no more requests.
+    #[must_use]
+    pub fn backlog_bytes_max(&self) -> usize {
+        if self.is_scarce() { LARGE_BYTES } else { BACKLOG_BYTES_MAX }
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.0.pool.clock.now()
+    }
+
+    /// Wide windows are held for long, so they have a pool of their own, in which they cannot make transfers wait. Its last
+    /// quarter is for busy senders.
+    pub(super) fn take_window(&self, is_busy: bool) -> Option<Share> {
+        // The least capacity is not backed by free memory.
+        let bytes = self.0.pool.capacity().saturating_sub(super::BUFFER_BYTES_MIN / 4 * 3);
+        let windows = bytes / WIDE_WINDOW_BYTES as u64;
+        let size =
+            if is_busy { FairShare::above(windows) } else { FairShare::new(windows / 4 * 3, 0) };
+        self.0.pool.windows.take(size, &self.holder(), 1)
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {
@@ -161,7 +192,8 @@ impl BufferAccount {
     /// An account of the same principal for a transfer that can be ended on its own.
     #[must_use]
     pub fn for_transfer(&self, end: impl Fn() + Send + Sync + 'static) -> Self {
-        self.0.pool.account(Arc::clone(self.principal()), self.class(), end)
+        let Holder { class, principal } = self.holder();
+        self.0.pool.account(principal, class, end)
     }
 
     /// The explanation for a client that has held memory for too long; `None` for any other client.
@@ -196,9 +228,7 @@ impl BufferAccount {
 
     /// Waits for memory.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
-        let mut reservation = self.request(bytes);
-        poll_fn(|context| reservation.poll_granted(context)).await;
-        reservation
+        self.request(bytes).granted().await
     }
 
     /// Counts large output until the last slice of the result is dropped. Clients with equal output get one allocation.
@@ -239,6 +269,17 @@ impl Reservation {
         if self.is_granted { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Whether the memory may be used now.
+    pub fn is_granted(&mut self) -> bool {
+        self.poll_granted(&Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    /// Waits until the memory may be used.
+    pub async fn granted(mut self) -> Self {
+        poll_fn(|context| self.poll_granted(context)).await;
+        self
+    }
+
     /// Whether the last poll was ready.
     pub(super) fn was_granted(&self) -> bool {
         self.is_granted
@@ -271,7 +312,7 @@ impl fmt::Debug for Buffers {
 
 impl fmt::Debug for BufferAccount {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.debug_tuple("BufferAccount").field(self.principal()).finish()
+        to.debug_tuple("BufferAccount").field(&self.holder()).finish()
     }
 }
 

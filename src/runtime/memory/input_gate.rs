@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 
 use super::buffers::MESSAGE_BYTES_MAX;
+use super::receive_window::{FlowControl, ReceiveWindow};
 use super::{BufferAccount, LARGE_BYTES, Reservation};
 
 /// The reservation for the message that a connection is receiving. Without an account, as before a login, nothing waits.
@@ -13,9 +14,30 @@ pub struct InputGate {
     account: Option<BufferAccount>,
     reservation: Option<Reservation>,
     reported_bytes: usize,
+    window: Option<Box<ReceiveWindow>>,
 }
 
 impl InputGate {
+    /// Lets the gate size the receive window of a connection.
+    pub fn control(&mut self, connection: impl FlowControl + 'static) {
+        connection.set_receive_window(super::NARROW_WINDOW_BYTES);
+        self.window = Some(Box::new(ReceiveWindow::new(Box::new(connection))));
+    }
+
+    pub fn charge_to(&mut self, account: BufferAccount) {
+        if let Some(window) = &mut self.window {
+            window.widen(&account, false);
+        }
+        self.account = Some(account);
+    }
+
+    /// Records a complete message of any size.
+    pub fn received(&mut self, bytes: usize) {
+        if let (Some(window), Some(account)) = (&mut self.window, &self.account) {
+            window.received(bytes, account);
+        }
+    }
+
     #[must_use]
     pub fn new(account: BufferAccount) -> Self {
         Self { account: Some(account), ..Self::default() }
@@ -39,7 +61,12 @@ impl InputGate {
         // Messages that end at the same time are all copied at once.
         let request = || account.request((2 * length).min(MESSAGE_BYTES_MAX));
         let reservation = self.reservation.get_or_insert_with(request);
-        ready!(reservation.poll_granted(context));
+        if !reservation.was_granted() {
+            ready!(reservation.poll_granted(context));
+            if let Some(window) = &self.window {
+                window.allow_once(length.saturating_sub(received));
+            }
+        }
         if received >= self.reported_bytes + LARGE_BYTES {
             account.transferred(received - self.reported_bytes);
             self.reported_bytes = received;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::BufferAccount;
+use super::Holder;
 use super::buffers::MESSAGE_BYTES_MAX;
 use quorate_model::limits::{ClientClass, Demand, FairShare};
 
@@ -38,6 +39,7 @@ struct Usage {
 #[derive(Debug)]
 struct Lease {
     account: BufferAccount,
+    holder: Holder,
     bytes: u64,
     state: State,
 }
@@ -58,22 +60,20 @@ struct Payload {
     bytes: Bytes,
     sharers: u32,
     /// Its first client.
-    payer: BufferAccount,
+    payer: Holder,
 }
 
 impl Usage {
-    fn add(&mut self, account: &BufferAccount, bytes: u64) {
-        let principal = account.principal();
-        if account.class() == ClientClass::EndUser {
+    fn add(&mut self, Holder { class, principal }: &Holder, bytes: u64) {
+        if *class == ClientClass::EndUser {
             self.of_end_users += bytes;
         }
         self.total += bytes;
         *self.by_principal.entry(Arc::clone(principal)).or_default() += bytes;
     }
 
-    fn remove(&mut self, account: &BufferAccount, bytes: u64) {
-        let principal = account.principal();
-        if account.class() == ClientClass::EndUser {
+    fn remove(&mut self, Holder { class, principal }: &Holder, bytes: u64) {
+        if *class == ClientClass::EndUser {
             self.of_end_users -= bytes;
         }
         self.total -= bytes;
@@ -109,13 +109,11 @@ impl Ledger {
 
     /// Queues a request for memory, and returns its lease.
     pub(super) fn request(&mut self, account: &BufferAccount, bytes: u64) -> u64 {
-        let id = self.insert(account, bytes, State::Waiting(None));
-        let queue = self.waiting.entry((account.class(), Arc::clone(account.principal())));
+        let holder = account.holder();
+        let id = self.insert(account, holder.clone(), bytes, State::Waiting(None));
+        let queue = self.waiting.entry((holder.class, Arc::clone(&holder.principal)));
         let queue = queue.or_insert_with(|| {
-            self.rounds
-                .entry(account.class())
-                .or_default()
-                .push_back(Arc::clone(account.principal()));
+            self.rounds.entry(holder.class).or_default().push_back(holder.principal);
             VecDeque::new()
         });
         queue.push_back(id);
@@ -131,26 +129,33 @@ impl Ledger {
         since: Instant,
     ) -> u64 {
         let length = bytes.len() as u64;
+        let holder = account.holder();
         let payload = self.payloads.entry(key).or_insert_with(|| {
-            self.usage.add(account, length);
-            Payload { bytes: bytes.clone(), sharers: 0, payer: account.clone() }
+            self.usage.add(&holder, length);
+            Payload { bytes: bytes.clone(), sharers: 0, payer: holder.clone() }
         });
         let is_shared = payload.bytes.as_ptr() == bytes.as_ptr();
         match is_shared {
             true => payload.sharers += 1,
-            false => self.usage.add(account, length),
+            false => self.usage.add(&holder, length),
         }
-        self.insert(account, length, State::Held { since, payload: is_shared.then_some(key) })
+        self.insert(
+            account,
+            holder,
+            length,
+            State::Held { since, payload: is_shared.then_some(key) },
+        )
     }
 
     pub(super) fn count_copy(&mut self, account: &BufferAccount, bytes: u64) -> u64 {
-        self.usage.add(account, bytes);
-        self.insert(account, bytes, State::InProgress)
+        let holder = account.holder();
+        self.usage.add(&holder, bytes);
+        self.insert(account, holder, bytes, State::InProgress)
     }
 
-    fn insert(&mut self, account: &BufferAccount, bytes: u64, state: State) -> u64 {
+    fn insert(&mut self, account: &BufferAccount, holder: Holder, bytes: u64, state: State) -> u64 {
         self.last_id += 1;
-        self.leases.insert(self.last_id, Lease { account: account.clone(), bytes, state });
+        self.leases.insert(self.last_id, Lease { account: account.clone(), holder, bytes, state });
         self.last_id
     }
 
@@ -164,11 +169,10 @@ impl Ledger {
     }
 
     pub(super) fn release(&mut self, id: u64) {
-        let Some(Lease { account, bytes, state }) = self.leases.remove(&id) else { return };
+        let Some(Lease { holder, bytes, state, .. }) = self.leases.remove(&id) else { return };
         match state {
             State::Waiting(_) => {
-                let queue =
-                    self.waiting.get_mut(&(account.class(), Arc::clone(account.principal())));
+                let queue = self.waiting.get_mut(&(holder.class, holder.principal));
                 if let Some(queue) = queue
                     && let Ok(place) = queue.binary_search(&id)
                 {
@@ -176,7 +180,7 @@ impl Ledger {
                 }
             }
             State::InProgress | State::Held { payload: None, .. } => {
-                self.usage.remove(&account, bytes)
+                self.usage.remove(&holder, bytes)
             }
             State::Held { payload: Some(key), .. } => {
                 let Some(payload) = self.payloads.get_mut(&key) else { return };
@@ -214,7 +218,7 @@ impl Ledger {
                     own: own + lease.bytes,
                 };
                 if pool.admits(*class, demand) {
-                    self.usage.add(&lease.account, lease.bytes);
+                    self.usage.add(&lease.holder, lease.bytes);
                     let held = State::Held { since: now, payload: None };
                     if let State::Waiting(waker) = std::mem::replace(&mut lease.state, held) {
                         wakers.extend(waker);

@@ -4,6 +4,8 @@ mod buffers;
 mod input_gate;
 mod ledger;
 mod pace;
+mod receive_window;
+mod shared_pool;
 
 use std::path::Path;
 
@@ -11,6 +13,8 @@ use rustix::process::{Resource, getrlimit};
 
 pub use self::buffers::{BufferAccount, Buffers, LARGE_BYTES, Reservation};
 pub use self::input_gate::InputGate;
+pub use self::receive_window::{FlowControl, NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES};
+pub use self::shared_pool::{Holder, Share, SharedPool};
 use crate::config::settings::LimitSettings;
 use crate::control_group::Limit;
 

@@ -67,6 +67,11 @@ pub(crate) fn accepted(remote: SocketAddr) -> (End, WebSocketDriver) {
 }
 
 impl End {
+    #[cfg(feature = "server")]
+    pub(crate) fn set_read_ahead(&self, bytes: usize) {
+        self.0.shared.lock().read_ahead_bytes = bytes;
+    }
+
     /// The connection ends when it has received nothing for `silence`. A client's driver makes the node do the same.
     pub(super) fn new(
         side: Side,

@@ -76,6 +76,10 @@ pub(super) struct Multiplexer {
     waiters: Vec<Waker>,
     /// Waits for something to send.
     driver: Option<Waker>,
+    /// The unread data above which further messages stay in the socket.
+    pub(super) read_ahead_bytes: usize,
+    /// Waits until the socket may be read again.
+    reader: Option<Waker>,
 }
 
 impl Multiplexer {
@@ -90,6 +94,8 @@ impl Multiplexer {
             turn: 0,
             waiters: Vec::new(),
             driver: None,
+            read_ahead_bytes: usize::MAX,
+            reader: None,
         }
     }
 
@@ -156,6 +162,7 @@ impl Multiplexer {
         let room = sending.room();
         if room == 0 {
             sending.waker = Some(waker.clone());
+            wake(&mut self.reader);
             return None;
         }
         let written = sending.write(stream, pieces, room);
@@ -215,7 +222,19 @@ impl Multiplexer {
         if receiving.has_signal() {
             wake(&mut self.driver);
         }
+        wake(&mut self.reader);
         Some(read)
+    }
+
+    /// Whether the next message may be taken from the socket. A stream without credit needs it, because the credit may be
+    /// behind the unread data.
+    pub(super) fn may_receive(&mut self, waker: &Waker) -> Option<()> {
+        let streams = || self.streams.values();
+        let unread: usize = streams().filter_map(|it| Some(it.receive.as_ref()?.unread)).sum();
+        let may = unread <= self.read_ahead_bytes
+            || streams().filter_map(|it| it.send.as_ref()).any(Sending::lacks_credit);
+        self.reader = (!may).then(|| waker.clone());
+        may.then_some(())
     }
 
     /// Takes nothing more of a stream.
@@ -224,6 +243,7 @@ impl Multiplexer {
         if let Some(receiving) = receiving.filter(|receiving| !receiving.is_done) {
             receiving.is_done = true;
             receiving.drop_pieces();
+            wake(&mut self.reader);
             receiving.stop = receiving.end.is_none().then_some(code);
             wake(&mut self.driver);
         }

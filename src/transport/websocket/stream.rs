@@ -70,6 +70,10 @@ impl Sending {
         !self.next.is_empty() || (self.end.is_some() && !self.is_end_sent)
     }
 
+    pub(super) fn lacks_credit(&self) -> bool {
+        self.unread + MESSAGE_COST >= WINDOW_BYTES
+    }
+
     /// Bytes that can be written now.
     pub(super) fn room(&self) -> usize {
         let (cost, used) = match self.next.len() {
@@ -120,7 +124,7 @@ impl Sending {
 pub(super) struct Receiving {
     pub(super) pieces: VecDeque<Bytes>,
     /// The cost of the pieces.
-    unread: usize,
+    pub(super) unread: usize,
     /// The cost of what has been taken, and not credited yet.
     pub(super) taken: usize,
     /// The end has come: clean, or as a reset.

@@ -19,7 +19,6 @@ use quorate_gateway::context::admission::ConnectionKind;
 use quorate_gateway::context::{GatewayContext, HEARTBEAT_MAX, READS_MAX};
 use quorate_gateway::native::encode::NATIVE;
 use quorate_gateway::session::inbox::{Inbox, wait_until};
-use quorate_gateway::session::network_permits::NetworkPermit;
 use quorate_gateway::session::open::{ClientAddress, Opened};
 use quorate_gateway::session::request::reads::{ReadJob, RowsOrder};
 use quorate_gateway::session::service::{End, RequestedCommand, Response, Session, SessionEvent};
@@ -28,6 +27,7 @@ use quorate_protocol::command::ClientCommand;
 use quorate_protocol::handshake::Credentials;
 use quorate_protocol::read::{Answer as ReadAnswer, Fetch, Level, Query, Read, ReadReply, Row};
 use quorate_protocol::server_message::{Acknowledged, Reply};
+use quorate_runtime::memory::Share;
 use quorate_runtime::telemetry::metrics;
 
 /// A session ends when it has had no request for so long.
@@ -108,7 +108,7 @@ pub(crate) struct Page {
     /// There are others after the last one.
     pub(crate) more: bool,
     /// The permit of many rows, to be kept until they have been sent.
-    pub(crate) held: Option<NetworkPermit>,
+    pub(crate) held: Option<Share>,
 }
 
 /// A command that waits for its answer.

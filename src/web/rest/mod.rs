@@ -41,10 +41,10 @@ use tokio::time::Instant;
 use crate::pool::{Requester, Upload};
 use crate::problem::Problem;
 use crate::{WebContext, unread};
-use quorate_gateway::session::network_permits::NetworkPermit;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::clock::Clock;
 use quorate_runtime::memory::LARGE_BYTES;
+use quorate_runtime::memory::Share;
 
 /// What all paths of topics begin with.
 const TOPICS: &str = "/v1/topics/";
@@ -139,7 +139,7 @@ async fn whole(
 
 /// The body of an answer. `held`: the permit of many rows; it is released when the connection has taken the
 /// last part of the body, or has ended.
-fn paced(requester: &Requester, body: Bytes, held: Option<NetworkPermit>) -> Body {
+fn paced(requester: &Requester, body: Bytes, held: Option<Share>) -> Body {
     if held.is_none() {
         return body.into();
     }

@@ -16,11 +16,11 @@ use crate::rest::{json, json_text, paced};
 use crate::unread;
 use quorate_domain::topic::headers::Headers;
 use quorate_domain::topic::specification::TopicType;
-use quorate_gateway::session::network_permits::NetworkPermit;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::command::ClientCommand;
 use quorate_protocol::json::{put, put_text, put_value};
 use quorate_protocol::read::{Bound, Fetch, Limit, Row};
+use quorate_runtime::memory::Share;
 
 /// JSON values, a line for each.
 pub(super) const NDJSON: &str = "application/x-ndjson";
@@ -39,7 +39,7 @@ struct Pages {
     first: Option<Page>,
     has_more: bool,
     /// The permit of the page that is being sent.
-    sent: Option<NetworkPermit>,
+    sent: Option<Share>,
 }
 
 /// Lists topics: a page in JSON, or all of them in lines.

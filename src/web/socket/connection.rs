@@ -25,9 +25,6 @@ use quorate_runtime::memory::BufferAccount;
 use quorate_runtime::supervisor::OwnedTask;
 use quorate_runtime::telemetry::metrics;
 
-/// Bytes of answers that wait for the socket from which on no more requests are read, nor replies of reads
-/// added. So what waits is little more than this: the answers of what is under way.
-const BACKLOG_BYTES_MAX: usize = 256 * 1024;
 /// Lines that are handled before answers are.
 const LINES_PER_TURN: usize = 256;
 /// Responses for which a connection keeps memory.
@@ -109,7 +106,8 @@ pub(super) fn run(
             if let Err(end) = client.send_answers() {
                 break end;
             }
-            let has_room = client.answers.lines.len() < BACKLOG_BYTES_MAX;
+            let has_room =
+                client.answers.lines.len() < client.session.buffers().backlog_bytes_max();
             let held_until = client.session.held_until(client.context.clock.now());
             let reads = !inbox.is_draining() && has_room && held_until.is_none();
             let has_lines = !client.lines.is_empty();

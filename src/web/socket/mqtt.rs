@@ -24,6 +24,7 @@ use crate::WebContext;
 use crate::client_stream::ClientConnection;
 use crate::problem::Problem;
 use quorate_protocol::ErrorCode;
+use quorate_runtime::memory::InputGate;
 
 pub(crate) const PATH: &str = "/mqtt";
 /// The standard's name, and the name that clients of MQTT 3.1 ask for.
@@ -90,7 +91,7 @@ pub(crate) async fn upgrade(
             is_answered: false,
             has_ended: false,
         });
-        front.serve(stream, remote, None, &connection.permit()).await;
+        front.serve(stream, InputGate::default(), remote, None, &connection.permit()).await;
     });
     switch_protocols(&headers, subprotocol)
 }

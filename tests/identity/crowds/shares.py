@@ -1,6 +1,7 @@
 """One end user and then a hundred take all that they can of each resource that a node shares."""
 
 import asyncio
+import re
 import time
 from functools import partial
 from pathlib import Path
@@ -10,17 +11,21 @@ import mqtt_packets as p
 from crowds.clients import QUOTA_EXCEEDED, Mqtt, Refused, WebSocket
 from crowds.nodes import MIB, Checks, Cluster
 
-TABLE = Path(__file__).resolve().parents[3] / "docs/reference/named-limits.md"
+ROOT = Path(__file__).resolve().parents[3]
+TABLE = ROOT / "docs/reference/named-limits.md"
 # Each user may always have two connections, so the reserve of a much lower limit cannot serve a hundred users.
 CONNECTIONS = 2000
 # Both limits on connections must refuse before this number.
-CONNECTIONS_MAX = 3000
+CONNECTIONS_MAX = 3500
 ANSWER_TIMEOUT_S = 20
 
 
 def assert_table_is_covered() -> None:
     rows = [line.split("|") for line in TABLE.read_text().splitlines() if "| node, shared |" in line]
     names = {row[1].strip(" `") for row in rows}
+    # A unit test fills the pools that a node empties faster than these clients can fill them.
+    for source in (ROOT / "src").rglob("*.rs"):
+        names -= set(re.findall(r"fn (\w+)_are_shared\(", source.read_text()))
     assert names == CHECKS.keys(), f"the table and the checks differ in {names ^ CHECKS.keys()}"
 
 

@@ -231,10 +231,9 @@ async fn fetch(raw: &mut Raw, selector: &str) -> Answer {
     reply.answer
 }
 
-/// Of eight places one address has one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_of_all_sessions_that_are_not_read_are_bounded() {
-    let limits = GatewayLimits { fetches_unsent: 8, ..GatewayLimits::default() };
+    let limits = GatewayLimits { fetches_unsent: 1, ..GatewayLimits::default() };
     let node = Node::start_with(limits).await;
     let writer = node.client().await;
     add_big_topics(&writer).await;

@@ -55,10 +55,13 @@ impl ConsoleTokens {
     }
 
     pub(super) fn remove_of(&mut self, principal: &str) {
+        self.remove_all(self.hashes_of(principal).cloned().collect());
+    }
+
+    pub(crate) fn hashes_of(&self, principal: &str) -> impl Iterator<Item = &String> {
         let first = (principal.to_owned(), String::new());
-        let own = self.by_principal.range(first..).take_while(|(name, _)| name == principal);
-        let hashes = own.map(|(_, hash)| hash.clone()).collect();
-        self.remove_all(hashes);
+        let own = self.by_principal.range(first..).take_while(move |(name, _)| name == principal);
+        own.map(|(_, hash)| hash)
     }
 
     fn remove_all(&mut self, hashes: Vec<String>) {

@@ -38,6 +38,9 @@ impl SecurityStore {
                     is_public,
                     "a user can write a removal policy that removes foreign topics after an import",
                 ),
+                Safeguard::LocalOwnersNeedBackend => {
+                    (is_public, "the owner that a user names for a local topic needs no permission")
+                }
                 Safeguard::RemovalEndsSessions => {
                     (is_public, "the sessions of a removed principal keep their roles")
                 }

@@ -9,7 +9,7 @@ use imbl::OrdMap;
 
 use crate::hash::{ItemKind, ItemSum, digest, item};
 use crate::id::{Index, Position};
-use crate::limits::{PRINCIPAL_REMAINDERS_MAX, REMAINDERS_MAX};
+use crate::limits::{ClientClass, Demand, FairShare, PRINCIPAL_REMAINDERS_MAX, REMAINDERS_MAX};
 
 /// The values that were dealt to one subscription after a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub(crate) struct Remainders {
     by_group: OrdMap<(Arc<str>, Index), Remainder>,
     per_principal: OrdMap<Arc<str>, usize>,
     sum: ItemSum,
+    /// Set before each command from feature level 8 on. It is no part of the state.
+    pub(crate) has_reserve: bool,
 }
 
 impl Remainder {
@@ -66,10 +68,20 @@ impl Remainders {
 
     /// False if it is there already, or there is no room for it.
     pub(crate) fn add(&mut self, remainder: Remainder) -> bool {
+        let own = self.per_principal.get(&remainder.principal).unwrap_or(&0) + 1;
+        let demand = Demand { total: self.by_group.len() as u64 + 1, own: own as u64 };
+        let most = REMAINDERS_MAX as u64;
+        let pool =
+            if self.has_reserve { FairShare::doubled(most) } else { FairShare::new(most, 0) };
+        own <= PRINCIPAL_REMAINDERS_MAX
+            && pool.admits(ClientClass::EndUser, demand)
+            && self.restore(remainder)
+    }
+
+    /// Adds a remainder that was admitted earlier. False if it is there already.
+    pub(crate) fn restore(&mut self, remainder: Remainder) -> bool {
         let key = (Arc::clone(&remainder.name), remainder.since);
-        let is_taken = self.by_group.len() < REMAINDERS_MAX
-            && self.per_principal.get(&remainder.principal) < Some(&PRINCIPAL_REMAINDERS_MAX)
-            && !self.by_group.contains_key(&key);
+        let is_taken = !self.by_group.contains_key(&key);
         if is_taken {
             self.sum.add(remainder.item());
             *self.per_principal.entry(Arc::clone(&remainder.principal)).or_default() += 1;
@@ -125,6 +137,10 @@ mod tests {
             }
         }
         assert_eq!(remainders.of_group("1").count(), PRINCIPAL_REMAINDERS_MAX);
+        let first = remainders.iter().next().unwrap().clone();
+        let small = Remainder { name: "new".into(), principal: "new".into(), ..first };
+        assert!(!remainders.add(small.clone()));
+        assert!(Remainders { has_reserve: true, ..remainders.clone() }.add(small));
         remainders.remove_group("1");
         assert_eq!(remainders.iter().count(), REMAINDERS_MAX - PRINCIPAL_REMAINDERS_MAX);
         assert_eq!(remainders.hash(), remainders.recomputed_hash());

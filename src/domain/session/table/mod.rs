@@ -290,6 +290,7 @@ impl SessionTable {
         let growth = if is_same { bytes.saturating_sub(former_bytes) } else { bytes };
         self.check_room(&session, bytes, growth)?;
         if !is_same {
+            self.check_session_count(self.usage_of(session.principal()))?;
             let former = former.principal().to_owned();
             self.messaging.change_principal(id, &former, session.principal());
         }

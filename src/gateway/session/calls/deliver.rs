@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::choice::{Choice, PassedOver, PathCall, choose};
+use super::pending::Asker;
 use crate::context::{GatewayContext, REQUEST_TIMEOUT_MAX};
 use crate::session::credentials::authenticate::catch_up;
 use crate::session::credentials::rights_cache::RightsCache;
@@ -173,10 +174,7 @@ pub(super) async fn to_session(
     }
     let patience = deadline.saturating_duration_since(context.clock.now());
     let wait_ms = u32::try_from(milliseconds(patience)).unwrap_or(u32::MAX);
-    let sender = match &call {
-        SessionCall::Request(request) => request.sender,
-        SessionCall::MissingTopics(missing) => missing.session,
-    };
+    let sender = sender_of(&call);
     let question = ForwardedCall { session, call, wait_ms }.encode();
     let calls = context.replication.calls();
     let place = calls.place(host, CallPurpose::Call, sender.0);
@@ -208,13 +206,27 @@ async fn left(context: &GatewayContext, session: SessionId, epoch: u32) {
     }
 }
 
+fn sender_of(call: &SessionCall) -> SessionId {
+    match call {
+        SessionCall::Request(request) => request.sender,
+        SessionCall::MissingTopics(missing) => missing.session,
+    }
+}
+
 async fn call_here(
     context: &GatewayContext,
     session: SessionId,
     call: SessionCall,
     deadline: Instant,
 ) -> CallOutcome {
-    let asked = match context.registry.call(session, call) {
+    let asked = {
+        let view = context.replication.shared_view();
+        let sender = view.session(sender_of(&call));
+        let (principal, roles) = sender.map(|it| (it.principal(), it.roles())).unwrap_or_default();
+        let class = || context.entitlement_in(&view, principal, roles).class;
+        context.registry.call(session, call, Asker { principal, class: &class })
+    };
+    let asked = match asked {
         Ok(asked) => asked,
         Err(outcome) => return outcome,
     };

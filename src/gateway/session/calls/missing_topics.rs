@@ -16,6 +16,7 @@ use quorate_domain::selector::Selector;
 use quorate_domain::session::filter::FilteredSession;
 use quorate_domain::session::handlers::HandlerKind;
 use quorate_protocol::read::requests::{MissingTopics, SessionCall};
+use quorate_runtime::memory::Holder;
 
 /// How long the handlers may take to receive all notifications of a selection.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,13 +29,18 @@ fn are_handled(context: &GatewayContext) -> bool {
 
 /// Sessions have subscribed to topics. If these are missing, who handles that is notified for each session. Selections
 /// over the node's limit are left out: clients may select more than handlers take.
-pub(crate) fn selected(context: &Arc<GatewayContext>, sessions: Vec<SessionId>, selector: &str) {
+pub(crate) fn selected(
+    context: &Arc<GatewayContext>,
+    holder: &Holder,
+    sessions: Vec<SessionId>,
+    selector: &str,
+) {
     if !are_handled(context) {
         return;
     }
     // It has been parsed before.
     let Ok(selector) = Selector::parse(selector) else { return };
-    let Ok(permit) = Arc::clone(&context.permits.missing_topics).try_acquire_owned() else {
+    let Ok(permit) = context.permits.take_notice(holder) else {
         return;
     };
     let context = Arc::clone(context);

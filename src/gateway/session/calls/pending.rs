@@ -1,16 +1,27 @@
 //! Calls that wait for the answers of clients of this node.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::{ClientClass, Demand, FairShare, HANDLER_REQUESTS_MAX};
 
-/// Calls that wait for one client under one name. Those of a handler's credentials wait outside for room; requests are
-/// refused.
-const PENDING_MAX: usize = 256;
+/// The principal that asks a question.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker<'a> {
+    pub(crate) principal: &'a str,
+    /// It is needed only when the mailbox is full.
+    pub(crate) class: &'a dyn Fn() -> ClientClass,
+}
+
+impl Asker<'_> {
+    /// A client that has not logged in yet.
+    pub(crate) const ANONYMOUS: Self = Self { principal: "", class: &|| ClientClass::EndUser };
+}
 
 /// The session that has to answer, and the name under which it does.
 type Mailbox = (SessionId, String);
@@ -21,11 +32,14 @@ pub(crate) struct PendingCalls<Q, A> {
     mailboxes: Mutex<BTreeMap<Mailbox, VecDeque<Pending<Q, A>>>>,
     /// Notified when a question has come.
     arrived: Notify,
+    hasher: RandomState,
 }
 
 #[derive(Debug)]
 struct Pending<Q, A> {
     id: u64,
+    /// A hash of the asker's principal, which saves an allocation for each request.
+    asker: u64,
     /// None: the client has it.
     question: Option<Q>,
     answer: oneshot::Sender<Result<A, Unanswered>>,
@@ -66,7 +80,7 @@ impl<Q, A> Drop for Asked<'_, Q, A> {
 
 impl<Q, A> Default for PendingCalls<Q, A> {
     fn default() -> Self {
-        Self { mailboxes: Mutex::default(), arrived: Notify::new() }
+        Self { mailboxes: Mutex::default(), arrived: Notify::new(), hasher: RandomState::new() }
     }
 }
 
@@ -78,16 +92,22 @@ impl<Q, A> PendingCalls<Q, A> {
         name: &str,
         id: u64,
         question: Q,
+        Asker { principal, class }: Asker<'_>,
     ) -> Option<Asked<'_, Q, A>> {
+        let asker = self.hasher.hash_one(principal);
         let (sender, answer) = oneshot::channel();
         let mailbox = (session, name.to_owned());
         {
             let mut mailboxes = self.lock();
             let waiting = mailboxes.entry(mailbox.clone()).or_default();
-            if waiting.len() >= PENDING_MAX {
-                return None;
+            if waiting.len() >= HANDLER_REQUESTS_MAX {
+                let own = waiting.iter().filter(|it| it.asker == asker).count() as u64 + 1;
+                let demand = Demand { total: waiting.len() as u64 + 1, own };
+                FairShare::doubled(HANDLER_REQUESTS_MAX as u64)
+                    .admits(class(), demand)
+                    .then_some(())?;
             }
-            waiting.push_back(Pending { id, question: Some(question), answer: sender });
+            waiting.push_back(Pending { id, asker, question: Some(question), answer: sender });
         }
         self.arrived.notify_waiters();
         Some(Asked { pending: self, mailbox, id, answer })
@@ -162,8 +182,9 @@ mod tests {
     #[test]
     fn calls_of_one_client_are_bounded_and_their_places_are_freed() {
         let pending = PendingCalls::<u64, u64>::default();
-        let ask = |name, id| pending.ask(SESSION, name, id, id);
-        let mut waiting: Vec<_> = (0..PENDING_MAX as u64).map(|id| ask("h", id).unwrap()).collect();
+        let ask = |name, id| pending.ask(SESSION, name, id, id, Asker::ANONYMOUS);
+        let mut waiting: Vec<_> =
+            (0..HANDLER_REQUESTS_MAX as u64).map(|id| ask("h", id).unwrap()).collect();
         assert!(ask("h", 999).is_none());
         // Others have room.
         assert!(ask("i", 1).is_some());
@@ -178,8 +199,9 @@ mod tests {
     fn a_client_receives_a_question_once_and_answers_its_own_only() {
         let pending = PendingCalls::<&str, &str>::default();
         let mut arrived = Box::pin(pending.arrived());
-        let mut first = Box::pin(pending.ask(SESSION, "h", 1, "one").unwrap().answer());
-        let second = pending.ask(SESSION, "h", 2, "two").unwrap().answer();
+        let mut first =
+            Box::pin(pending.ask(SESSION, "h", 1, "one", Asker::ANONYMOUS).unwrap().answer());
+        let second = pending.ask(SESSION, "h", 2, "two", Asker::ANONYMOUS).unwrap().answer();
         assert!((&mut arrived).now_or_never().is_some());
         assert_eq!(pending.next(SessionId(2), "h"), None);
         assert_eq!(pending.next(SESSION, "h"), Some((1, "one")));
@@ -195,11 +217,11 @@ mod tests {
     #[test]
     fn the_end_of_a_connection_says_what_the_client_may_have_received() {
         let pending = PendingCalls::<&str, &str>::default();
-        let taken = pending.ask(SESSION, "", 1, "one").unwrap().answer();
+        let taken = pending.ask(SESSION, "", 1, "one", Asker::ANONYMOUS).unwrap().answer();
         assert!(pending.next(SESSION, "").is_some());
-        let left = pending.ask(SESSION, "", 2, "two").unwrap().answer();
-        let others = pending.ask(SessionId(2), "", 3, "three").unwrap();
-        let withheld = pending.ask(SESSION, "", 4, "four").unwrap().answer();
+        let left = pending.ask(SESSION, "", 2, "two", Asker::ANONYMOUS).unwrap().answer();
+        let others = pending.ask(SessionId(2), "", 3, "three", Asker::ANONYMOUS).unwrap();
+        let withheld = pending.ask(SESSION, "", 4, "four", Asker::ANONYMOUS).unwrap().answer();
         pending.withhold(SESSION, "", 4);
         assert_eq!(withheld.now_or_never(), Some(Err(Unanswered { was_taken: false })));
         pending.end(SESSION, "");
@@ -207,5 +229,16 @@ mod tests {
         assert_eq!(left.now_or_never(), Some(Err(Unanswered { was_taken: false })));
         assert_eq!(pending.lock().len(), 1);
         drop(others);
+    }
+
+    #[test]
+    fn handler_requests_are_shared() {
+        let pending = PendingCalls::<(), ()>::default();
+        let ids = std::cell::RefCell::new(0..);
+        let served = crate::permits::tests::after_a_crowd(|holder| {
+            let asker = Asker { principal: &holder.principal, class: &|| holder.class };
+            pending.ask(SESSION, "", ids.borrow_mut().next()?, (), asker)
+        });
+        assert_eq!(served, (HANDLER_REQUESTS_MAX, [true; 3]));
     }
 }

@@ -1,6 +1,5 @@
 //! Carries one request of a session to another client, and the answer back.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,12 +7,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::requests;
 use crate::context::GatewayContext;
-use crate::session::network_permits::NetworkPermit;
+use crate::session::refusal::RETRY_MS;
 use crate::session::request::reads::freshness::{Freshness, begin_by};
-use crate::session::request::reads::reply::{hold_if_large, reply_at, reply_refusing};
+use crate::session::request::reads::refused;
+use crate::session::request::reads::reply::{reply_at, reply_refusing};
 use quorate_domain::id::SessionId;
+use quorate_protocol::ErrorCode;
 use quorate_protocol::read::requests::SendRequest;
 use quorate_protocol::read::{Answer, ReadReply};
+use quorate_runtime::memory::{BufferAccount, LARGE_BYTES, Share};
 use quorate_runtime::telemetry::metrics;
 
 /// A request to another client that the session's inbox is to send.
@@ -21,8 +23,7 @@ use quorate_runtime::telemetry::metrics;
 pub struct RequestJob {
     pub(crate) context: Arc<GatewayContext>,
     pub(crate) sender: SessionId,
-    /// The sender's network, for the limits of large requests and answers.
-    pub(crate) network: Option<IpAddr>,
+    pub(crate) buffers: BufferAccount,
     pub(crate) correlation: u64,
     pub(crate) asked: SendRequest,
     pub(crate) freshness: Freshness,
@@ -37,7 +38,7 @@ pub struct RequestDone {
     pub(crate) reply: ReadReply,
     _unanswered: OwnedSemaphorePermit,
     /// The node's permit for a large answer.
-    _large: Option<NetworkPermit>,
+    _large: Option<Share>,
 }
 
 impl RequestDone {
@@ -56,8 +57,15 @@ impl RequestJob {
     pub(crate) async fn run(self: Box<Self>) -> RequestDone {
         let reply = self.exchange().await;
         let mut reply = reply.unwrap_or_else(|refusal| reply_refusing(&self.context, refusal));
+        let bytes = match &reply.answer {
+            Answer::Response(value) => value.bytes.as_ref(),
+            _ => None,
+        };
         // A request that was answered must not be sent again, so a refusal names no time for a retry.
-        let large = hold_if_large(&self.context, self.network, &mut reply.answer, None);
+        let large = self.hold(bytes, None).unwrap_or_else(|refusal| {
+            reply.answer = refusal;
+            None
+        });
         if let Answer::Refused { code, .. } = &reply.answer {
             metrics::request_refused(*code);
         }
@@ -69,8 +77,18 @@ impl RequestJob {
         }
     }
 
+    /// Counts a value if it is large.
+    fn hold(&self, value: Option<&Bytes>, retry_ms: Option<u32>) -> Result<Option<Share>, Answer> {
+        let Some(value) = value.filter(|it| it.len() > LARGE_BYTES) else { return Ok(None) };
+        let capacity = self.context.buffers.capacity();
+        let share =
+            self.context.permits.take_request(&self.buffers.holder(), value.len(), capacity);
+        share.map(Some).map_err(|it| refused(ErrorCode::TooManyRequests, &it.to_string(), retry_ms))
+    }
+
     async fn exchange(&self) -> Result<ReadReply, Answer> {
         let context = &self.context;
+        let _large = self.hold(self.asked.value.bytes.as_ref(), Some(RETRY_MS))?;
         let deadline = context.clock.now() + self.freshness.patience;
         if !self.freshness.is_reached(context) {
             // Boxed, so that the future of every other request stays small.
@@ -82,8 +100,7 @@ impl RequestJob {
             requests::check(&context.credentials.rights, &view, self.sender, &self.asked)?;
             view.applied()
         };
-        let answer =
-            requests::send(context, self.sender, self.network, &self.asked, deadline).await?;
+        let answer = requests::send(context, self.sender, &self.asked, deadline).await?;
         Ok(reply_at(context, entry, answer))
     }
 }

@@ -1,6 +1,5 @@
 //! Requests of clients to other clients: to the handler of a path, or to a session.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use crate::session::refusal::RETRY_MS;
 use crate::session::request::reads::{has_ended, refused};
 use crate::session::request::translate::{self, InvalidRequest};
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::Limit;
 use quorate_domain::limits::RECIPIENTS_MAX;
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -29,9 +29,8 @@ use quorate_protocol::read::requests::{
     CallAnswer, CallOutcome, Recipients, RecipientsQuery, RequestCall, SendRequest, SessionCall,
 };
 use quorate_protocol::topic::WireValue;
+use quorate_runtime::telemetry::metrics;
 
-/// Values over this size need a permit of the node for as long as their request takes.
-const SMALL_VALUE_BYTES: usize = 16 * 1024;
 /// The pause after which a session that is changing its node is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Characters of a handler's explanation that the sender receives.
@@ -85,16 +84,9 @@ pub(crate) fn refuse_sessionless(asked: &SendRequest) -> Answer {
 pub(super) async fn send(
     context: &Arc<GatewayContext>,
     sender: SessionId,
-    network: Option<IpAddr>,
     asked: &SendRequest,
     deadline: Instant,
 ) -> Result<Answer, Answer> {
-    let bytes = asked.value.bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let permit = (bytes > SMALL_VALUE_BYTES).then(|| context.permits.large_requests.take(network));
-    if matches!(permit, Some(None)) {
-        let text = "too many large requests are pending, from this address or from all clients; try again later";
-        return Err(refused(ErrorCode::TooManyRequests, text, Some(RETRY_MS)));
-    }
     let answer = match asked.session {
         Some(session) => ask_session(context, sender, session, asked, deadline).await?,
         None => ask_handler(context, sender, asked, deadline).await?,
@@ -122,7 +114,7 @@ async fn ask_handler(
     let code = match to_handler(context, handler, deadline).await {
         Handled::Answered(answer) => return Ok(answer),
         Handled::NoHandler => ErrorCode::NoHandler,
-        Handled::Busy => ErrorCode::HandlerBusy,
+        Handled::Busy => return Err(busy()),
         Handled::Lost => ErrorCode::RequestLost,
         Handled::TimedOut => ErrorCode::RequestTimeout,
         Handled::Denied(missing) => return Err(denied(&missing)),
@@ -164,7 +156,7 @@ async fn ask_session(
         }
         match to_session(context, session, call.clone(), deadline).await {
             CallOutcome::Answered(answer) => return Ok(answer),
-            CallOutcome::Busy => break ErrorCode::HandlerBusy,
+            CallOutcome::Busy => return Err(busy()),
             CallOutcome::Lost => break ErrorCode::RequestLost,
             CallOutcome::TimedOut => break ErrorCode::RequestTimeout,
             CallOutcome::NotTaken => break ErrorCode::NoRequestStream,
@@ -178,6 +170,11 @@ async fn ask_session(
         tokio::time::sleep_until(again).await;
     };
     Err(refused(code, "", None))
+}
+
+fn busy() -> Answer {
+    metrics::limit_exceeded(Limit::HandlerRequests);
+    refused(ErrorCode::HandlerBusy, &Limit::HandlerRequests.exceeded().to_string(), None)
 }
 
 fn denied(missing: &Denied) -> Answer {

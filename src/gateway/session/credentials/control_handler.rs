@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::context::GatewayContext;
+use crate::session::calls::pending::Asker;
 use quorate_domain::id::{Index, NodeId, SessionId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -199,7 +200,13 @@ async fn decide(
     handler: &str,
     shown: ShownCredentials,
 ) -> Option<CredentialsVerdict> {
-    let asked = context.calls.pending_credentials.ask(session, handler, shown.id, shown)?;
+    let asked = context.calls.pending_credentials.ask(
+        session,
+        handler,
+        shown.id,
+        shown,
+        Asker::ANONYMOUS,
+    )?;
     asked.answer().await.ok()
 }
 

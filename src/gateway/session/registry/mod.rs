@@ -20,6 +20,7 @@ pub(crate) use registration::{Notice, Notices, Registration};
 pub use settling::SettleRequest;
 
 use crate::delivery::fanout::outbox::Outbox;
+use crate::session::calls::pending::Asker;
 use crate::session::calls::pending::{Asked, PendingCalls};
 use quorate_domain::effect::{ChangedSession, SessionChange};
 use quorate_domain::id::{NodeId, SessionId};
@@ -245,6 +246,7 @@ impl Registry {
         &self,
         session: SessionId,
         call: SessionCall,
+        asker: Asker<'_>,
     ) -> Result<Asked<'_, SessionCall, CallAnswer>, CallOutcome> {
         // A connection that ends meanwhile ends the call too.
         let mut sessions = self.lock();
@@ -257,7 +259,7 @@ impl Registry {
         // A move would lose the calls that it works on.
         entry.movable_since = None;
         let number = self.next_call.fetch_add(1, Ordering::Relaxed);
-        let asked = self.calls.ask(session, CALLS, number, call).ok_or(CallOutcome::Busy)?;
+        let asked = self.calls.ask(session, CALLS, number, call, asker).ok_or(CallOutcome::Busy)?;
         entry.called.notify_one();
         Ok(asked)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::context::GatewayContext;
+use crate::context::admission::ConnectionKind;
 use crate::session::credentials::authenticate::{Authenticated, authenticate};
 use crate::session::credentials::control_handler::{Service, service_of};
 use crate::session::refusal::OpenRefused;
@@ -72,6 +73,11 @@ pub(super) async fn reauthenticate(
     let shown = Box::pin(authenticate(context, &reader.client, credentials)).await;
     let Authenticated { principal, roles, properties, seen } =
         shown.map_err(|OpenRefused { code, text, retry_ms, .. }| refused(code, &text, retry_ms))?;
+    if *principal != *reader.principal {
+        context
+            .take_slot(&principal, &roles, ConnectionKind::OtherSession, false)
+            .map_err(|OpenRefused { code, text, .. }| refused(code, &text, None))?;
+    }
     let cluster = context.replication.view().configuration().feature_level();
     let properties =
         if cluster >= FeatureLevel::CORRECTIONS { granted(properties) } else { properties };

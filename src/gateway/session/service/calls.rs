@@ -31,7 +31,7 @@ impl Session {
         out.push(Response::Request(Box::new(RequestJob {
             context: Arc::clone(&self.context),
             sender: self.session,
-            network: self.client.network,
+            buffers: self.buffers.clone(),
             correlation,
             asked,
             freshness,

@@ -241,11 +241,21 @@ impl Session {
                 return Ok(());
             }
             Some(Note::SelectsForOthers(selected)) if !matches!(outcome, Outcome::Rejected(_)) => {
-                missing_topics::selected(&self.context, selected.sessions, &selected.selector);
+                missing_topics::selected(
+                    &self.context,
+                    &self.buffers.holder(),
+                    selected.sessions,
+                    &selected.selector,
+                );
             }
             Some(Note::ChangesInterest(selected)) if !matches!(outcome, Outcome::Rejected(_)) => {
                 if let Some(Selected { selector, .. }) = selected {
-                    missing_topics::selected(&self.context, vec![self.session], &selector);
+                    missing_topics::selected(
+                        &self.context,
+                        &self.buffers.holder(),
+                        vec![self.session],
+                        &selector,
+                    );
                 }
                 let has_waited = self.events.past.is_some();
                 self.follow(request, index, out);

@@ -49,6 +49,7 @@ use quorate_domain::session::profile::CLIENT_ADDRESS;
 use quorate_domain::session::record::Session as Record;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::delivery::BY_OTHERS;
+use quorate_runtime::memory::Holder;
 use quorate_runtime::memory::{BufferAccount, Reservation};
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
@@ -115,6 +116,9 @@ impl Session {
         let rights = context.credentials.rights.of(view, record);
         let principal: Arc<str> = record.principal().into();
         let entitlement = rights.entitlement(view.configuration().security().store(), &principal);
+        for commands in local.iter().map(|it| &it.commands).chain([&commands]) {
+            commands.proposer.set_class(entitlement.class);
+        }
         let registry = Arc::downgrade(&context.registry);
         let session = record.id();
         let epoch = record.epoch();
@@ -286,19 +290,23 @@ impl Session {
         self.permitted.clear();
         if *self.principal != *record.principal() {
             self.principal = record.principal().into();
-            // If the new principal has no room, the connection keeps counting for the former one.
-            if let Ok(slot) =
-                self.context.take_slot(record.principal(), record.roles(), self.slot.kind, false)
+            match self.context.take_slot(record.principal(), record.roles(), self.slot.kind, false)
             {
-                self.slot = slot;
+                Ok(slot) => self.slot = slot,
+                // Another connection has taken the room since the login was checked.
+                Err(_) => self.context.registry.disconnect(self.session, self.epoch),
             }
         }
         self.entitlement =
             self.rights.entitlement(view.configuration().security().store(), &self.principal);
+        let class = self.entitlement.class;
+        self.buffers.set_holder(Holder { class, principal: Arc::clone(&self.principal) });
+        self.commands.proposer.set_class(class);
         self.commands.proposer.set_principal(record.principal());
         self.commands.proposer.set_role_version(view.authority(record));
         self.events.subscriber.set_delivery(record.profile().delivery());
         if let Some(local) = &self.local {
+            local.commands.proposer.set_class(class);
             local.commands.proposer.set_principal(record.principal());
             local.commands.proposer.set_role_version(view.authority(record));
             local.subscriber.set_delivery(record.profile().delivery());

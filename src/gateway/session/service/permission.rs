@@ -20,6 +20,7 @@ use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::security::disclosure::Asker;
 use quorate_domain::security::permission::PathPermission;
+use quorate_domain::security::permission::Safeguard;
 use quorate_domain::session::trees::SessionTree;
 use quorate_domain::topic::tree::TopicTree;
 use quorate_protocol::ErrorCode;
@@ -196,7 +197,7 @@ fn check_local_owner(
     let configuration = view.configuration();
     if let Target::Path(_, access) = command.target()
         && access.specification().is_some_and(|it| it.owner().is_some())
-        && configuration.feature_level() >= FeatureLevel::FAIR_SHARES
+        && configuration.security().store().safeguards().has(Safeguard::LocalOwnersNeedBackend)
         && asker.rights.entitlement(configuration.security().store(), asker.principal).class
             == ClientClass::EndUser
     {

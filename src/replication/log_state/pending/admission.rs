@@ -3,12 +3,11 @@
 use super::{Pending, RETRY_MS, Usage};
 use crate::log_state::error::Refusal;
 use crate::proposing::fair_queue::Amount;
+use quorate_domain::limits::{COMMAND_BYTES_MAX, ClientClass, Demand, FairShare, Limit};
+use quorate_runtime::telemetry::metrics;
 
 /// Bytes of unanswered commands on a node.
 const PERMIT_BYTES: usize = 64 * 1024 * 1024;
-/// The reserve is this fraction of the node's limits, on top of them. A principal may use it only while it has less than
-/// the same fraction of the reserve unanswered, so heavy principals cannot take the room of light ones.
-const RESERVE_DIVISOR: usize = 16;
 
 /// Whether new commands are accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,14 +49,15 @@ impl Pending {
 }
 
 impl AdmissionState {
-    /// Whether a command of this size is accepted while `total` is unanswered.
-    pub(super) fn admit(self, total: Amount, limit: Amount, bytes: usize) -> Result<(), Refusal> {
+    /// Whether a command is accepted.
+    pub(super) fn admit(self, has_room: bool) -> Result<(), Refusal> {
         match self {
             Self::Stopped | Self::Closing => Err(Refusal::Stopped),
             Self::Quarantined => Err(Refusal::Quarantined),
             Self::Inquorate => Err(Refusal::Inquorate),
             Self::DiskFull => Err(Refusal::DiskFull),
-            Self::Open if total.commands >= limit.commands || total.bytes + bytes > limit.bytes => {
+            Self::Open if !has_room => {
+                metrics::limit_exceeded(Limit::UnansweredCommands);
                 Err(Refusal::Overloaded { retry_ms: RETRY_MS })
             }
             Self::Open => Ok(()),
@@ -65,13 +65,20 @@ impl AdmissionState {
     }
 }
 
-/// What may be unanswered on the node when a principal that has `own` unanswered submits a command.
-pub(super) fn limit_for(own: Amount, permits_max: usize) -> Amount {
-    let (commands, bytes) = (permits_max / RESERVE_DIVISOR, PERMIT_BYTES / RESERVE_DIVISOR);
-    match own.commands < commands.div_ceil(RESERVE_DIVISOR) && own.bytes < bytes / RESERVE_DIVISOR {
-        true => {
-            Amount { commands: permits_max.saturating_add(commands), bytes: PERMIT_BYTES + bytes }
-        }
-        false => Amount { commands: permits_max, bytes: PERMIT_BYTES },
-    }
+/// Whether the node has room for a command of `bytes` from a principal that has `own` unanswered.
+pub(super) fn has_room(
+    class: ClientClass,
+    own: Amount,
+    total: Amount,
+    bytes: usize,
+    permits_max: usize,
+) -> bool {
+    let demand = |total: usize, own: usize, more| Demand {
+        total: (total + more) as u64,
+        own: (own + more) as u64,
+    };
+    FairShare::above(permits_max as u64).admits(class, demand(total.commands, own.commands, 1))
+        && FairShare::above(PERMIT_BYTES as u64)
+            .with_unit(COMMAND_BYTES_MAX as u64)
+            .admits(class, demand(total.bytes, own.bytes, bytes))
 }

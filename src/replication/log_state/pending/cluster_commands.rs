@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::admission::limit_for;
+use super::admission::has_room;
 use super::{Pending, Table};
 use crate::log_state::error::Refusal;
 use crate::proposing::fair_queue::{Amount, FairQueue};
 use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
 use quorate_domain::command::{Command, ExpireSessions};
 use quorate_domain::id::Origin;
+use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Answered;
 
 /// What a command depends on.
@@ -98,8 +99,9 @@ impl Pending {
         let mut table = self.lock();
         // They share the reserve like the commands of one principal.
         let own = Amount { commands: table.cluster.waiting.len(), bytes: 0 };
-        let limit = limit_for(own, self.permits_max);
-        match table.admission_state.admit(table.usage.total, limit, command.len()) {
+        let has_room =
+            has_room(ClientClass::Backend, own, table.usage.total, command.len(), self.permits_max);
+        match table.admission_state.admit(has_room) {
             Err(Refusal::Quarantined)
                 if basis == Basis::Nothing
                     && table.usage.total.commands.max(table.queue.len()) < self.permits_max => {}

@@ -31,6 +31,7 @@ use self::usage::Usage;
 use crate::proposing::fair_queue::{Amount, Batch, ClusterOrder, FairQueue, Principal};
 use quorate_domain::command::entry::{ORIGIN_BYTES, Proposal};
 use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::limits::ClientClass;
 use quorate_domain::machine::Answered;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::telemetry::metrics::AppliedMetrics;
@@ -73,6 +74,7 @@ struct Slot {
     principal: Principal,
     /// Replaces it once no command is unanswered, so that none is overtaken.
     next_principal: Option<Principal>,
+    class: ClientClass,
     epoch: u32,
     role_version: u32,
     /// Sorted by request number.

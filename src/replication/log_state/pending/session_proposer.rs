@@ -8,11 +8,12 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::admission::limit_for;
+use super::admission::has_room;
 use super::{AdmissionState, Pending, RETRY_MS, Slot, Submitted, Table};
 use crate::log_state::error::Refusal;
 use crate::proposing::fair_queue::Principal;
 use quorate_domain::id::{Origin, SessionId};
+use quorate_domain::limits::ClientClass;
 use quorate_domain::limits::SESSION_IN_FLIGHT_MAX;
 use quorate_domain::machine::Answered;
 use quorate_runtime::clock::Clock;
@@ -100,6 +101,13 @@ impl SessionProposer {
         }
     }
 
+    /// Sets how far the session may use the reserve of unanswered commands.
+    pub fn set_class(&self, class: ClientClass) {
+        if let Some(slot) = self.pending.lock().slot(self.session, self.attachment) {
+            slot.class = class;
+        }
+    }
+
     /// Whether commands are unanswered.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
@@ -140,6 +148,7 @@ impl Pending {
             attachment,
             principal: Principal::default(),
             next_principal: None,
+            class: ClientClass::EndUser,
             epoch,
             role_version,
             unanswered: VecDeque::new(),
@@ -181,8 +190,9 @@ impl Table {
         {
             slot.principal = next;
         }
-        let limit = limit_for(self.usage.of(&slot.principal), permits_max);
-        let admitted = self.admission_state.admit(self.usage.total, limit, command.len());
+        let own = self.usage.of(&slot.principal);
+        let has_room = has_room(slot.class, own, self.usage.total, command.len(), permits_max);
+        let admitted = self.admission_state.admit(has_room);
         let batches = slot.answers.max_capacity() - slot.answers.capacity();
         let refusal = match admitted {
             Err(refusal) => Some(refusal),

@@ -297,12 +297,27 @@ fn a_heavy_principal_leaves_a_reserve_for_others_and_for_the_node() {
     assert_eq!(fill(&heavy, 10), 512);
     assert_eq!(fill(&session_of(&pending, 2, "heavy").0, 10), 0);
     let _own = own(&pending, Basis::State);
-    let light: Vec<_> = (10..30).map(|id| session_of(&pending, id, &id.to_string())).collect();
+    let light: Vec<_> = (10..110).map(|id| session_of(&pending, id, &id.to_string())).collect();
     let accepted: Vec<usize> = light.iter().map(|(proposer, _)| fill(proposer, 10)).collect();
-    assert_eq!((accepted[0], accepted[19], pending.unanswered()), (2, 0, 512 + 32));
+    assert_eq!((accepted[0], accepted[99], pending.unanswered()), (1, 0, 512 + 64));
     drop((heavy, light));
     assert_eq!(pending.unanswered(), 1);
     assert_eq!(pending.lock().usage.of(&"heavy".into()), Amount::default());
+}
+
+#[test]
+fn unanswered_commands_are_shared() {
+    let pending = Pending::new(0, 16_384);
+    let name = |id: u64| id.saturating_sub(16).to_string();
+    let crowd: Vec<_> = (1..=116).map(|id| session_of(&pending, id, &name(id))).collect();
+    assert!(crowd.iter().all(|(proposer, _)| fill(proposer, 10) > 0));
+    let accepted =
+        [ClientClass::EndUser, ClientClass::Backend, ClientClass::Administrator].map(|class| {
+            let (proposer, _answers) = session_of(&pending, 200, "new");
+            proposer.set_class(class);
+            fill(&proposer, 10)
+        });
+    assert!(matches!(accepted, [1..32, 1_024, 1_024]), "{accepted:?}");
 }
 
 #[test]

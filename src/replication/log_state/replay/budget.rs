@@ -18,6 +18,8 @@ pub enum ReaderMemory {
     Pages,
     /// Separate state machines that apply the log again.
     Replayers,
+    /// The replaced values that a snapshot keeps until it is written.
+    Snapshots,
 }
 
 /// The limit and the usage of a node's readers; clones share them.
@@ -35,6 +37,7 @@ struct Accounts {
     outline: AtomicU64,
     pages: AtomicU64,
     replayers: AtomicU64,
+    snapshots: AtomicU64,
 }
 
 impl ReaderBudget {
@@ -83,8 +86,8 @@ impl ReaderBudget {
     /// The memory that readers of the past take, in bytes.
     #[must_use]
     pub fn used_for_past(&self) -> u64 {
-        use ReaderMemory::{Indexes, Outline, Pages, Replayers};
-        let purposes = [Indexes, Outline, Pages, Replayers];
+        use ReaderMemory::{Indexes, Outline, Pages, Replayers, Snapshots};
+        let purposes = [Indexes, Outline, Pages, Replayers, Snapshots];
         purposes.into_iter().map(|purpose| self.used_for(purpose)).fold(0, u64::saturating_add)
     }
 
@@ -119,6 +122,7 @@ impl ReaderBudget {
             ReaderMemory::Outline => &self.0.outline,
             ReaderMemory::Pages => &self.0.pages,
             ReaderMemory::Replayers => &self.0.replayers,
+            ReaderMemory::Snapshots => &self.0.snapshots,
         }
     }
 }

@@ -356,17 +356,10 @@ async fn requests_that_wait_are_bounded() {
     assert_eq!(count(&ended, ErrorCode::RequestTimeout), 256);
     assert_eq!(std::mem::take(&mut *held.lock().unwrap()).len(), 256);
 
-    // Of one address an eighth of the free ones.
+    // Large requests are limited by their bytes, and not by the address that these clients share.
     let large: &str = Box::leak("x".repeat(LARGE).into_boxed_str());
-    let counting = async {
-        tokio::time::sleep(Duration::from_millis(1_500)).await;
-        until("the handler has some", || held.lock().unwrap().len() >= 20).await;
-        held.lock().unwrap().len()
-    };
-    let (ended, taken) = tokio::join!(soon(send(large)), counting);
-    let refused = count(&ended, ErrorCode::TooManyRequests);
-    assert_eq!(count(&ended, ErrorCode::RequestTimeout), 300 - refused);
-    assert!((20..=32).contains(&taken), "{taken}");
+    let ended = soon(send(large)).await;
+    assert_eq!(count(&ended, ErrorCode::RequestTimeout), 256);
     handler.close().await;
     assert!(supervisor.stop(PATIENCE).await.is_empty());
 }

@@ -241,7 +241,7 @@ impl Reader {
         let (of_front, passes) = (body.u64()?, body.u32()?);
         let (name, principal) = (body.text()?.into(), body.text()?.into());
         let remainder = Remainder { name, since, after, of_front, principal, passes };
-        match self.machine.sessions.remainders_mut().add(remainder) {
+        match self.machine.sessions.remainders_mut().restore(remainder) {
             true => Ok(()),
             false => Err(body.illegal("remainder")),
         }

@@ -12,7 +12,7 @@ use quorate_protocol::read::Answer;
 
 /// The principals that are listed for each resource.
 const LISTED_MAX: usize = 5;
-const RESOURCES: [&str; 7] = [
+const RESOURCES: [&str; 8] = [
     "connections",
     "detached_sessions",
     "session_bytes",
@@ -20,9 +20,10 @@ const RESOURCES: [&str; 7] = [
     "shared_overlap",
     "mqtt_topics",
     "buffer_bytes",
+    "request_bytes",
 ];
 
-/// Looks at the principals that have sessions. Only the buffers are those of this node.
+/// Looks at the principals that have sessions. The buffers and requests cover only this node.
 pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<Answer, Answer> {
     let sessions = view.sessions();
     let mut rankings = RESOURCES.map(|resource| (resource, 0, BTreeSet::new()));
@@ -37,6 +38,7 @@ pub(crate) async fn largest(context: &GatewayContext, view: Machine) -> Result<A
             overlap as usize,
             view.topics().of_messages().count_of(principal),
             context.buffers.used_by(principal) as usize,
+            context.permits.request_bytes.used_by(principal) as usize,
         ];
         for ((_, total, largest), used) in rankings.iter_mut().zip(amounts).filter(|it| it.1 > 0) {
             *total += used;

@@ -9,9 +9,9 @@ use super::reply::{HeldPermits, ReadDone, send_reply};
 use super::{Found, Reader, answer};
 use crate::context::GatewayContext;
 use crate::delivery::subscriber::Subscriber;
-use crate::session::network_permits::NetworkPermit;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
 use quorate_protocol::read::{Answer, INLINE_ROWS_MAX, Limit, Query, Read, Row};
+use quorate_runtime::memory::Share;
 use quorate_runtime::memory::{BufferAccount, LARGE_BYTES};
 
 /// A read of a session that is to be answered in a separate task.
@@ -47,21 +47,32 @@ impl ReadJob {
             done.closed().await;
             stop.stopped().await;
         };
-        let Found { mut reply, fetch_permit, node_permit } = tokio::select! {
-            found = answer(&context, &reader, &read) => found,
-            // A node that stops does not wait for what no session awaits.
-            () = abandoned => return None,
-        };
-        let bytes = match &reply.answer {
-            Answer::Rows { rows, .. } if inline_bytes_max == usize::MAX => json_bytes(rows),
-            other => counted_bytes(other),
-        };
-        let memory = match bytes >= LARGE_BYTES {
-            true => tokio::select! {
-                memory = buffers.reserve(bytes) => Some(memory),
+        let mut abandoned = std::pin::pin!(abandoned);
+        let mut memory = None;
+        let Found { mut reply, fetch_permit, node_permit } = loop {
+            let found = tokio::select! {
+                found = answer(&context, &reader, &read) => found,
+                // A node that stops does not wait for what no session awaits.
+                () = &mut abandoned => return None,
+            };
+            let bytes = match &found.reply.answer {
+                Answer::Rows { rows, .. } if inline_bytes_max == usize::MAX => json_bytes(rows),
+                other => counted_bytes(other),
+            };
+            if bytes < LARGE_BYTES || memory.is_some() {
+                break found;
+            }
+            let mut reservation = buffers.request(bytes);
+            // A result that waits would take the memory that it waits for, so it is read again afterwards.
+            let is_repeatable = !matches!(found.reply.answer, Answer::BackupPart { .. });
+            let kept = (reservation.is_granted() || !is_repeatable).then_some(found);
+            memory = tokio::select! {
+                granted = reservation.granted() => Some(granted),
                 () = done.closed() => return None,
-            },
-            false => None,
+            };
+            if let Some(found) = kept {
+                break found;
+            }
         };
         let (order, permits) = match &mut reply.answer {
             Answer::Rows { rows, more } if rows_bytes(rows) > inline_bytes_max => {
@@ -110,7 +121,7 @@ pub struct RowsOrder {
 impl RowsOrder {
     /// The node's permit alone, for a front whose session reads for many clients: one that takes its rows slowly must
     /// not keep the permits of the session from the others.
-    pub fn into_node_permit(self) -> Option<NetworkPermit> {
+    pub fn into_node_permit(self) -> Option<Share> {
         self.permits.node
     }
 }

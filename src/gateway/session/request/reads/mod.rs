@@ -30,7 +30,6 @@ use self::reply::{hold_if_large, reply_at, reply_refusing};
 use self::rules::QueryRules;
 use crate::context::GatewayContext;
 use crate::session::credentials::authenticate::Authenticated;
-use crate::session::network_permits::NetworkPermit;
 use crate::session::open::ClientAddress;
 use crate::session::refusal::RETRY_MS;
 use quorate_domain::id::{Index, SessionId};
@@ -38,6 +37,7 @@ use quorate_domain::security::rights::Rights;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{Answer, Read, ReadReply};
 use quorate_replication::NodeState;
+use quorate_runtime::memory::Share;
 
 /// The client that a read is answered for.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ pub struct Found {
     /// Permit of the session, held until the rows of a fetch have been sent.
     fetch_permit: Option<OwnedSemaphorePermit>,
     /// Permit of the node for a large answer.
-    node_permit: Option<NetworkPermit>,
+    node_permit: Option<Share>,
 }
 
 /// Answers a read. Never fails: a refusal is an answer.
@@ -104,8 +104,7 @@ pub async fn answer(context: &Arc<GatewayContext>, reader: &Reader, read: &Read)
         Ok(answer) => reply_at(context, entry, answer),
         Err(refusal) => reply_refusing(context, refusal),
     };
-    let node_permit =
-        hold_if_large(context, reader.client.network, &mut reply.answer, Some(RETRY_MS));
+    let node_permit = hold_if_large(context, reader, &mut reply.answer);
     Found { reply, fetch_permit, node_permit }
 }
 

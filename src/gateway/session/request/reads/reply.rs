@@ -1,19 +1,21 @@
 //! The reply to a read or to a request to another client, and the way of a read's reply back to the session.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
+use super::Reader;
 use crate::context::GatewayContext;
-use crate::session::network_permits::NetworkPermit;
+use crate::session::refusal::RETRY_MS;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
 use crate::session::request::{history, series};
 use quorate_domain::id::Index;
 use quorate_protocol::ErrorCode;
 use quorate_protocol::read::{Answer, ReadReply};
+use quorate_runtime::memory::Holder;
 use quorate_runtime::memory::Reservation;
+use quorate_runtime::memory::Share;
 use quorate_runtime::telemetry::metrics;
 
 /// A reply, and the permits that it holds until the connection takes it, which it does while little else
@@ -32,7 +34,7 @@ pub(crate) struct HeldPermits {
     _unanswered: Arc<OwnedSemaphorePermit>,
     _fetch: Option<OwnedSemaphorePermit>,
     /// The node's permit for a large answer.
-    pub(super) node: Option<NetworkPermit>,
+    pub(super) node: Option<Share>,
 }
 
 impl HeldPermits {
@@ -40,7 +42,7 @@ impl HeldPermits {
     pub(crate) fn new(
         unanswered: Arc<OwnedSemaphorePermit>,
         fetch: Option<OwnedSemaphorePermit>,
-        node: Option<NetworkPermit>,
+        node: Option<Share>,
     ) -> Self {
         Self { _unanswered: unanswered, _fetch: fetch, node, _memory: None }
     }
@@ -75,23 +77,25 @@ pub(crate) fn reply_refusing(context: &GatewayContext, refusal: Answer) -> ReadR
     reply_at(context, context.replication.journal().applied_now(), refusal)
 }
 
-/// Takes a permit of the node for a large answer. If there is none, a refusal with `retry_ms` replaces the answer.
-pub(crate) fn hold_if_large(
+/// Takes a permit of the node for a large answer. If there is none, a refusal replaces the answer.
+pub(super) fn hold_if_large(
     context: &GatewayContext,
-    network: Option<IpAddr>,
+    reader: &Reader,
     answer: &mut Answer,
-    retry_ms: Option<u32>,
-) -> Option<NetworkPermit> {
+) -> Option<Share> {
     if counted_bytes(answer) <= INLINE_ROWS_BYTES_MAX {
         return None;
     }
-    let permit = context.permits.unsent_rows.take(network);
-    if permit.is_none() {
-        let text =
-            "too many fetched rows are waiting to be read, by this address or by all clients";
-        *answer = refused(ErrorCode::TooManyRequests, text, retry_ms);
-    }
-    permit
+    let view = context.replication.shared_view();
+    let class =
+        reader.rights.entitlement(view.configuration().security().store(), &reader.principal).class;
+    let share =
+        context.permits.take_result(&Holder { class, principal: Arc::clone(&reader.principal) });
+    share
+        .map_err(|it| {
+            *answer = refused(ErrorCode::TooManyRequests, &it.to_string(), Some(RETRY_MS))
+        })
+        .ok()
 }
 
 /// The size of an answer, roughly, if it is of a kind that counts against the node's limit of unsent rows.
