@@ -15,11 +15,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
 
-from crowds import memory, rules, shares
+from crowds import continuity, memory, rules, shares, turns
 from crowds.nodes import started
 from crowds.transfers import PHASES
 
-CHECKS = shares.CHECKS | rules.CHECKS
+QUICK_CHECKS = shares.CHECKS | rules.CHECKS | continuity.CHECKS
+CHECKS = QUICK_CHECKS | turns.CHECKS
 CHECK_TIMEOUT_S = 120
 
 
@@ -27,7 +28,7 @@ def passes(name: str, program: str, port: int) -> bool:
     check, settings = CHECKS[name]
     start = time.monotonic()
     try:
-        with started(program, port, 1, settings) as cluster:
+        with started(program, port, int(settings.get("cluster_expect", 1)), settings) as cluster:
             asyncio.run(asyncio.wait_for(check(cluster), CHECK_TIMEOUT_S))
     except Exception:
         print(f"FAILED {name}\n{traceback.format_exc(limit=-3)}", flush=True)
@@ -39,20 +40,23 @@ def passes(name: str, program: str, port: int) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
-    parser.add_argument("--full", action="store_true", help="also run the phases that measure memory")
+    parser.add_argument("--full", action="store_true", help="also send expensive commands, and measure memory")
     parser.add_argument("--only", nargs="+", choices=[*CHECKS, *PHASES], help="run only these checks and phases")
     parser.add_argument("--at-follower", action="store_true", help="let a follower serve the phases, not the leader")
     parser.add_argument("--port", type=int, default=24000, help="the first port")
+    parser.add_argument("--quic", type=Path, default="target/release/quic-crowd", help="the program with QUIC clients")
     options = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
     shares.assert_table_is_covered()
-    names = options.only or [*CHECKS, *(PHASES if options.full else [])]
+    names = options.only or ([*CHECKS, *PHASES] if options.full else [*QUICK_CHECKS])
+    if any(name.startswith("quic_") for name in names) and not options.quic.exists():
+        parser.error(f"{options.quic} is missing; run `cargo build --release -p quic-crowd`")
     failed = [name for name in names if name in CHECKS and not passes(name, options.program, options.port)]
     if phases := [name for name in names if name in PHASES]:
         with started(options.program, options.port, 3, memory.SETTINGS) as cluster:
-            failed += memory.failed_phases(cluster, phases, options.at_follower)
+            failed += memory.failed_phases(cluster, phases, options.at_follower, str(options.quic.resolve()))
     if failed:
         raise SystemExit(f"failed: {' '.join(failed)}")
 

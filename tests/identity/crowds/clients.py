@@ -105,8 +105,9 @@ class WebClient(Client):
 class WebSocket(WebClient):
     FINAL, TEXT, CLOSE, PING, PONG = 0x80, 1, 8, 9, 10
     commands = 0
+    welcome: Any = None
 
-    async def log_in(self) -> Self:
+    async def log_in(self, **hello: Any) -> Self:
         status, head = await self.request(
             "GET /v1/ws",
             "Connection: upgrade",
@@ -116,10 +117,20 @@ class WebSocket(WebClient):
             "Sec-WebSocket-Protocol: quorate.json.1",
         )
         assert status == 101, head
-        await self.send({"hello": {"version": 1, "client": "crowds", "reconnect_timeout_ms": 0}})
-        while "welcome" not in await self.read():
+        await self.send({"hello": {"version": 1, "client": "crowds", "reconnect_timeout_ms": 0, **hello}})
+        while "welcome" not in (line := await self.read()):
             pass
+        self.welcome = line["welcome"]
+        self.commands = self.welcome.get("last_request", 0)
         return self
+
+    async def reauthenticate(self, name: str) -> None:
+        query = {"reauthenticate": {"token": self.cluster.secret(name)}}
+        await self.send({"r": 1, "read": {"deadline_ms": 10_000, "query": query}})
+        while "r" not in (line := await self.read()):
+            pass
+        if (answer := line["reply"]["answer"]) != "configured":
+            raise Refused(answer["refused"]["code"], answer["refused"]["text"])
 
     async def subscribe(self, branch: str) -> None:
         await self.command({"select": {"selector": f"?{branch}//", "select": True}})
@@ -165,9 +176,12 @@ class WebSocket(WebClient):
             if first & self.FINAL:
                 return b"".join(parts)
 
-    async def read(self) -> Any:
+    async def read_line(self) -> Any:
         text, _, self.unfinished = (self.unfinished or await self.read_message()).partition(b"\n")
-        line = json.loads(text)
+        return json.loads(text)
+
+    async def read(self) -> Any:
+        line = await self.read_line()
         if refusal := line.get("refused") or line.get("close"):
             raise Refused(refusal["code"], refusal["text"])
         if "v" in line:

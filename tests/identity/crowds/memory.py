@@ -49,7 +49,7 @@ def noting(faults: list[str], step: str) -> Iterator[None]:
         faults.append(f"{step}: {str(error)[:1000]}")
 
 
-def passes(cluster: Cluster, name: str, at_follower: bool) -> bool:
+def passes(cluster: Cluster, name: str, at_follower: bool, quic_program: str) -> bool:
     leader, term = cluster.leadership()
     follower, late = (node for node in range(3) if node != leader)
     installed = cluster.metric("snapshots_installed_total", late)
@@ -58,7 +58,7 @@ def passes(cluster: Cluster, name: str, at_follower: bool) -> bool:
     def resume() -> None:
         cluster.processes[late].send_signal(signal.SIGCONT)
 
-    crowd, start = Crowd(cluster, follower if at_follower else leader, resume), time.monotonic()
+    crowd, start = Crowd(cluster, follower if at_follower else leader, resume, quic_program), time.monotonic()
     with noting(faults, "pausing the follower"):
         leave_behind(cluster, leader, late)
     with noting(faults, "transfers"):
@@ -74,14 +74,14 @@ def passes(cluster: Cluster, name: str, at_follower: bool) -> bool:
         faults.append(f"a node has used more than {MEMORY_MIB} MiB")
     if (now := cluster.leadership()) != (leader, term):
         faults.append(f"the leader and its term have changed from {(leader, term)} to {now}")
-    retries = sum(client.retries for client in crowd.clients)
+    retries = crowd.quic_retries + sum(client.retries for client in crowd.clients)
     figures = "leader {:.0f}, follower {:.0f}, installing follower {:.0f} MiB".format(*peaks)
     summary = f"{name} ({time.monotonic() - start:.0f} s): {figures}; {retries} retries"
     print(f"{'FAILED' if faults else 'ok':6} {summary}", *faults, sep="\n       ", flush=True)
     return not faults
 
 
-def failed_phases(cluster: Cluster, names: list[str], at_follower: bool) -> list[str]:
+def failed_phases(cluster: Cluster, names: list[str], at_follower: bool, quic_program: str) -> list[str]:
     """The peaks of the first phase include the filling of the state."""
     fill(cluster)
-    return [name for name in names if not passes(cluster, name, at_follower)]
+    return [name for name in names if not passes(cluster, name, at_follower, quic_program)]

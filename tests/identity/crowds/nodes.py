@@ -34,8 +34,19 @@ class Cluster(Nodes):
 
     def __init__(self, program: str, first_port: int, count: int, directory: Path) -> None:
         super().__init__(program, first_port, count, directory)
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.variables: dict[int, dict[str, str]] = {}
         self.secrets = {"admin": PASSWORD, "backend": PASSWORD}
+
+    def start(self, node: int) -> None:
+        with (self.directory / f"n{node + 1}.log").open("a") as log:
+            self.processes[node] = subprocess.Popen(
+                [self.program, "run"], env=os.environ | self.variables[node], cwd=self.directory, stdout=log, stderr=log
+            )
+
+    def kill(self, node: int) -> None:
+        self.processes[node].kill()
+        self.processes[node].wait()
 
     def openssl(self, arguments: str) -> bytes:
         return subprocess.check_output(["openssl", *arguments.split()], cwd=self.directory)
@@ -116,7 +127,7 @@ class Cluster(Nodes):
         return int(peak_kib) / 1024
 
 
-# Each check has a name, and runs against a new node with its own settings.
+# Each check has a name, and runs against a new node with its own settings, or against `cluster_expect` nodes.
 Checks = dict[str, tuple[Callable[[Cluster], Awaitable[None]], dict[str, str]]]
 
 
@@ -137,13 +148,9 @@ def started(program: str, first_port: int, count: int, settings: dict[str, str])
             own |= {"name": name, "dir": name, "security_admin_password_file": "admin.password", "web_plain": "true"}
             own |= {"tls_ca": "pki/ca.pem", "tls_certificate": f"pki/{name}.pem", "tls_key": f"pki/{name}.key"}
             own |= {"cluster_seeds": seeds, "cluster_expect": str(count)} if count > 1 else {}
-            variables = os.environ | {f"QUORATE_{key.upper()}": value for key, value in own.items()}
-            with (cluster.directory / f"{name}.log").open("w") as log:
-                process = subprocess.Popen(
-                    [cluster.program, "run"], env=variables, cwd=directory, stdout=log, stderr=log
-                )
-            cluster.processes.append(running.enter_context(process))
-            running.callback(process.kill)
+            cluster.variables[node] = {f"QUORATE_{key.upper()}": value for key, value in own.items()}
+            cluster.start(node)
+            running.callback(cluster.kill, node)
         cluster.until(lambda: all(map(cluster.is_ready, range(count))) and cluster.log().count("Q-411") == 2 * count)
         cluster.admit_users()
         yield cluster

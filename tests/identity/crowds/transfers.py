@@ -1,21 +1,19 @@
-"""The phases in which a crowd receives or uploads values of 1 MiB.
-
-The command line has no slow QUIC client, so the phases for QUIC use fewer clients at full speed.
-"""
+"""The phases in which a crowd receives or uploads values of 1 MiB."""
 
 import asyncio
-import json
+import math
 import random
+import subprocess
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
 from crowds.clients import Client, Http, Mqtt, WebSocket
 from crowds.nodes import MIB, Cluster
 
-RECEIVERS, UPLOADERS, BROWSERS, WATCHERS = 1000, 500, 320, 64
+RECEIVERS, UPLOADERS, BROWSERS, BURST_UPLOADERS = 1000, 500, 320, 3000
 SLOW_BYTES_PER_S = 128 * 1024
 TRANSFER_TIMEOUT_S = 180
 FOLDERS = [f"documents/{number}" for number in range(64)]
@@ -39,7 +37,9 @@ class Crowd:
     cluster: Cluster
     node: int
     on_start: Callable[[], None]
+    quic_program: str
     clients: list[Client] = field(default_factory=list)
+    quic_retries: int = 0
 
     async def log_in(self, protocol: type[Client], count: int, bytes_per_s: int = SLOW_BYTES_PER_S) -> None:
         self.clients = [protocol(self.cluster, name, self.node, bytes_per_s) for name in self.cluster.users(count)]
@@ -100,26 +100,50 @@ async def initial(protocol: type[Client], crowd: Crowd) -> None:
     await complete(browse(client, FOLDERS[number % len(FOLDERS)]) for number, client in enumerate(crowd.clients))
 
 
+@contextmanager
+def over_quic(crowd: Crowd, action: str, count: int, bytes_per_s: float, paths: list[str]) -> Iterator[bytes]:
+    """Gives the value once the clients are ready, and then waits until each of them has transferred it."""
+    cluster, value = crowd.cluster, large_value(f"QUIC {action} {count}")
+    (cluster.directory / "tokens").write_text("\n".join(map(cluster.secret, cluster.users(count))))
+    (cluster.directory / "value").write_bytes(value)
+    profile = cluster.profile("backend", crowd.node).removeprefix("--profile=")
+    command = [crowd.quic_program, action, profile, "tokens", "value", str(bytes_per_s), *paths]
+    with subprocess.Popen(
+        command, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as process:
+        try:
+            first = process.stdout.readline()
+            assert first == "ready\n", first + process.stdout.read()
+            crowd.on_start()
+            yield value
+            report = process.stdout.read()
+            assert process.wait() == 0, report
+            crowd.quic_retries = int(report)
+        finally:
+            process.kill()
+
+
 async def quic_receive(crowd: Crowd) -> None:
-    cluster, value = crowd.cluster, large_value("firmware")
-    cluster.put("firmware", b"none", crowd.node)
-    watch = [cluster.program, "topics", "watch", "firmware", "--json", f"--node=n{crowd.node + 1}"]
-    with ExitStack() as running:
-        outputs = [
-            running.enter_context(cluster.background(f"{name}.out", *watch, cluster.profile(name, crowd.node)))
-            for name in cluster.users(WATCHERS)
-        ]
-        cluster.until(lambda: all(b'"none"' in output.read_bytes() for output in outputs))
-        crowd.on_start()
-        cluster.put("firmware", value, crowd.node)
-        cluster.until(lambda: all(value in output.read_bytes() for output in outputs))
+    crowd.cluster.put("firmware", b"none", crowd.node)
+    with over_quic(crowd, "receive", RECEIVERS, SLOW_BYTES_PER_S, ["firmware"]) as value:
+        crowd.cluster.put("firmware", value, crowd.node)
 
 
-async def quic_upload(crowd: Crowd) -> None:
-    options = [f"--window={UPLOADERS}", f"--value-bytes={MIB}", "--topics=2", "--json"]
-    crowd.on_start()
-    report = crowd.cluster.quorate("bench", "publish", crowd.cluster.profile("admin", crowd.node), *options)
-    assert json.loads(report.splitlines()[-1])["rate_per_s"] > 0, report
+async def quic_upload(count: int, bytes_per_s: float, crowd: Crowd) -> None:
+    with over_quic(crowd, "upload", count, bytes_per_s, UPLOADS) as value:
+        pass
+    for topic in UPLOADS:
+        _, stored = crowd.cluster.request("backend", "GET", f"/v1/topics/{topic}", node=crowd.node)
+        assert stored == value, f"{topic} has none of the uploads"
+
+
+async def quic_requests(crowd: Crowd) -> None:
+    """The senders are fast and the handler is slow, so the requests wait at the node."""
+    crowd.cluster.apply(
+        'set "USER" path "service" permissions [SEND_TO_MESSAGE_HANDLER]\nset "BACKEND" permissions [REGISTER_HANDLER]'
+    )
+    with over_quic(crowd, "request", UPLOADERS, math.inf, ["service"]):
+        pass
 
 
 PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
@@ -130,8 +154,10 @@ PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
     "mqtt_upload": partial(upload, Mqtt),
     "websocket_upload": partial(upload, WebSocket),
     "http_upload": partial(upload, Http),
-    "quic_upload": quic_upload,
+    "quic_upload": partial(quic_upload, UPLOADERS, SLOW_BYTES_PER_S),
     "mqtt_initial": partial(initial, Mqtt),
     "websocket_initial": partial(initial, WebSocket),
     "sse_initial": partial(initial, Http),
+    "quic_requests": quic_requests,
+    "quic_burst": partial(quic_upload, BURST_UPLOADERS, math.inf),
 }
