@@ -9,6 +9,7 @@ restored cluster backs up to the same store.
 from __future__ import annotations
 
 import argparse
+import gzip
 import json
 import random
 import shutil
@@ -19,6 +20,7 @@ import tempfile
 import threading
 import time
 import urllib.request
+import zlib
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -107,6 +109,9 @@ class Check(Tally):
 
     def periods(self) -> list[Json]:
         return self.cluster.json("backups", "list", self.store.url)
+
+    def objects(self) -> list[str]:
+        return sorted(self.store.names(".backup") + self.store.names(".entries"))
 
     def await_upload(self) -> int:
         """Returns the newest applied entry, as soon as the store has it."""
@@ -199,26 +204,34 @@ class Check(Tally):
         self.refused(USAGE, "these periods can be restored", "--at", "2 days ago")
         self.refused(USAGE, "the backup ends before", "--at", "2999-01-01 00:00 UTC")
         (verified,) = self.cluster.json("backups", "verify", self.store.url)
-        self.equal("verified objects", len(self.store.names("")), verified["objects"])
+        self.equal("verified objects", len(self.objects()), verified["objects"])
         say(f"restored {count} of {len(self.hashes)} observed positions; verified {verified['objects']} objects")
+
+    def flip_a_bit(self, content: bytes) -> bytes:
+        """Avoids the bits of a gzip file that do not affect its content, such as the time in its header."""
+        while True:
+            changed = bytearray(content)
+            changed[self.random.randrange(len(changed))] ^= 1
+            try:
+                gzip.decompress(changed)
+            except (OSError, EOFError, zlib.error):
+                return bytes(changed)
 
     def damage_objects(self) -> None:
         def entries_of(name: str) -> range:
             numbers = name.split("/")[1].split("-")
             return range(int(numbers[0]), int(numbers[1 if name.endswith(".entries") else 0]) + 1)
 
-        names = self.store.names("")
+        names = self.objects()
         ranges = [entries_of(name) for name in names]
         # No other object can replace these, and the objects after them show when they are missing.
         unique = [name for name, own in zip(names[:-2], ranges) if sum(own[0] in other for other in ranges) == 1]
         entries = self.random.choice([name for name in unique if name.endswith(".entries")])
         for name in (entries, self.store.names(".backup")[0]):
             content, at = self.store.get(name), entries_of(name)[0] + name.endswith(".backup")
-            changed = bytearray(content)
-            changed[self.random.randrange(len(changed))] ^= 1
             # The rest of a missing object's name is not known.
             pattern = f"{name.split('/')[0]}/{entries_of(name)[0]:020}-*{Path(name).suffix}"
-            for wrong, text in [(bytes(changed), name), (content[:-1], name), (None, pattern)]:
+            for wrong, text in [(self.flip_a_bit(content), name), (content[:-1], name), (None, pattern)]:
                 self.store.put(name, wrong)
                 self.refused(DAMAGED, text, "--at", str(at))
                 code, out, _ = self.command("backups", "verify", self.store.url)
@@ -229,8 +242,11 @@ class Check(Tally):
     def restore_from_a_pipe(self) -> None:
         content = self.store.get(self.store.names(".backup")[-1])
         _, piped, _ = self.restore(stdin=content)
-        self.equal("a snapshot on standard input", self.restore("--at", str(piped["entry"]))[1], piped)
-        self.refused(1, "ends before its footer", stdin=content[:-1])
+        # Only the store knows the name of a history.
+        expected = {**self.restore("--at", str(piped["entry"]))[1], "name": None}
+        self.equal("a snapshot on standard input", expected, piped)
+        self.refused(1, "unexpected end of file", stdin=content[:-1])
+        self.refused(1, "ends before its footer", stdin=gzip.decompress(content)[:-1])
         self.equal("verify of a truncated file", DAMAGED, self.command("backups", "verify", "-", stdin=content[:-1])[0])
 
     def start_a_restored_cluster(self) -> None:
@@ -254,7 +270,9 @@ class Check(Tally):
             "the restored values", *({it["topic"]: it.get("value") for it in topics} for topics in (expected, served))
         )
         wait("the new cluster is in the store", lambda: len(self.periods()) == 2)
-        self.refused(USAGE, "--cluster")
+        _, newest, error = self.restore()
+        (successor,) = {period["cluster"] for period in self.periods()} - {restored["of_cluster"]}
+        self.equal(f"a plain succession needs no identifier: {error}", successor, newest.get("of_cluster"))
         self.equal("--cluster", restored, self.restore("--at", at, "--cluster", restored["of_cluster"][:8])[1])
         self.equal(
             "a time chooses the cluster",

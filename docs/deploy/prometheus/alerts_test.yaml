@@ -248,6 +248,138 @@ tests:
               summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
               runbook_url: docs/monitoring.md#quoratebackupbehind
 
+  # RETRY_PAUSES in src/node/archive/service.rs doubles from 250 ms to 10 s: six failures in 15 s, and then six a minute.
+  - name: the backup store refuses all requests from minute 10 to minute 20
+    interval: 15s
+    input_series:
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}', values: '0x40 6+1.5x38 64x640'}
+    alert_rule_test:
+      - {alertname: QuorateBackupBehind, eval_time: 15m}
+      - alertname: QuorateBackupBehind
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+      - {alertname: QuorateBackupBehind, eval_time: 24m}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname=~"QuorateBackupFails", alertstate="firing"}[3h])', eval_time: 3h}
+
+  # Each attempt takes REQUEST_PATIENCE (120 s, store.rs), and a pause of up to 10 s follows.
+  - name: the backup store does not answer from minute 10 on
+    interval: 15s
+    input_series:
+      - series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}'
+        values: '0x47 1x7 2x7 3x7 4x7 5x8 6x7 7x8 8x8 9x7 10x8'
+    alert_rule_test:
+      - {alertname: QuorateBackupBehind, eval_time: 16m}
+      - alertname: QuorateBackupBehind
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+      - alertname: QuorateBackupBehind
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+
+  # The new leader inherits the age of the last report, and counts a failure every 10 s.
+  - name: a node without the backup store leads from minute 10 to minute 30
+    interval: 15s
+    input_series:
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}', values: '0x160'}
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n2"}', values: '0x39 0+1.5x80 120x40'}
+      - {series: 'quorate_backup_lag_seconds{cluster="prod", instance="n2"}', values: '0x39 30+15x80 0x40'}
+    alert_rule_test:
+      - {alertname: QuorateBackupBehind, eval_time: 15m}
+      - alertname: QuorateBackupBehind
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod keeps failing, or is 10 minutes behind.'
+              runbook_url: docs/monitoring.md#quoratebackupbehind
+      - {alertname: QuorateBackupBehind, eval_time: 34m}
+
+  # SNAPSHOT_PAUSE_MAX in src/node/archive/uploader.rs is 5 minutes.
+  - name: backup snapshots fail from minute 10 to minute 100
+    interval: 15s
+    input_series:
+      - series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}'
+        values: '0x39 1x19 2x19 3x19 4x19 5x19 6x19 7x19 8x19 9x19 10x19 11x19 12x19 13x19 14x19 15x19 16x19 17x19 18x19 19x320'
+    alert_rule_test:
+      - {alertname: QuorateBackupFails, eval_time: 99m}
+      - alertname: QuorateBackupFails
+        eval_time: 101m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'Snapshots, deletions or uploads in the backup of the cluster prod fail repeatedly.'
+              runbook_url: docs/monitoring.md#quoratebackupfails
+      - {alertname: QuorateBackupFails, eval_time: 171m}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname=~"QuorateBackupBehind", alertstate="firing"}[3h])', eval_time: 3h}
+
+  # REVIEW_INTERVAL_MAX in src/node/archive/uploader.rs is 60 minutes. The third attempt also waits 120 s for an answer.
+  - name: the expiry of backup objects fails three times from minute 10 on
+    interval: 15s
+    input_series:
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}', values: '0x39 1x239 2x247 3x320'}
+    alert_rule_test:
+      - {alertname: QuorateBackupFails, eval_time: 99m}
+      - alertname: QuorateBackupFails
+        eval_time: 101m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'Snapshots, deletions or uploads in the backup of the cluster prod fail repeatedly.'
+              runbook_url: docs/monitoring.md#quoratebackupfails
+      - alertname: QuorateBackupFails
+        eval_time: 190m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'Snapshots, deletions or uploads in the backup of the cluster prod fail repeatedly.'
+              runbook_url: docs/monitoring.md#quoratebackupfails
+      - {alertname: QuorateBackupFails, eval_time: 203m}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname=~"QuorateBackupBehind", alertstate="firing"}[3h])', eval_time: 3h}
+
+  - name: a single failure of the backup never alerts, even if the node restarts later
+    interval: 15s
+    input_series:
+      - {series: 'quorate_backup_failures_total{cluster="prod", instance="n1"}', values: '0x39 1x239 0x440'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname=~"QuorateBackup.*", alertstate="firing"}[3h])', eval_time: 3h}
+
+  - name: the backup continues after a gap in minute 10
+    interval: 15s
+    input_series:
+      - {series: 'quorate_backup_gaps_total{cluster="prod", instance="n1"}', values: '0x39 1x260'}
+    alert_rule_test:
+      - {alertname: QuorateBackupGap, eval_time: 9m}
+      - alertname: QuorateBackupGap
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod has a gap.'
+              runbook_url: docs/monitoring.md#quoratebackupgap
+      - alertname: QuorateBackupGap
+        eval_time: 69m
+        exp_alerts:
+          - exp_labels: {cluster: prod, severity: warning}
+            exp_annotations:
+              summary: 'The backup of the cluster prod has a gap.'
+              runbook_url: docs/monitoring.md#quoratebackupgap
+      - {alertname: QuorateBackupGap, eval_time: 71m}
+
   - name: a fleet does not recover on n1, and does on n2, where one slow client stays behind
     interval: 1m
     input_series:
