@@ -41,6 +41,22 @@ backup:
   snapshotInterval: 1d
   retain: 7d
 
+# For `helm install` only: a Job restores the first pod's volume, and no node runs (docs/operate/kubernetes-restore.md).
+restore:
+  # s3://BUCKET/PREFIX, or a path below /backup. The credentials, endpoint and region are those of `backup`. Empty: off.
+  from: ""
+  # An existing PersistentVolumeClaim with a backup file or a store. The Job mounts it read-only at /backup.
+  claim: ""
+  # Options of `quorate restore`, such as [--cluster=production, "--at=2026-12-31T18:00:00Z"].
+  options: []
+
+serviceAccount:
+  create: false
+  # Empty: the name of the release if the chart creates the account, and otherwise the namespace's default account.
+  name: ""
+  # The annotations of the created account, such as eks.amazonaws.com/role-arn.
+  annotations: {}
+
 storage:
   size: 10Gi
   # Empty: the default class.

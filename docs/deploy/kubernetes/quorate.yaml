@@ -91,9 +91,9 @@ spec:
         app.kubernetes.io/name: quorate
         app.kubernetes.io/instance: quorate
     spec:
+      terminationGracePeriodSeconds: 150
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 150
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -120,7 +120,6 @@ spec:
               app.kubernetes.io/instance: quorate
       containers:
         - name: quorate
-          image: "quorate:0.1.2"
           command: [/usr/bin/quorate, run]
           env:
             - name: POD_NAME
@@ -187,6 +186,7 @@ spec:
             preStop:
               exec:
                 command: [/usr/bin/quorate, node, drain, /var/lib/quorate/node, --wait-safe, 120s]
+          image: "quorate:0.1.2"
           resources:
             requests:
               cpu: 500m

@@ -1,4 +1,4 @@
-# Every value of the chart differs from its default.
+# Every value of the chart differs from its default, except for `restore`, which is in chart_values.py.
 replicas: 5
 bootstrap: false
 image: { repository: registry.example/quorate, tag: "1.2", pullSecrets: [registry] }
@@ -17,6 +17,7 @@ backup:
   interval: 5s
   snapshotInterval: 6h
   retain: 30d
+serviceAccount: { create: true, name: nodes, annotations: { example.com/role: backup } }
 storage: { size: 1Ti, className: fast }
 resources: { limits: { memory: 2Gi } }
 antiAffinity: true

@@ -79,6 +79,19 @@ def check_backup(changed: str) -> None:
     assert manifests.environment("quorate-0")["AWS_ENDPOINT_URL"] == "http://127.0.0.1:9000"
 
 
+def check_service_account(plain: str, changed: str) -> None:
+    for text, used, created in [
+        (plain, None, {}),
+        (changed, "nodes", {"nodes": {"example.com/role": "backup"}}),
+        (render("--set", "serviceAccount.create=true"), "quorate", {"quorate": None}),
+        (render("--set", "serviceAccount.name=existing"), "existing", {}),
+    ]:
+        manifests = Manifests(text)
+        accounts = [found["metadata"] for found in manifests.objects if found["kind"] == "ServiceAccount"]
+        assert {account["name"]: account.get("annotations") for account in accounts} == created
+        assert manifests.pod.get("serviceAccountName") == used
+
+
 def check_workers() -> None:
     for value, workers in [
         ("resources.requests.cpu=2500m", "3"),
@@ -128,6 +141,7 @@ def main(program: Path) -> None:
     check_mqtt(plain, changed)
     check_issuer_ca(plain, changed)
     check_backup(changed)
+    check_service_account(plain, changed)
     check_workers()
     check_refusals(plain)
     check_reused_values(plain)

@@ -18,6 +18,8 @@ HERE = Path(__file__).resolve().parent
 CHART = DEPLOY / "helm"
 # Helm gives it to every chart that is part of another one.
 WITHOUT_EFFECT = ("global",)
+# A restore overrides other values, so it has its own rendering.
+RESTORE = {"from": "s3://backups/old", "claim": "saved", "options": ["--cluster=production"]}
 
 
 def leaves(value: Json, at: str) -> Iterator[tuple[str, Json]]:
@@ -47,9 +49,10 @@ def keys(schema: Json) -> Iterator[tuple[str, ...]]:
 def record(version: str) -> None:
     """The effect of a key is what changes without it. None means that the key removes the field."""
     values = {"global": {"team": "blue"}} | yaml.safe_load((HERE / "all-values.yaml").read_text())
-    complete, effects = rendered(values), {}
+    effects = {}
     for key in keys(json.loads((CHART / "values.schema.json").read_text())):
-        holder = others = copy.deepcopy(values)
+        holder = others = copy.deepcopy(values | {"restore": RESTORE} if key[0] == "restore" else values)
+        complete = rendered(others)
         for part in key[:-1]:
             holder = holder.get(part, {})
         holder.pop(key[-1], None)
@@ -58,7 +61,7 @@ def record(version: str) -> None:
         if not effect and key != WITHOUT_EFFECT:
             raise SystemExit(f"{'.'.join(key)} has no effect: give it another value in all-values.yaml")
         effects[".".join(key)] = effect
-    text = json.dumps({"values": values, "effects": effects}, indent=1, sort_keys=True)
+    text = json.dumps({"values": values, "restore": RESTORE, "effects": effects}, indent=1, sort_keys=True)
     (HERE / "values" / f"{version}.json").write_text(text + "\n")
 
 
@@ -66,8 +69,10 @@ def check_released_values() -> None:
     tally = Tally()
     for path in records(HERE / "values", "*.json"):
         then = json.loads(path.read_text())
-        now = rendered(then["values"])
+        running = rendered(then["values"])
+        restoring = rendered(then["values"] | {"restore": then.get("restore", {})})
         for key, effect in then["effects"].items():
+            now = restoring if key.startswith("restore.") else running
             for at, value in effect.items():
                 tally.equal(f"{key} of {path.stem}: {at}", value, now.get(at))
     tally.finish()

@@ -35,9 +35,9 @@ def follow_page(program: Path, scratch: Path) -> None:
 
 
 class StatefulSet:
-    def __init__(self, program: Path, scratch: Path) -> None:
+    def __init__(self, program: Path, scratch: Path, manifests: Manifests) -> None:
         self.program, self.profile = program, scratch / "client.toml"
-        self.manifests, self.network = Manifests(PLAIN.read_text()), Network(scratch)
+        self.manifests, self.network = manifests, Network(scratch)
         self.pods = [Pod(name, self.manifests, program, self.network, scratch) for name in self.manifests.names]
 
     def create(self) -> None:
@@ -90,7 +90,7 @@ def check_web(scratch: Path, count: int) -> None:
 
 def main(program: Path, scratch: Path) -> None:
     follow_page(program, scratch)
-    cluster = StatefulSet(program, scratch)
+    cluster = StatefulSet(program, scratch, Manifests(PLAIN.read_text()))
     cluster.create()
     cluster.end_bootstrap()
     load = CounterLoad(program, cluster.profile, "counter", scratch, cluster.manifests.names)

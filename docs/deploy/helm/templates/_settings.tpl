@@ -2,6 +2,7 @@
 {{- define "quorate.settings" -}}
 {{- $name := .Release.Name }}
 {{- $domain := printf "%s-peers.$(POD_NAMESPACE).svc.%s" $name .Values.clusterDomain }}
+{{- $bootstrap := and .Values.bootstrap .Release.IsInstall (not (.Values.restore).from) }}
 name: $(POD_NAME)
 # The top of the volume belongs to root, so the node could not make it private.
 dir: /var/lib/quorate/node
@@ -13,11 +14,11 @@ http.listen: 0.0.0.0:7402
 web.listen: 0.0.0.0:7403
 web.advertise: https://$(POD_NAME).{{ $domain }}:7403
 cluster.seeds: {{ $name }}-0.{{ $domain }}:7401,{{ $name }}-1.{{ $domain }}:7401,{{ $name }}-2.{{ $domain }}:7401
-cluster.expect: {{ ternary 3 0 (and .Values.bootstrap .Release.IsInstall) }}
+cluster.expect: {{ ternary 3 0 $bootstrap }}
 tls.ca: /etc/quorate/ca.pem
 tls.certificate: /etc/quorate/$(POD_NAME).pem
 tls.key: /etc/quorate/$(POD_NAME).key
-{{- if and .Values.bootstrap .Release.IsInstall }}
+{{- if $bootstrap }}
 security.admin_password_file: /etc/quorate/admin.password
 {{- end }}
 {{- if (.Values.mqtt).enabled }}

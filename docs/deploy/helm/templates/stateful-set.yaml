@@ -19,7 +19,7 @@ spec:
     matchLabels:
       {{- include "quorate.labels" . | nindent 6 }}
   serviceName: {{ .Release.Name }}-peers
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if (.Values.restore).from }}0{{ else }}{{ .Values.replicas }}{{ end }}
   # No node is ready without a quorum, so none may wait for another.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
@@ -31,28 +31,8 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ $grace }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
+      {{- include "quorate.pod" . | nindent 6 }}
       {{- if .Values.antiAffinity }}
       affinity:
         podAntiAffinity:
@@ -74,33 +54,15 @@ spec:
         {{- end }}
       containers:
         - name: quorate
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           command: [/usr/bin/quorate, run]
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: POD_NAMESPACE
-              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
-            {{- with .Values.issuerCaKey }}
-            - name: SSL_CERT_FILE
-              value: /etc/quorate/{{ . }}
-            {{- end }}
-            {{- with (.Values.backup).endpoint }}
-            - name: AWS_ENDPOINT_URL
-              value: {{ quote . }}
-            {{- end }}
-            {{- with (.Values.backup).region }}
-            - name: AWS_REGION
-              value: {{ quote . }}
-            {{- end }}
+            {{- include "quorate.environment" . | nindent 12 }}
             {{- range $key, $value := $settings }}
             - name: QUORATE_{{ $key | replace "." "_" | upper }}
               value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
             {{- end }}
-          {{- with (.Values.backup).secret }}
-          envFrom:
-            - secretRef: { name: {{ quote . }} }
-          {{- end }}
           ports:
             - { name: client, containerPort: 7400, protocol: UDP }
             - { name: peer, containerPort: 7401, protocol: UDP }
@@ -135,29 +97,14 @@ spec:
             preStop:
               exec:
                 command: [/usr/bin/quorate, node, drain, {{ $settings.dir }}{{ with $wait }}, --wait-safe, {{ . }}s{{ end }}]
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          terminationMessagePolicy: FallbackToLogsOnError
+          {{- include "quorate.container" . | nindent 10 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/quorate }
             - { name: secret, mountPath: /etc/quorate, readOnly: true }
       volumes:
-        - name: secret
-          secret:
-            secretName: {{ .Values.secret | default .Release.Name }}
-            defaultMode: 288 # 0440
+        {{- include "quorate.secretVolume" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.storage.size }}
+        {{- include "quorate.claim" . | nindent 8 }}
