@@ -49,6 +49,8 @@ pub(crate) struct Heartbeats {
     late_beats: AtomicU8,
     /// The time from the last heartbeat of an idle session to the next, in milliseconds.
     idle_period_ms: AtomicU32,
+    /// Heartbeats for which the session is still expected to have traffic. A new connection has not shown yet whether it has any.
+    busy_beats: AtomicU8,
     load: Arc<WorkerLoad>,
     timer: AtomicWaker,
 }
@@ -65,6 +67,7 @@ impl Heartbeats {
             has_events: AtomicBool::new(false),
             late_beats: AtomicU8::new(0),
             idle_period_ms: AtomicU32::new(0),
+            busy_beats: AtomicU8::new(LATE_BEATS),
             load,
             timer: AtomicWaker::new(),
         }
@@ -124,6 +127,12 @@ impl Heartbeats {
         let is_overloaded = self.is_overloaded();
         let late_beats = self.late_beats.load(Ordering::Relaxed);
         self.late_beats.store(late_beats.saturating_sub(1), Ordering::Relaxed);
+        let busy_beats = if had_events && is_overloaded {
+            LATE_BEATS
+        } else {
+            self.busy_beats.load(Ordering::Relaxed)
+        };
+        self.busy_beats.store(busy_beats.saturating_sub(1), Ordering::Relaxed);
         if !self.may_idle || needs_quick_failover() {
             self.quiet_beats.store(0, Ordering::Relaxed);
             return None;
@@ -134,7 +143,7 @@ impl Heartbeats {
         let margin = self.load.margin(is_overloaded);
         // A subscriber with traffic is slowed only as far as the number of sessions demands. A failover overloads the
         // remaining nodes, and their clients must still notice a second failure soon.
-        let period = match is_overloaded && had_events {
+        let period = match busy_beats > 0 {
             true => margin.max(self.interval).min(IDLE_HEARTBEAT),
             false => IDLE_HEARTBEAT,
         };
@@ -303,9 +312,11 @@ mod tests {
         stall(400).await;
         let mut timer = HeartbeatTimer::new(Arc::clone(&heartbeats), Clock::system().now());
         timer.tick().await;
-        heartbeats.note_events();
         assert_eq!(heartbeats.count(|| false), Some(Duration::from_millis(3_250)));
-        assert_eq!(beats(&mut timer, 2, false).await, [(2_000, true), (12_000, true)]);
+        assert_eq!(
+            beats(&mut timer, 3, false).await,
+            [(2_000, true), (4_000, true), (14_000, true)]
+        );
     }
 
     #[test]
