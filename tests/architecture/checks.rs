@@ -344,6 +344,7 @@ fn is_root(path: &str) -> bool {
         | ["src", _, "lib.rs"]
         | ["src", "domain", "tests", "main.rs"]
         | ["tests", "support", "lib.rs"]
+        | ["tests", "identity", "crowds", "quic", "main.rs"]
         | ["tests", "mqtt", "codecs", "main.rs"]
         | ["benches", "micro", _]
         | ["build.rs"] => true,

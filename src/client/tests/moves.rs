@@ -304,9 +304,9 @@ async fn a_write_without_credit_waits_for_a_live_node_and_leaves_a_dead_one() {
     let blocked = async {
         let (client, served) = connected(config, &one).await;
         assert!(
-            tokio::time::timeout(2 * dead, client.set("a", "x".repeat(600_000))).await.is_err()
+            tokio::time::timeout(2 * dead, client.set("a", &*"x".repeat(600_000))).await.is_err()
         );
-        assert!(matches!(*client.states().borrow(), crate::ConnectionState::Connected { .. }));
+        assert!(matches!(*client.states().borrow(), ConnectionState::Connected { .. }));
         (client, served)
     };
     let _both = tokio::select! { both = blocked => both, () = relaying => unreachable!() };

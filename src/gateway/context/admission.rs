@@ -6,17 +6,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
 use crate::session::refusal::OpenRefused;
-use quorate_domain::limits::{Demand, Exceeded, FairShare, Limit};
+use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 use quorate_domain::machine::Machine;
 use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::identity::Identity;
 use quorate_protocol::ErrorCode;
+use quorate_runtime::config::settings::LimitSettings;
 use quorate_runtime::memory::MemoryPlan;
 use quorate_runtime::telemetry::metrics;
 
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
 const OTHER_BYTES: u64 = 24 * 1024;
+/// An end user's native connection also counts its narrow receive window and the beginning of a message that waits.
+const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
 /// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
 const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
 
@@ -38,6 +41,7 @@ pub enum ConnectionKind {
 pub(crate) struct Admission {
     connections_max: u64,
     plan: MemoryPlan,
+    journal_bytes: u64,
     /// The same as in `counts`, for readers that take no lock.
     bytes: AtomicU64,
     counts: Mutex<Counts>,
@@ -62,13 +66,15 @@ pub struct ConnectionSlot {
     admission: Arc<Admission>,
     principal: Arc<str>,
     pub(crate) kind: ConnectionKind,
+    class: ClientClass,
     /// The estimated work of the principal's unanswered commands on this node.
     pub(crate) work: Arc<AtomicUsize>,
 }
 
 impl ConnectionKind {
-    fn bytes(self) -> u64 {
+    fn bytes(self, class: ClientClass) -> u64 {
         match self {
+            Self::NativeSession if class == ClientClass::EndUser => BUSY_NATIVE_BYTES,
             Self::NativeSession => NATIVE_BYTES,
             _ => OTHER_BYTES,
         }
@@ -84,19 +90,25 @@ impl ConnectionKind {
 }
 
 impl Count {
-    fn changed(self, kind: ConnectionKind, change: fn(u64, u64) -> u64) -> Self {
+    fn changed(
+        self,
+        kind: ConnectionKind,
+        class: ClientClass,
+        change: fn(u64, u64) -> u64,
+    ) -> Self {
         Self {
             connections: change(self.connections, kind.is_connection().into()),
             sessions: change(self.sessions, kind.is_session().into()),
-            bytes: change(self.bytes, kind.bytes()),
+            bytes: change(self.bytes, kind.bytes(class)),
         }
     }
 }
 
 impl Admission {
-    pub(super) fn new(connections_max: u32, plan: MemoryPlan) -> Arc<Self> {
+    pub(super) fn new(limits: &LimitSettings, plan: MemoryPlan) -> Arc<Self> {
         Arc::new(Self {
-            connections_max: connections_max.into(),
+            connections_max: limits.connections.into(),
+            journal_bytes: limits.journal_bytes,
             plan,
             bytes: AtomicU64::new(0),
             counts: Mutex::default(),
@@ -118,7 +130,8 @@ impl Admission {
     ) -> Result<ConnectionSlot, Exceeded> {
         let mut counts = self.lock();
         let own = counts.by_principal.get(principal).map(|it| it.0).unwrap_or_default();
-        let [all, own] = [counts.all, own].map(|it| it.changed(kind, u64::saturating_add));
+        let [all, own] =
+            [counts.all, own].map(|it| it.changed(kind, entitlement.class, u64::saturating_add));
         if !replaces && kind != ConnectionKind::PooledSession {
             self.check(entitlement, kind, all, own, state_bytes)?;
         }
@@ -128,7 +141,13 @@ impl Admission {
         let principal = Arc::clone(entry.key());
         let (count, work) = entry.or_default();
         *count = own;
-        Ok(ConnectionSlot { admission: Arc::clone(self), principal, kind, work: Arc::clone(work) })
+        Ok(ConnectionSlot {
+            admission: Arc::clone(self),
+            principal,
+            kind,
+            class: entitlement.class,
+            work: Arc::clone(work),
+        })
     }
 
     fn check(
@@ -151,11 +170,16 @@ impl Admission {
         {
             return Err(Limit::Connections.at(self.connections_max));
         }
-        let capacity = self.plan.connection_bytes(state_bytes);
-        let by_memory = FairShare::new(capacity, RESERVE_BYTES).with_unit(NATIVE_BYTES);
+        let capacity = match class {
+            ClientClass::EndUser => {
+                self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes)
+            }
+            _ => self.plan.connection_bytes(state_bytes),
+        };
+        let by_memory = FairShare::new(capacity, RESERVE_BYTES).with_unit(BUSY_NATIVE_BYTES);
         match by_memory.admits(class, Demand { total: all.bytes, own: own.bytes }) {
             true => Ok(()),
-            false => Err(Limit::ConnectionMemory.at(capacity / kind.bytes())),
+            false => Err(Limit::ConnectionMemory.at(capacity / kind.bytes(class))),
         }
     }
 
@@ -167,10 +191,10 @@ impl Admission {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.lock();
-        counts.all = counts.all.changed(self.kind, u64::saturating_sub);
+        counts.all = counts.all.changed(self.kind, self.class, u64::saturating_sub);
         self.admission.bytes.store(counts.all.bytes, Ordering::Relaxed);
         if let Some((own, _)) = counts.by_principal.get_mut(&self.principal) {
-            *own = own.changed(self.kind, u64::saturating_sub);
+            *own = own.changed(self.kind, self.class, u64::saturating_sub);
             if own.bytes == 0 {
                 counts.by_principal.remove(&self.principal);
             }

@@ -140,7 +140,7 @@ impl GatewayContext {
         let node = local.map(|local| Arc::new(LogDelivery::of_local(local, workers, clock)));
         let plan = MemoryPlan::of(&limits.configured);
         let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
-        let admission = Admission::new(limits.configured.connections, plan);
+        let admission = Admission::new(&limits.configured, plan);
         let buffers = {
             let budget = budget.clone();
             let admission = Arc::clone(&admission);

@@ -69,6 +69,13 @@ impl MemoryPlan {
         self.total_bytes.saturating_sub(BASE_BYTES / 2 + state_bytes).max(CONNECTION_BYTES_MIN)
     }
 
+    /// The part of that memory which end users may fill. It is free even if all caches are full, because a crowd can make all
+    /// its connections busy at once.
+    #[must_use]
+    pub fn end_user_connection_bytes(&self, state_bytes: u64, journal_bytes: u64) -> u64 {
+        self.connection_bytes(state_bytes + journal_bytes + BASE_BYTES / 2)
+    }
+
     /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.
     fn within(total_bytes: u64, limits: &LimitSettings) -> Self {
         let spare = total_bytes.saturating_sub(BASE_BYTES + limits.journal_bytes);

@@ -15,7 +15,13 @@ from crowds.nodes import Checks, Cluster
 TOO_MANY_SESSIONS = 508
 RATE = 5
 CONNECTIONS = 30
-SAFEGUARDS = {"TICKETS_NEED_USER", "WRITER_LOCKS_NEED_PERMISSION", "POLICIES_NEED_PERMISSION", "REMOVAL_ENDS_SESSIONS"}
+SAFEGUARDS = {
+    "TICKETS_NEED_USER",
+    "WRITER_LOCKS_NEED_PERMISSION",
+    "POLICIES_NEED_PERMISSION",
+    "REMOVAL_ENDS_SESSIONS",
+    "LOCAL_OWNERS_NEED_BACKEND",
+}
 
 
 async def assert_refused(attempt: Awaitable[object], code: int, text: str = "") -> None:

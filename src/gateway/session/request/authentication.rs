@@ -12,8 +12,9 @@ use crate::session::request::reads::configure::{configured, not_proposed};
 use crate::session::request::reads::{Reader, refused};
 use quorate_domain::command::{Command, Reauthenticate};
 use quorate_domain::id::SessionId;
-use quorate_domain::limits::PRINCIPAL_BYTES_MAX;
+use quorate_domain::limits::{Limit, PRINCIPAL_BYTES_MAX};
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::outcome::Outcome;
 use quorate_domain::session::profile::{ProfileChange, granted};
 use quorate_domain::session::record::Session;
 use quorate_protocol::ErrorCode;
@@ -90,6 +91,12 @@ pub(super) async fn reauthenticate(
     }
     let (outcome, _) =
         context.replication.propose(&command, patience).await.map_err(not_proposed)?;
+    if let Outcome::Rejected(reason) = outcome
+        && let Some(exceeded) = reason.exceeded().filter(|it| it.limit == Limit::RoleSessions)
+    {
+        crate::session::refusal::count(reason);
+        return Err(refused(ErrorCode::TooManySessions, &exceeded.to_string(), None));
+    }
     configured(outcome)
 }
 

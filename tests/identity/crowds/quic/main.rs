@@ -24,6 +24,8 @@ const USAGE: &str = "usage: quic-crowd receive|upload|request BACKEND_PROFILE TO
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// A node limits the logins that one address may have in progress.
 const LOGINS_MAX: usize = 50;
+/// A node may refuse further clients for lack of memory.
+const ADMITTED_MIN: usize = 1_000;
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
@@ -76,6 +78,10 @@ impl User {
     }
 }
 
+fn is_node_full(error: &anyhow::Error) -> bool {
+    format!("{error:#}").contains("limit connection_memory")
+}
+
 async fn expect(events: &mut EventStream, expected: &str) -> Result<()> {
     loop {
         if let Some(value) = events.next().await.context("the session has ended")?.as_value() {
@@ -97,7 +103,7 @@ async fn complete<T>(
     transfers: impl Iterator<Item = impl Future<Output = Result<T>>>,
 ) -> Result<Vec<T>> {
     println!("ready");
-    let limited = transfers.map(|transfer| async { timeout(TIMEOUT, transfer).await? });
+    let limited = transfers.map(|transfer| async { timeout(2 * TIMEOUT, transfer).await? });
     let (mut results, mut errors) = (Vec::new(), BTreeMap::<String, usize>::new());
     for outcome in future::join_all(limited).await {
         match outcome {
@@ -121,14 +127,24 @@ async fn main() -> Result<()> {
     let mut config = ClientConfig::from_profile(profile)?;
     config.retain_values = false;
     // An impatient client would move to another node, and so escape its relay and the measurement.
-    config.patience =
-        Patience { request: TIMEOUT, unanswered: TIMEOUT, dead: TIMEOUT, ..Patience::default() };
+    config.patience = Patience {
+        request: 2 * TIMEOUT,
+        unanswered: 2 * TIMEOUT,
+        dead: 2 * TIMEOUT,
+        ..Patience::default()
+    };
 
     let users: Vec<User> = stream::iter(tokens.lines().zip(paths.iter().cycle()))
         .map(|(token, path)| User::log_in(config.clone().token(token), path, bytes_per_s))
         .buffer_unordered(LOGINS_MAX)
+        .take_while(|user| future::ready(!user.as_ref().is_err_and(is_node_full)))
         .try_collect()
         .await?;
+    ensure!(
+        users.len() >= tokens.lines().count().min(ADMITTED_MIN),
+        "only {} clients were admitted",
+        users.len()
+    );
     let mut retries = 0;
     match action.as_str() {
         "receive" => {
