@@ -241,6 +241,8 @@ export interface Lock {
   readonly name: string;
   /** Each later holder has a later position, so this can be a fencing token. */
   readonly sequence: Position;
+  /** The fencing token as an integer, which fits a signed 64-bit column. */
+  token(): bigint;
   /** Whether the session still holds the lock, as far as its node knows. */
   isHeld(): Promise<boolean>;
   /** False if the session no longer held it. Call it for a lost lock too: other callers of this session wait for it. */

@@ -22,6 +22,7 @@ use super::session::filter::FilteredSession;
 use super::session::record::Session;
 use super::session::trees::{SessionTree, SessionTrees};
 use crate::hash::{ItemKind, ItemSum, digest, item};
+use crate::node::backup::BackupRecord;
 use crate::removal::pass::Facts;
 use crate::session::table::SessionTable;
 
@@ -42,6 +43,7 @@ pub struct Configuration {
     audit: AuditTrail,
     collectors: CollectorTable,
     trees: SessionTrees,
+    backup: Option<BackupRecord>,
     sum: ItemSum,
 }
 
@@ -75,6 +77,7 @@ impl Default for Configuration {
             audit: AuditTrail::default(),
             collectors: CollectorTable::default(),
             trees: SessionTrees::default(),
+            backup: None,
             sum: ItemSum::default(),
         }
     }
@@ -102,6 +105,21 @@ impl Configuration {
     #[must_use]
     pub fn run(&self, node: NodeId) -> NodeRun {
         self.runs.get(&node).copied().unwrap_or_default()
+    }
+
+    /// `None` if the cluster has no continuous backup.
+    #[must_use]
+    pub fn backup(&self) -> Option<BackupRecord> {
+        self.backup
+    }
+
+    pub(crate) fn set_backup(&mut self, record: Option<BackupRecord>) {
+        if let Some(former) = std::mem::replace(&mut self.backup, record) {
+            self.sum.remove(former.item());
+        }
+        if let Some(record) = record {
+            self.sum.add(record.item());
+        }
     }
 
     /// The largest state that each member can hold.
@@ -329,6 +347,7 @@ impl Configuration {
     /// Computes the part's share of the state hash from nothing.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         let sum: ItemSum = (self.identity.into_iter().map(identity_item))
+            .chain(self.backup.map(BackupRecord::item))
             .chain(self.runs().map(|(node, run)| run_item(node, run)))
             .collect();
         sum.value()

@@ -11,6 +11,7 @@ use super::session::record::Session;
 use super::session::trees::SessionTrees;
 use super::topic::headers::Headers;
 use super::topic::info::TopicInfo;
+use crate::session::messaging::queue::QueuedMessage;
 
 /// One event of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,25 @@ pub struct Event {
     /// It is the last event of its command.
     pub last: bool,
     pub effect: Effect,
+}
+
+impl Event {
+    /// The message of an event that publishes a value.
+    #[must_use]
+    pub fn message(&self) -> Option<QueuedMessage> {
+        let Effect::Value { topic, value, headers, transient, dealt } = &self.effect else {
+            return None;
+        };
+        Some(QueuedMessage {
+            position: self.position,
+            path: topic.path.clone(),
+            topic_type: topic.specification.topic_type(),
+            value: value.clone(),
+            headers: headers.clone(),
+            transient: *transient,
+            dealt: dealt.as_deref().cloned().unwrap_or_default(),
+        })
+    }
 }
 
 /// What happened.

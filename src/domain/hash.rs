@@ -65,6 +65,8 @@ pub(crate) enum ItemKind {
     ConsoleToken = 122,
     /// The newest entry that has ended a console login.
     Logout = 123,
+    /// The record of the continuous backup.
+    Backup = 124,
     /// A handler that a session has registered.
     Handler = 25,
     /// Who added a topic whose policy removes others, a part of the policy's item.

@@ -12,6 +12,8 @@ use rustix::fs::{CWD, Dir, FileType, Gid, Mode, OFlags, Uid};
 
 use super::NodeError;
 use super::directory::LockedDirectory;
+use crate::archive::{HistoryId, Origin};
+use quorate_domain::id::{ClusterId, Lineage};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::name::NodeName;
 pub use quorate_replication::log_state::{Explained, LogDifference, OfflineError, Subject};
@@ -129,11 +131,17 @@ pub(crate) async fn restore_state(
     disk().create_dir(dir).map_err(failed)?;
     check_empty(dir)?;
     let partial = dir.join(PARTIAL);
+    let history = HistoryId {
+        cluster: ClusterId(state.head.cluster_id),
+        lineage: Lineage(state.head.lineage),
+    };
+    let origin = Origin { history: history.to_string(), entry: state.head.index };
     let restored = state.restore(&disk(), &partial, name).await;
     let restored = restored.inspect_err(|_| {
         // Only what this call has written.
         let _left = std::fs::remove_dir_all(&partial);
     })?;
+    origin.write(&partial).map_err(failed)?;
     move_up(&partial, dir).map_err(failed)?;
     if rustix::process::geteuid().is_root() {
         give_to_service_user(dir).map_err(failed)?;
@@ -143,7 +151,11 @@ pub(crate) async fn restore_state(
 
 /// Checks that a directory is empty or does not exist.
 pub(crate) fn check_empty(dir: &Path) -> Result<(), BackupFileError> {
-    match std::fs::read_dir(dir).map(Iterator::count) {
+    // The root of a new volume has this folder.
+    let is_content = |file: &io::Result<std::fs::DirEntry>| {
+        !file.as_ref().is_ok_and(|it| it.file_name() == "lost+found")
+    };
+    match std::fs::read_dir(dir).map(|files| files.filter(is_content).count()) {
         Ok(1..) => Err(BackupFileError::NotEmpty { dir: dir.to_owned() }),
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(BackupFileError::System { path: dir.to_owned(), source })

@@ -62,9 +62,10 @@ impl Node {
         if let Some(local) = &self.local {
             local.stop(TASK_PATIENCE).await;
         }
-        if let Some(backup) = self.backup {
-            backup.finish().await;
-        }
+        let uploaded = match self.backup {
+            Some(backup) => backup.finish(asked.is_none()).await,
+            None => Ok(()),
+        };
         self.replication.stop(COMMAND_PATIENCE).await;
         self.supervisor.stop(TASK_PATIENCE).await;
         if let Some(directory) = &self.directory {
@@ -75,6 +76,7 @@ impl Node {
         // error.
         asked
             .or_else(|| self.supervisor.exit())
+            .or_else(|| uploaded.err().map(|reason| Exit { code: ExitCode::FAILED, reason }))
             .unwrap_or_else(|| Exit { code: ExitCode::DONE, reason: "stopped".to_owned() })
     }
 }

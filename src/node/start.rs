@@ -140,7 +140,8 @@ pub(super) async fn build(
     replication.calls().use_workers(&workers);
     slot.send_replace(Some(replication.clone()));
     let local = open_local_log(&settings, &disks, &replication, &health, supervisor, clock).await?;
-    let backup = ContinuousBackup::start(&settings.backup, &replication, supervisor, clock)?;
+    let backup =
+        ContinuousBackup::start(&settings.backup, &settings.dir, &replication, supervisor, clock)?;
     let endpoint_cell = Arc::new(OnceLock::new());
     let kept_out =
         why_clients_are_kept_out(setup.identity.clone(), Arc::clone(&endpoint_cell), clock);

@@ -307,6 +307,17 @@ pub enum ClientCommand {
         #[cbor(n(0), decode_with = "cbor::list::<_, _, { limits::TRANSACTION_STEPS_MAX }>")]
         steps: Vec<WireStep>,
     },
+    /// Put older events before the first event of a time series. Answered with the new number and the time of that event.
+    #[n(37)]
+    #[cbor(map)]
+    PrependEvents {
+        /// The path of the topic.
+        #[n(0)]
+        path: String,
+        /// The time and the value of each event, oldest first; at most `PAGE_ITEMS_MAX`.
+        #[cbor(n(1), decode_with = "cbor::list::<_, _, { limits::PAGE_ITEMS_MAX }>")]
+        events: Vec<(u64, WireValue)>,
+    },
 }
 
 /// A value that the cluster publishes when the client is lost.

@@ -24,6 +24,7 @@ use crate::consensus::raft_types::{Leader, Membership, StoredMembership, Vote, l
 use crate::consensus::state_store::membership_bytes;
 use crate::directory::data_dir::{Directory, random_number};
 use crate::directory::switches;
+use crate::entry_beyond;
 use crate::error::StartError;
 use crate::log_state::replay::offline::OfflineError;
 use crate::log_state::replay::replayer;
@@ -34,6 +35,7 @@ use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::members::{Member, MemberRole};
 use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::{Clock, wall_time_text};
 use quorate_runtime::supervisor::Supervisor;
 
 /// How long the threads that write the log have to end.
@@ -65,6 +67,8 @@ pub struct BackupState {
     pub machine: Machine,
     /// The bytes that were read.
     pub bytes: u64,
+    /// A restored log continues beyond this entry too, which other parts of a continuous backup may have reached.
+    pub used_entry: u64,
 }
 
 impl BackupState {
@@ -89,7 +93,7 @@ impl BackupState {
         let machine = machine.map_err(|error| {
             if is_unreadable || Outdated::is_in(&error) { error } else { damaged(error) }
         })?;
-        Ok(Self { head, machine, bytes: stream.bytes_read() })
+        Ok(Self { head, machine, bytes: stream.bytes_read(), used_entry: 0 })
     }
 
     /// What it holds.
@@ -110,7 +114,16 @@ impl BackupState {
     ) -> Result<Backup, BackupError> {
         let restored = self.describe();
         let supervisor = Supervisor::new("restore");
-        let written = write_directory(disk, dir, name, &self.head, self.machine, &supervisor).await;
+        let Self { mut head, mut machine, used_entry, .. } = self;
+        let Backup { cluster, entry, wall_time_ms, .. } = restored;
+        let now_ms = Clock::system().wall_ms();
+        head.index = entry_beyond(entry, wall_time_ms, now_ms).max(used_entry);
+        let reason = format!(
+            "restore cluster {cluster} after entry {entry}, {}",
+            wall_time_text(wall_time_ms)
+        );
+        machine.skip_to(head.index, now_ms, reason);
+        let written = Box::pin(write_directory(disk, dir, name, &head, machine, &supervisor)).await;
         supervisor.stop(WRITER_PATIENCE).await;
         written.map(|()| restored)
     }
@@ -181,7 +194,12 @@ pub async fn restore(
     let reader = SnapshotReader::open(&**disk, file)?;
     let machine = replayer::restore(&reader);
     let machine = machine.map_err(|source| BackupError::State { file: file.to_owned(), source })?;
-    let state = BackupState { head: reader.head().clone(), machine, bytes: reader.file_bytes() };
+    let state = BackupState {
+        head: reader.head().clone(),
+        machine,
+        bytes: reader.file_bytes(),
+        used_entry: 0,
+    };
     state.restore(disk, dir, name).await
 }
 
@@ -236,7 +254,7 @@ async fn write_directory(
 }
 
 /// What the consensus engine finds in the snapshot: this node alone votes.
-fn sole_voter(node: NodeId, head: &SnapshotHead) -> Bytes {
+pub(crate) fn sole_voter(node: NodeId, head: &SnapshotHead) -> Bytes {
     let nodes = BTreeMap::from([(node.0, ())]);
     let membership = Membership::new(vec![BTreeSet::from([node.0])], nodes);
     let membership = membership.expect("the voter is one of the nodes");

@@ -13,9 +13,12 @@ use tokio::sync::mpsc;
 use crate::backup::BackupError;
 use crate::directory::marker::QUARANTINED;
 use crate::handle::Replication;
+use crate::log_state::journal::Read;
 use crate::log_state::replay::offline::OfflineReplica;
 use crate::members::committed::CommittedFile;
 use crate::repair::accept_loss::members;
+use quorate_domain::effect::Event;
+use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
 use quorate_protocol::read::snapshots::{BACKUP_PART_BYTES_MAX, BackupSummary};
 use quorate_runtime::supervisor::{SpawnError, Supervisor};
@@ -24,6 +27,7 @@ use quorate_runtime::supervisor::{SpawnError, Supervisor};
 const ATTEMPTS_MAX: usize = 8;
 /// Parts that are encoded before they are asked for.
 const PARTS_AHEAD: usize = 2;
+const BLOCKS_PER_READ: usize = 16;
 /// The pause between two looks at the flushed end of the log.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
 
@@ -99,7 +103,7 @@ impl BackupSource {
             entry = entry.max(Some(confirmed));
         }
         let entry = entry.ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
-        let machine = replica.state_after(entry)?;
+        let machine = replica.state_with_messages(entry)?;
         let of_snapshot = || {
             let kept = catalogue.list().into_iter().find(|kept| kept.id.index == entry);
             kept.map(|kept| (kept.id.term, kept.head.chain))
@@ -118,6 +122,24 @@ impl BackupSource {
             head: SnapshotHead { lineage, cluster_id, index, term, chain, state_hash, meta },
             machine,
         }
+    }
+
+    /// Adds the messages for persistent sessions that only the log has yet.
+    pub async fn add_recent_messages(&mut self, replication: &Replication) {
+        let Some(mut after) = self.machine.unqueued_after() else { return };
+        let (mut journal, mut messages) = (replication.journal_reader(), Vec::new());
+        while after < Position::end_of_entry(self.head.index)
+            && let Read::Blocks(blocks) = journal.after(after, BLOCKS_PER_READ).await
+            && let Some(last) = blocks.last()
+        {
+            messages.extend(
+                blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message),
+            );
+            after = Position::end_of_entry(last.entry);
+            tokio::task::yield_now().await;
+        }
+        self.machine.queue_recent(messages);
+        self.head.state_hash = self.machine.hash();
     }
 
     /// The state.

@@ -231,6 +231,7 @@ impl Core {
             hash_index,
             feature_level: view.configuration().feature_level(),
             state_bytes: view.state_bytes(),
+            backup: view.configuration().backup(),
             state_limit_bytes: view.configuration().state_limit().map(|limit| limit.bytes),
             missing_links: self.missing_links(),
             waiting_for: self.waiting.now(self.clock).map(|(reason, _)| reason),

@@ -29,6 +29,7 @@ mod member_events;
 mod members;
 pub mod peer;
 mod proposing;
+mod renumbering;
 mod repair;
 mod settings;
 mod start;
@@ -51,8 +52,10 @@ pub use consensus::fuzzing;
 pub use error::{ReadError, StartError, TransferError};
 pub use handle::{Member, Replication};
 pub use log_state::replay::budget::{Charge, ReaderBudget, ReaderMemory};
+pub use log_state::replay::clock_check::{ClockCheck, ClockWentBack};
 pub use log_state::replay::offline::{state_at_time, state_before};
 pub use members::directory_check::Dismissal;
+pub use renumbering::entry_beyond;
 pub use repair::accept_loss::{AcceptLossError, AcceptedLoss, accept_loss, members};
 pub use repair::doubts::clear_doubts;
 pub use settings::{

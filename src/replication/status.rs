@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::backlog::Backlog;
 use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::node::address::{NodeAddress, WebAddress};
+use quorate_domain::node::backup::BackupRecord;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::node::members::MemberRole;
 use quorate_domain::node::name::NodeName;
@@ -185,6 +186,8 @@ pub struct ClusterStatus {
     pub state_bytes: u64,
     /// The cluster's limit for it, if it has one.
     pub state_limit_bytes: Option<u64>,
+    /// The record of the continuous backup.
+    pub backup: Option<BackupRecord>,
     /// Live members that are not connected to each other.
     pub missing_links: Vec<(NodeName, NodeName)>,
     /// What this node waits for, if it is not ready.

@@ -194,6 +194,7 @@ fn a_cluster_of_three_is_deployed_and_operated_as_the_pages_say() {
         "docs/operate/members.md",
         "docs/operate/snapshots.md",
         "docs/operate/backup.md",
+        "docs/operate/backup-encryption.md",
         "docs/operate/continuous-backup.md",
         "docs/operate/restore-topics.md",
         "docs/operate/restore.md",

@@ -93,8 +93,8 @@ groups:
           summary: 'The cluster {{ $labels.cluster }} uses {{ $value | humanizePercentage }} of its state limit.'
           runbook_url: docs/monitoring.md#quoratestatenearlimit
 
-      # The lag is 0 while nothing waits for an upload, so an idle cluster does not raise this alert. Each new leader
-      # counts the lag from 0, so failures count too.
+      # The lag is 0 while nothing waits for an upload, so an idle cluster does not raise this alert. Below feature level 8,
+      # each new leader counts the lag from 0, so failures count too.
       - alert: QuorateBackupBehind
         expr: max by (cluster) (quorate_backup_lag_seconds) > 300 or sum by (cluster) (rate(quorate_backup_failures_total[3m])) > 0
         for: 5m
@@ -102,6 +102,22 @@ groups:
         annotations:
           summary: 'The backup of the cluster {{ $labels.cluster }} keeps failing, or is 10 minutes behind.'
           runbook_url: docs/monitoring.md#quoratebackupbehind
+
+      # A failed expiry is repeated only after an hour. A single failure leaves the window before the alert fires.
+      - alert: QuorateBackupFails
+        expr: sum by (cluster) (increase(quorate_backup_failures_total[70m])) > 0
+        for: 90m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Snapshots, deletions or uploads in the backup of the cluster {{ $labels.cluster }} fail repeatedly.'
+          runbook_url: docs/monitoring.md#quoratebackupfails
+
+      - alert: QuorateBackupGap
+        expr: sum by (cluster) (increase(quorate_backup_gaps_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup of the cluster {{ $labels.cluster }} has a gap.'
+          runbook_url: docs/monitoring.md#quoratebackupgap
 
       - alert: QuorateOverloaded
         expr: sum by (cluster, instance) (rate(quorate_requests_refused_total{code="502"}[2m])) > 0

@@ -1,6 +1,7 @@
 //! `quorate cluster`: the state of the cluster, and its members.
 
 pub mod backup;
+mod backup_store;
 pub mod bundle;
 pub mod collectors;
 mod feed_tree;
@@ -62,6 +63,16 @@ enum Subcommands {
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
     },
+    /// Upload a fresh snapshot to the continuous backup, and wait until the store has it.
+    UploadSnapshot {
+        /// How long to wait, in seconds. After that the exit code is 4, and the leader keeps trying.
+        #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+        wait: u32,
+    },
+    /// Forget which store has the continuous backup, after you have changed or removed backup.url on all voters.
+    ///
+    /// Until then, the cluster reports that its backup has stopped. Nothing is deleted from any store.
+    ForgetBackup,
     /// Show what a higher feature level would refuse or change in this cluster.
     ///
     /// Run it when all nodes have been upgraded and cluster.feature_level is still pinned, so that you can still roll back.
@@ -86,6 +97,10 @@ pub fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             Subcommands::Transfer { name } => members::transfer(&client, name.as_deref()).await,
             Subcommands::Snapshot { node } => snapshot::take(&client, node.as_deref(), json).await,
             Subcommands::UpgradeCheck { level } => upgrade_check::run(&client, *level, json).await,
+            Subcommands::UploadSnapshot { wait } => {
+                backup_store::upload_snapshot(&client, *wait, json).await
+            }
+            Subcommands::ForgetBackup => backup_store::forget(&client, json).await,
             Subcommands::Status { .. } => Ok(ExitCode::DONE),
         };
         client.close().await;

@@ -162,6 +162,16 @@ fn retained(nodes: &[Value]) -> String {
     ages.max().map(|ms| format!("the log reaches back {}\n", span(ms))).unwrap_or_default()
 }
 
+/// A line with the age of the continuous backup, if the cluster has one.
+fn backup(status: &Value) -> Option<String> {
+    let number = |key: &str| status.get("backup")?.get(key)?.as_u64();
+    Some(format!(
+        "the backup reached entry {}, {} ago\n",
+        number("entry")?,
+        span(number("age_ms")?)
+    ))
+}
+
 /// A line for each kind of client that has been waiting for a node for a noticeable time.
 fn backlog(node: &Value) -> String {
     let number = |key: &str| node.get(key).and_then(Value::as_u64).unwrap_or(0);
@@ -229,7 +239,7 @@ fn render(status: &Value) -> String {
         .map(|(one, other)| format!("no connection between {one} and {other}\n"))
         .collect();
     let size = state_size(status);
-    let retained = retained(nodes);
+    let retained = retained(nodes) + &backup(status).unwrap_or_default();
     let backlogs: String = nodes.iter().map(backlog).collect();
     let waits = match status.get("waiting_for").and_then(Value::as_str) {
         Some(reason) => format!("the node that answers waits for {reason}\n"),

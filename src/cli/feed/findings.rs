@@ -39,6 +39,7 @@ pub(super) enum Subject {
     Existing,
     OtherSpecification,
     EarlierEvent,
+    PrependedEvent,
     /// A removal policy with a selector.
     Policy,
     SkippedPolicy,
@@ -152,7 +153,12 @@ impl Subject {
             Self::EarlierEvent => (
                 "earlier_event",
                 "time series events were skipped",
-                "the series already has these events or later ones",
+                "the series already has these events or later ones; --keep-existing adds older events if the series has room",
+            ),
+            Self::PrependedEvent => (
+                "prepended_event",
+                "older events were added to existing time series",
+                "the later events have new sequence numbers",
             ),
         };
         (kind, what.to_owned(), advice.to_owned())

@@ -7,13 +7,16 @@ use std::vec;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
+use super::ReadOptions;
 use super::documents::{self, Item};
 use super::input::{Input, Refused};
 use super::line::{self, LineProblem, Update};
 use super::table::{RowProblem, Table, TableProblem};
-use super::{LINE_BYTES_MAX, ReadOptions};
 use quorate_domain::id::Position;
 use quorate_runtime::config::text_file::{NotText, not_utf8};
+
+/// In the export of the largest value, each control character takes six bytes.
+const LINE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A JSON document is read as a whole up to this size.
 const DOCUMENT_BYTES_MAX: usize = 1 << 30;

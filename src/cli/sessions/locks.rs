@@ -55,7 +55,7 @@ enum Subcommands {
     /// Acquire a lock, run a program while holding it, and exit with the program's exit code.
     #[command(
         after_help = "The program receives the lock's name in QUORATE_LOCK and its fencing token in QUORATE_LOCK_SEQUENCE. The \
-token is higher for each new holder. `quorate topics set --locked` uses both.
+token is higher for each new holder. `quorate topics set --locked` uses both. QUORATE_LOCK_TOKEN has the token as a 64-bit integer.
 
 Unless an administrator takes the lock away, the program exits before another session acquires the lock. A disconnected client loses its lock when \
 --reconnect-timeout expires. If no node responds, the program receives SIGTERM shortly before this timeout, and \
@@ -198,6 +198,7 @@ async fn run_under(
     let mut watchdog = watchdog.context("the watchdog of the program cannot be started")?;
     let child = bound_to_this(program)?
         .env("QUORATE_LOCK", lock.name().as_str())
+        .env("QUORATE_LOCK_TOKEN", lock.sequence().0.to_string())
         .env("QUORATE_LOCK_SEQUENCE", lock.sequence().to_string())
         .spawn()
         .map_err(|error| failed(program, &error))?;

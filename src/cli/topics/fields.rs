@@ -27,6 +27,16 @@ pub fn json_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
     format!("\"value\":{text}{encoding}")
 }
 
+/// As [`json_value`] for an export. A JSON value with line breaks is repeated in the field `text`, from which a load restores them.
+pub fn exported_value(topic_type: TopicType, bytes: Option<&[u8]>) -> String {
+    let fields = json_value(topic_type, bytes);
+    let text = bytes.filter(|_| topic_type == TopicType::Json).map(String::from_utf8_lossy);
+    match text.filter(|text| text.contains(['\n', '\r'])) {
+        Some(text) => format!("{fields},\"text\":{}", Value::from(text)),
+        None => fields,
+    }
+}
+
 /// The type as which a value is printed. With `as_text`, a binary value that is valid UTF-8 is a string.
 pub fn printed_type(topic_type: TopicType, bytes: Option<&[u8]>, as_text: bool) -> TopicType {
     let is_text = || bytes.is_some_and(|bytes| std::str::from_utf8(bytes).is_ok());

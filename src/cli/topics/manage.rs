@@ -20,7 +20,7 @@ use quorate_domain::topic::update_options::UpdateOptions;
 use quorate_domain::topic::value;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::fields::{json_headers, json_value, printed_type, value_in_line};
+use super::fields::{exported_value, json_headers, printed_type, value_in_line};
 use super::{mismatch, wildcards};
 
 #[derive(Debug, clap::Args)]
@@ -513,7 +513,7 @@ fn row(topic: &FetchedTopic, with_value: bool, freshness: Freshness) -> anyhow::
     }
     let head = text.strip_suffix('}').unwrap_or(&text);
     let (value, headers) = (topic.value.as_deref(), json_headers(&topic.headers));
-    let line = format!("{head},{}{headers}}}", json_value(topic_type, value));
+    let line = format!("{head},{}{headers}}}", exported_value(topic_type, value));
     Ok(output::visible_json(&line).into_owned())
 }
 

@@ -14,7 +14,7 @@ use quorate_domain::topic::series::retained_range::duration_ms;
 use quorate_domain::topic::specification::TopicType;
 use quorate_runtime::supervisor::ExitCode;
 
-use super::fields::{json_value, value_in_line};
+use super::fields::{exported_value, value_in_line};
 use super::history::wall_time;
 use super::manage::{find, known_type, parse_path, parse_value};
 
@@ -223,7 +223,7 @@ fn json_line(path: &TopicPath, topic_type: TopicType, event: &TimeSeriesEvent) -
     })
     .to_string();
     let head = head.strip_suffix('}').unwrap_or(&head);
-    let line = format!("{head},{}}}", json_value(topic_type, event.value.as_deref()));
+    let line = format!("{head},{}}}", exported_value(topic_type, event.value.as_deref()));
     output::visible_json(&line).into_owned()
 }
 

@@ -315,6 +315,22 @@ impl Client {
         Ok(String::from_utf8_lossy(&json).into_owned())
     }
 
+    /// Asks the leader to upload a snapshot to the continuous backup. The cluster's status shows when it has done so.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if the session lacks `CONTROL_SERVER`, or the cluster is below feature level 8.
+    pub async fn upload_snapshot(&self) -> Result<(), RequestError> {
+        self.configure(Query::UploadSnapshot).await
+    }
+
+    /// Makes the cluster forget which store has its continuous backup. Nothing is deleted from the store.
+    ///
+    /// # Errors
+    /// As [`upload_snapshot`](Self::upload_snapshot).
+    pub async fn forget_backup(&self) -> Result<(), RequestError> {
+        self.configure(Query::ForgetBackup).await
+    }
+
     async fn configure(&self, query: Query) -> Result<(), RequestError> {
         self.ask(query, Level::Local, pick!(Answer::Configured => ())).await
     }

@@ -76,6 +76,25 @@ impl Client {
         self.command(&ClientCommand::AppendEvent { path, value, timestamp_ms }, None).await
     }
 
+    /// Puts up to 1,000 events, each with its time and oldest first, before the first event of a time series. Returns how many
+    /// the series had room for, counted from the newest. The sequence numbers of its other events rise by that count. A series
+    /// that is empty, or has already dropped events, takes none.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`] if an event is later than the first event, or if the session may not modify the topic.
+    pub async fn prepend_events(
+        &self,
+        path: &TopicPath,
+        events: &[(u64, Value<'_>)],
+    ) -> Result<u64, RequestError> {
+        let events = events.iter().map(|(time, value)| (*time, value.to_wire())).collect();
+        let command = ClientCommand::PrependEvents { path: path.as_str().to_owned(), events };
+        match self.command(&command, None).await?.await?.detail {
+            Detail::Event { sequence, .. } => Ok(sequence),
+            _ => Ok(0),
+        }
+    }
+
     /// Edits the event with the sequence number `original`. The series must still retain that event, and the event must
     /// not be an edit itself. The edit is appended as a new event. When you query values, the latest edit replaces the
     /// original.

@@ -67,7 +67,7 @@ impl SessionLock {
     }
 
     /// Returns the index of the command that granted the lock to this session. Each later holder has a higher index, so
-    /// it can serve as a fencing token for other systems.
+    /// it can serve as a fencing token for other systems. Its field is the token as an integer.
     #[must_use]
     pub fn sequence(&self) -> Index {
         self.sequence

@@ -19,6 +19,7 @@ pub(super) fn belongs_locally(command: &ClientCommand, replicated: &ReplicatedTo
         // Only replicated topics can be time series, have wills, or be part of transactions.
         ClientCommand::AppendEvent { .. }
         | ClientCommand::EditEvent { .. }
+        | ClientCommand::PrependEvents { .. }
         | ClientCommand::Transact { .. }
         | ClientCommand::SetWill { .. } => false,
         // Sessions and the configuration are in the cluster's log.

@@ -38,6 +38,7 @@ pub(super) mod note_removals;
 pub(super) mod open_session;
 pub(super) mod open_stream;
 pub(super) mod open_topic;
+pub(super) mod prepend_events;
 mod publish;
 pub(super) mod publish_message;
 pub(super) mod publish_will;
@@ -48,6 +49,7 @@ pub(super) mod put_view;
 pub(super) mod queue_messages;
 pub(super) mod reauthenticate;
 pub(super) mod record_audit;
+pub(super) mod record_backup;
 pub(super) mod record_overflows;
 pub(super) mod record_receipts;
 pub(super) mod refused;
@@ -157,6 +159,8 @@ macro_rules! table {
             140 = resume_session::ResumeSession(topics, sessions, configuration, effects),
             141 = advance_receipts::AdvanceReceipts(sessions),
             142 = record_overflows::RecordOverflows(sessions),
+            150 = record_backup::RecordBackup(configuration, context),
+            151 = prepend_events::PrependEvents(topics, sessions, context),
         }
     };
 }

@@ -248,7 +248,7 @@ pub(super) fn least_time_ms(topic: &Topic, context: &Context) -> u64 {
 }
 
 /// The headers of an event, and those of its publisher with other names. None is an event for a transient value.
-fn event_headers(publisher: &Headers, event: Option<&SeriesEvent>) -> Headers {
+pub(super) fn event_headers(publisher: &Headers, event: Option<&SeriesEvent>) -> Headers {
     const NAMES: [&str; 4] = ["$sequence", "$timestamp", "$author", "$original"];
     let own = event.map(|event| {
         let texts = [

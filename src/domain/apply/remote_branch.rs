@@ -18,6 +18,7 @@ pub(crate) fn check_branch(command: &Command, topics: &TopicTree) -> Result<(), 
             Access::Add(_)
             | Access::Set { .. }
             | Access::Append(_)
+            | Access::Prepend
             | Access::Edit(_)
             | Access::LeaveWill,
         ) => Some(path),

@@ -74,7 +74,11 @@ pub fn is_decided(command: &Command, rights: &Rights, topics: &TopicTree) -> boo
         }
         Target::Path(
             _,
-            Access::LookUp | Access::Add(_) | Access::Edit(_) | Access::PublishWill(_),
+            Access::LookUp
+            | Access::Prepend
+            | Access::Add(_)
+            | Access::Edit(_)
+            | Access::PublishWill(_),
         )
         | Target::Selector(_)
         | Target::Copies(_) => true,

@@ -49,6 +49,8 @@ pub enum Access<'a> {
     Append(&'a TypedValue),
     /// Edits an event of a time series.
     Edit(&'a TypedValue),
+    /// Adds older events to a time series, without publishing them.
+    Prepend,
     /// Leaves a will, which sets the topic after the session has ended.
     LeaveWill,
     /// Sets it to the will of a session that has ended.
@@ -63,7 +65,7 @@ impl<'a> Access<'a> {
         match self {
             Self::Set { value, .. } => value,
             Self::Append(value) | Self::Edit(value) | Self::PublishWill(value) => Some(value),
-            Self::LookUp | Self::Add(_) | Self::LeaveWill => None,
+            Self::LookUp | Self::Add(_) | Self::Prepend | Self::LeaveWill => None,
         }
     }
 
@@ -76,6 +78,7 @@ impl<'a> Access<'a> {
             Self::LookUp
             | Self::Append(_)
             | Self::Edit(_)
+            | Self::Prepend
             | Self::LeaveWill
             | Self::PublishWill(_) => None,
         }
@@ -90,6 +93,7 @@ impl<'a> Access<'a> {
             | Self::Add(_)
             | Self::Append(_)
             | Self::Edit(_)
+            | Self::Prepend
             | Self::LeaveWill
             | Self::PublishWill(_) => None,
         }

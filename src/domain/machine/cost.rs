@@ -78,6 +78,23 @@ pub fn large_constraint_work(
     }
 }
 
+/// The estimated work of the constraints, removal policies and steps of a write. Only its host uses it, to take turns.
+pub fn writing_work(command: &Command, value_bytes: impl Fn(&TopicPath) -> usize) -> usize {
+    /// Each segment of a step's path is looked up in several indexes.
+    const PATH_BYTE_WORK: usize = 64;
+    let of_topics = match command.target() {
+        Target::Path(path, access) => {
+            let constraint = access.constraint().filter(|it| it.work(1) > 0);
+            constraint.map_or(0, |it| it.work(value_bytes(path)))
+        }
+        Target::Steps(steps) => sum(steps.iter().map(|Step { path, constraint, .. }| {
+            PATH_BYTE_WORK * path.as_str().len() + constraint.work(value_bytes(path))
+        })),
+        _ => return 0,
+    };
+    of_topics.saturating_add(compiling_work(command, Prices::Current))
+}
+
 /// The work of compiling removal policies.
 #[must_use]
 pub fn policies_work<'a>(policies: impl Iterator<Item = &'a str>, prices: Prices) -> usize {

@@ -1,16 +1,41 @@
-//! The state of one cluster as the first state of another.
+//! The state of one cluster as the first state of another, and of a log that continues after a loss.
+
+use std::collections::BTreeSet;
 
 use super::Machine;
+use crate::command::entry::{Payload, Proposal};
+use crate::command::{CloseSession, Command, NodeLost};
 use crate::configuration::{ClusterIdentity, Configuration};
-use crate::id::NodeId;
+use crate::effect::CloseReason;
+use crate::id::{Index, NodeId, Origin, Position};
+use crate::node::feature_level::FeatureLevel;
 use crate::node::members::Member;
+use crate::outcome::Outcome;
+use crate::security::audit::{AuditAct, AuditNote};
+use crate::security::revisions::VersionedStore;
+use crate::session::messaging::queue::QueuedMessage;
+use crate::session::record::Session;
 
 impl Machine {
-    /// This state for another cluster with one member. Topics, values and passwords stay; sessions
-    /// and what they hold end with the cluster that they were opened in.
+    /// This state for another cluster with one member. Persistent MQTT sessions stay, without their connections. Other sessions
+    /// end, so the new leader publishes their wills and carries out their removal policies.
     #[must_use]
-    pub fn into_new_cluster(self, identity: ClusterIdentity, node: NodeId, member: Member) -> Self {
-        let Self { clock, topics, configuration: former, views, .. } = self;
+    pub fn into_new_cluster(
+        mut self,
+        identity: ClusterIdentity,
+        node: NodeId,
+        member: Member,
+    ) -> Self {
+        let hosts: BTreeSet<_> =
+            self.sessions.iter().map(|it| (it.host(), it.incarnation())).collect();
+        for (node, incarnation) in hosts {
+            let lost = Command::NodeLost(NodeLost { node, incarnation });
+            while matches!(self.apply_unlogged(&lost), Some(Outcome::Sessions { more: true, .. })) {
+            }
+        }
+        let has_queue = self.has_queue();
+        self.end_sessions(|session| !(has_queue && session.outlasts_credentials()));
+        let Self { clock, topics, sessions, configuration: former, views, .. } = self;
         let mut configuration = Configuration::default();
         configuration.set_identity(identity);
         configuration.members_mut().set(node, member);
@@ -21,6 +46,99 @@ impl Machine {
         *configuration.trees_mut() = former.trees().clone();
         // The topics may have what older versions cannot read.
         configuration.restore_feature_level(former.feature_level());
-        Self { clock, topics, configuration, views, ..Self::default() }
+        Self { clock, topics, sessions, configuration, views, ..Self::default() }
+    }
+
+    /// Continues after `entry`, without the log up to there. The audit trail records the reason.
+    pub fn skip_to(&mut self, entry: u64, wall_time_ms: u64, reason: String) {
+        self.pass(entry);
+        self.sessions.forget_unreleased();
+        if self.has_queue() {
+            self.sessions.queue_mut().advance(Position::START, Position::end_of_entry(entry));
+        }
+        if self.configuration.feature_level() >= FeatureLevel::SECURITY {
+            let act = if self.has_queue() { AuditAct::Backup } else { AuditAct::Members };
+            let note = AuditNote {
+                act,
+                principal: String::new(),
+                address: String::new(),
+                text: reason,
+                count: 1,
+            };
+            self.configuration.audit_mut().push(Index::new(entry, 0), wall_time_ms, note);
+        }
+    }
+
+    /// The position after which only the log has the messages that a restored session would wait for.
+    #[must_use]
+    pub fn unqueued_after(&self) -> Option<Position> {
+        self.sessions.unqueued_after().filter(|_| self.has_queue())
+    }
+
+    /// Queues the recent messages that sessions may wait for, because the queue follows the log at a distance of some seconds.
+    /// The choice is rough, and the next leader removes what nobody wants.
+    pub fn queue_recent(&mut self, messages: impl IntoIterator<Item = QueuedMessage>) {
+        let Some(after) = self.unqueued_after() else { return };
+        let waiting = self.sessions.waiting().filter_map(|(id, _)| self.sessions.messaging(id));
+        let subscriptions =
+            waiting.flat_map(|it| it.subscriptions()).filter(|(_, it)| it.options.is_queued);
+        let branches: BTreeSet<String> =
+            subscriptions.flat_map(|(_, it)| it.selector.prefixes()).collect();
+        let wants_all = branches.contains("") || !self.configuration.trees().is_empty();
+        let until = Position::end_of_entry(self.applied());
+        for message in messages.into_iter().filter(|it| after < it.position && it.position <= until)
+        {
+            if wants_all
+                || !message.dealt.is_empty()
+                || message.path.prefixes().any(|it| branches.contains(it))
+            {
+                let queue = self.sessions.queue_mut();
+                queue.advance(Position::START, until);
+                queue.add(message);
+            }
+        }
+    }
+
+    /// Repeats the withdrawals of credentials that lie between two later states, and describes each one.
+    pub fn keep_withdrawals(
+        &mut self,
+        before: &VersionedStore,
+        after: &Configuration,
+    ) -> Vec<String> {
+        let former = self.configuration.security().clone();
+        let at = Index::new(self.applied(), 0);
+        let (security, kept) =
+            former.with_withdrawals(before, after.security(), at, self.wall_time_ms());
+        if security != former {
+            let level = self.configuration.feature_level().max(after.feature_level());
+            self.configuration.restore_feature_level(level);
+            self.end_sessions(|session| security.has_dismissed(&former, session.principal()));
+            self.configuration.restore_security(security);
+        }
+        kept
+    }
+
+    fn has_queue(&self) -> bool {
+        self.configuration.feature_level() >= FeatureLevel::BUDGETS
+    }
+
+    fn end_sessions(&mut self, ends: impl Fn(&Session) -> bool) {
+        let ending: Vec<_> = self.sessions.iter().filter(|it| ends(it)).map(Session::id).collect();
+        for session in ending {
+            self.apply_unlogged(&Command::CloseSession(CloseSession {
+                session,
+                reason: CloseReason::Expired,
+            }));
+        }
+    }
+
+    fn apply_unlogged(&mut self, command: &Command) -> Option<Outcome> {
+        let proposals = vec![Proposal { origin: Origin::default(), command: command.encode() }];
+        let payload = Payload {
+            log_time_ms: self.log_time_ms(),
+            wall_time_ms: self.wall_time_ms(),
+            proposals,
+        };
+        self.apply(self.applied(), &payload).outcomes.pop().map(|it| it.outcome)
     }
 }

@@ -69,7 +69,10 @@ impl Machine {
         if let Command::Transact(transaction) = command {
             return self.transact_within_quotas(transaction, command_bytes, context, effects);
         }
-        let growth_max = GROWTH_BYTES_MAX + GROWTH_PER_BYTE_MAX * command_bytes as u64;
+        let values =
+            if let Command::PrependEvents(older) = &command { older.events.len() } else { 1 };
+        let growth_max =
+            GROWTH_BYTES_MAX * values as u64 + GROWTH_PER_BYTE_MAX * command_bytes as u64;
         let Some((path, room)) = self.scarce_room(&command, growth_max) else {
             return self.apply_within_budget(command, command_bytes, context, effects);
         };

@@ -1,5 +1,6 @@
 //! Nodes: names, addresses, membership.
 
+pub mod backup;
 pub mod capacity;
 pub mod members;
 

@@ -253,6 +253,67 @@ impl VersionedStore {
         }
     }
 
+    /// See [`SecurityStore::with_withdrawals`]. Revocations and fetched keys follow too.
+    pub(crate) fn with_withdrawals(
+        &self,
+        before: &Self,
+        after: &Self,
+        at: Index,
+        wall_time_ms: u64,
+    ) -> (Self, Vec<String>) {
+        let (store, mut kept) = self.store.with_withdrawals(&before.store, &after.store);
+        let mut next = self.clone();
+        if self.version.max(after.version) == 0 {
+            next.base = store.clone();
+        } else if !kept.is_empty() {
+            let (version, script) = (self.version + 1, store.to_script().to_string().into());
+            let revision = Revision {
+                id: 0,
+                version,
+                at,
+                wall_time_ms,
+                principal: String::new(),
+                replaces: true,
+                script,
+            };
+            // A script that is too long, or that changes a locked principal, begins the history anew.
+            if revision.script.len() > limits::SCRIPT_BYTES_MAX
+                || next.change(revision.clone()).is_err()
+            {
+                next.revisions =
+                    Vector::unit(Revision { replaces: false, script: "".into(), ..revision });
+                (next.base, next.version) = (store.clone(), version);
+                *next.base.console_tokens_mut() = ConsoleTokens::default();
+                next.rights_version = self.rights_version.wrapping_add(1);
+            }
+        }
+        for (principal, record) in after.logins.revocations() {
+            if ![before, self].iter().any(|it| it.logins.revocation(principal) == Some(record)) {
+                next.logins.set_revocation(principal, Some(record));
+                kept.push(format!("the credentials of {} stay revoked", quoted(principal)));
+            }
+        }
+        for (issuer, keys) in
+            after.logins.key_sets().filter(|(name, keys)| before.logins.key_set(name) != Some(keys))
+        {
+            next.logins.set_key_set(issuer, Some(keys.clone()));
+        }
+        next.logins.follow(&store);
+        next.store = store;
+        (next, kept)
+    }
+
+    /// Whether a principal, its backend or its provider was removed or revoked since the `former` store.
+    pub(crate) fn has_dismissed(&self, former: &Self, principal: &str) -> bool {
+        let standing = |Self { store, logins, .. }: &Self| {
+            let is_known = store.principal(principal).is_some()
+                || store.split_external(principal).is_some()
+                || store.is_ticket_user(principal);
+            (is_known, logins.revocation(principal))
+        };
+        standing(self) != standing(former)
+    }
+
     fn is_over(&self) -> bool {
         let bytes: usize = self.revisions.iter().map(|one| one.script.len()).sum();
         self.revisions.len() > limits::REVISIONS_MAX

@@ -124,6 +124,10 @@ impl Topic {
         )
     }
 
+    pub(super) fn set_series(&mut self, series: Series) {
+        self.change_rare(|rare| rare.series = Some(series));
+    }
+
     /// Adds an event of a snapshot; false if the topic cannot have it.
     pub(super) fn restore_event(&mut self, sequence: u64, new: NewEvent<'_>) -> bool {
         let Some(retained) = self.info.specification.time_series() else { return false };

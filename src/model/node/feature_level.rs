@@ -34,6 +34,8 @@ impl FeatureLevel {
     pub const FLEETS: Self = Self(8);
     /// End users share resources fairly and have no effect beyond their rights. Rules can limit identities.
     pub const FAIR_SHARES: Self = Self(8);
+    /// The cluster remembers its continuous backup and compresses it. A time series can get older events.
+    pub const RECOVERY: Self = Self(8);
     /// The newest that this version can read.
     pub const NEWEST: Self = Self::PACED_WORK;
 }

@@ -25,12 +25,26 @@ pub(crate) enum StoreError {
     Request { url: String, cause: Box<dyn std::error::Error + Send + Sync> },
     #[error("the backup store {url} did not answer within {seconds} s")]
     Timeout { url: String, seconds: u64 },
+    #[error("{usual}; a second attempt with a checksum has failed too: {strict}")]
+    Refused { usual: Box<Self>, strict: Box<Self> },
     #[error("the object {name} is missing")]
     Missing { name: ObjectName },
     #[error("the object {name} is damaged: {cause}")]
     Damaged { name: ObjectName, cause: FormatError },
     #[error("the node is stopping")]
     Stopped,
+}
+
+impl StoreError {
+    /// The status with which S3 has answered. The library reveals it only in its message.
+    pub(super) fn http_status(&self) -> Option<u16> {
+        self.to_string().split_once("status code: ")?.1.get(..3)?.parse().ok()
+    }
+
+    /// Whether the store may accept the same request in another form.
+    pub(super) fn is_about_form(&self) -> bool {
+        matches!(self.http_status(), Some(400..=405 | 501))
+    }
 }
 
 /// The HTTP client's message omits the most useful part, such as "Connection refused".
@@ -51,7 +65,7 @@ pub(super) enum UploadError {
     #[error("the node's log cannot be read: {0}")]
     Log(#[from] quorate_storage::ReadError),
     #[error("the state cannot be encoded: {0}")]
-    Encode(#[from] quorate_storage::snapshot::FormatError),
+    Encode(io::Error),
     #[error(
         "the object {name} is not part of this cluster's log; if the data directories were copied or rolled back, \
          set backup.url to a new location"
@@ -65,7 +79,13 @@ pub(super) enum UploadError {
     )]
     Unverified { name: ObjectName, cause: io::Error },
     #[error(
-        "the final upload did not finish in time; the next leader uploads the remaining entries"
+        "this node's backup.url does not lead to the store in which the cluster's backup has reached entry {entry}; \
+         check the setting and the mount, or run `quorate cluster forget-backup` if you have replaced or given up that store"
+    )]
+    OtherStore { entry: u64 },
+    #[error(
+        "the final upload has failed, so the backup lacks the newest writes; keep the data directory until a leader has \
+         uploaded them"
     )]
     Unfinished,
     /// The node has stopped leading or is quarantined, or the cluster has begun another lineage.

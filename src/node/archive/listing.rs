@@ -1,6 +1,7 @@
 //! What the names of a history's objects say: the periods that can be restored, and the gaps.
 
 use super::name::{HistoryId, ObjectKind, ObjectName};
+use super::status::{DEFAULT_NAME, Origin, Status};
 
 /// An object in a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +19,9 @@ pub(crate) struct History {
     pub(crate) entries: Vec<Object>,
     /// When the newest object was written, by the store's clock.
     pub(super) written_ms: u64,
+    /// It was read before the listing, so all that it names had been uploaded by then.
+    pub(crate) status: Option<Status>,
+    pub(super) has_damaged_status: bool,
 }
 
 /// The entries from `first` to `last` inclusive, and their wall times.
@@ -34,7 +38,34 @@ impl History {
         objects.sort_by_key(|object| object.name);
         let (snapshots, entries) =
             objects.into_iter().partition(|object| object.name.kind == ObjectKind::Snapshot);
-        Self { id, snapshots, entries, written_ms }
+        Self { id, snapshots, entries, written_ms, status: None, has_damaged_status: false }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.status.as_ref().map_or(DEFAULT_NAME, |it| &it.name)
+    }
+
+    pub(crate) fn origin(&self) -> Option<&Origin> {
+        self.status.as_ref()?.origin.as_ref()
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = ObjectName> {
+        self.snapshots.iter().chain(&self.entries).map(|it| it.name)
+    }
+
+    /// The first time at which its cluster is known to have run.
+    pub(crate) fn began_ms(&self) -> u64 {
+        let of_objects = || Some(self.names().min_by_key(|it| it.first)?.earliest_ms);
+        self.status.as_ref().map(|it| it.began_ms).or_else(of_objects).unwrap_or(0)
+    }
+
+    /// The newest entry that was uploaded, and the last time at which its cluster is known to have run.
+    pub(crate) fn end(&self) -> (u64, u64) {
+        let (entry, time_ms) =
+            self.names().map(|it| (it.last, it.latest_ms)).max().unwrap_or_default();
+        self.status
+            .as_ref()
+            .map_or((entry, time_ms), |it| (entry.max(it.entry), time_ms.max(it.complete_ms)))
     }
 
     /// The objects that continue the log after `entry`, up to the first missing entry. Each one may begin with entries

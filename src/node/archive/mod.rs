@@ -1,25 +1,27 @@
 //! Continuous backup: the leader copies snapshots and committed entries to a directory or to S3.
 //!
-//! `name`, `entries`, `listing` and `store` define the store, and also serve the commands that read it. `service` decides
-//! when the leader uploads, `uploader` what it uploads, and `retention` what it deletes. Replication does not know this
-//! module, so no write and no purge can wait for the store.
+//! The files here define the store, which `uploading` writes and `reading` reads.
+//! Replication does not know this module, so no write and no purge can wait for the store.
 
+mod compression;
+mod download;
 mod entries;
 mod error;
 mod folder;
 mod listing;
 mod name;
 pub(crate) mod reading;
-mod retention;
+mod retries;
 #[cfg(feature = "s3")]
 mod s3;
-mod service;
+mod status;
 mod store;
 #[cfg(test)]
 mod tests;
-mod uploader;
+mod uploading;
 
 pub(crate) use self::listing::{History, Period};
 pub(crate) use self::name::HistoryId;
-pub(crate) use self::service::{ContinuousBackup, check};
+pub(crate) use self::status::Origin;
 pub(crate) use self::store::{Access, Store};
+pub(crate) use self::uploading::service::{ContinuousBackup, check};

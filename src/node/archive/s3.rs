@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::store::Access;
@@ -43,7 +43,8 @@ type Variables = BTreeMap<String, String>;
 pub(crate) enum SetupError {
     #[error(
         "there are no credentials for S3; set {KEY_ID} and {SECRET}, name a credentials file \
-         (backup.credentials_file or --credentials-file), or allow an IAM role (backup.iam_role or --iam-role)"
+         (backup.credentials_file or --credentials-file), or allow an IAM role (backup.iam_role or --iam-role); \
+         role_arn and credential_process in a profile are not supported"
     )]
     NoCredentials,
     #[error("{} has no AWS settings under [{profile}]; add them, or set AWS_PROFILE", path.display())]
@@ -60,7 +61,9 @@ pub(crate) enum SetupError {
     Client(object_store::Error),
 }
 
-pub(super) fn open(bucket: &str, access: &Access) -> Result<AmazonS3, SetupError> {
+/// Returns the usual client, and a client for requests that the store has refused. The second one sends checksums, which Object
+/// Lock requires and some stores reject, and deletes one object at a time.
+pub(super) fn open(bucket: &str, access: &Access) -> Result<[AmazonS3; 2], SetupError> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         // A Kubernetes Secret that was made from a file often ends with a line break.
         Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
@@ -75,7 +78,10 @@ pub(super) fn open(bucket: &str, access: &Access) -> Result<AmazonS3, SetupError
             builder = builder.with_config(key, value);
         }
     }
-    builder.with_bucket_name(bucket).with_retry(retry).build().map_err(SetupError::Client)
+    let usual = builder.with_bucket_name(bucket).with_retry(retry);
+    let strict =
+        usual.clone().with_checksum_algorithm(Checksum::SHA256).with_disable_bulk_delete(true);
+    Ok([usual.build().map_err(SetupError::Client)?, strict.build().map_err(SetupError::Client)?])
 }
 
 fn client_options(variables: &Variables) -> Result<ClientOptions, SetupError> {

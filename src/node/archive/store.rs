@@ -2,24 +2,25 @@
 //!
 //! All calls block, and each request has a timeout. They must not be made from async code.
 
+use std::cell::Cell;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
-use object_store::{GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::runtime::{Builder, Runtime};
 
-use super::entries::{self, ArchivedEntry, FormatError, OBJECT_BYTES_MAX};
 use super::error::StoreError;
 use super::folder;
 use super::listing::{History, Object};
 use super::name::{HistoryId, ObjectName};
+use super::retries::Retries;
+use super::status::{STATUS_FILE, Status};
 use quorate_runtime::config::settings::StoreUrl;
 use quorate_runtime::supervisor::StopSignal;
 
@@ -27,10 +28,8 @@ use quorate_runtime::supervisor::StopSignal;
 const REQUEST_PATIENCE: Duration = Duration::from_secs(120);
 /// The time for aborting an upload that has failed.
 const ABORT_PATIENCE: Duration = Duration::from_secs(5);
-/// How much of a file is read at once.
-const CHUNK_BYTES: usize = 256 << 10;
-
-type Chunks = BoxStream<'static, object_store::Result<Bytes>>;
+/// No valid status is larger.
+const STATUS_BYTES_MAX: u64 = 16 << 20;
 
 /// Where the credentials for S3 come from, apart from the AWS environment variables.
 #[derive(Debug, Clone, Default)]
@@ -45,7 +44,11 @@ pub(crate) struct Access {
 #[derive(Debug)]
 pub(crate) struct Store {
     url: StoreUrl,
-    objects: Arc<dyn ObjectStore>,
+    pub(super) objects: Arc<dyn ObjectStore>,
+    /// The client for requests that the store has refused in their usual form.
+    strict: Arc<dyn ObjectStore>,
+    needs_checksums: Cell<bool>,
+    pub(super) retries: Retries,
     prefix: Key,
     /// `None` only while the store is dropped.
     runtime: Option<Runtime>,
@@ -53,22 +56,26 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens a directory, which must exist, or a `file://` or `s3://` URL. This sends no request.
+    /// Opens a directory, which must exist, or a `file://` or `s3://` URL. This sends no request. Reads
+    /// from S3 outlast passing failures.
     pub(crate) fn open(url: &str, access: &Access) -> Result<Self, StoreError> {
-        Self::at(&url.parse()?, access)
+        let mut store = Self::at(&url.parse()?, access)?;
+        store.retries.are_enabled = store.directory().is_none();
+        Ok(store)
     }
 
     #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "only S3 needs credentials"))]
     pub(super) fn at(url: &StoreUrl, access: &Access) -> Result<Self, StoreError> {
-        let (objects, prefix): (Arc<dyn ObjectStore>, _) = match url {
+        let ([objects, strict], prefix): ([Arc<dyn ObjectStore>; 2], _) = match url {
             StoreUrl::Directory(path) => {
                 path.read_dir().map_err(file_error(path))?;
                 let files = LocalFileSystem::new_with_prefix(path).map_err(failed(url))?;
-                (Arc::new(files.with_fsync(true)), Key::default())
+                let files: Arc<dyn ObjectStore> = Arc::new(files.with_fsync(true));
+                ([Arc::clone(&files), files], Key::default())
             }
             #[cfg(feature = "s3")]
             StoreUrl::S3 { bucket, prefix } => (
-                Arc::new(super::s3::open(bucket, access)?),
+                super::s3::open(bucket, access)?.map(|client| Arc::new(client) as _),
                 Key::parse(prefix).map_err(failed(url))?,
             ),
             #[cfg(not(feature = "s3"))]
@@ -77,7 +84,16 @@ impl Store {
         let runtime =
             Builder::new_current_thread().thread_name("backup store").enable_all().build();
         let runtime = Some(runtime.map_err(failed(url))?);
-        Ok(Self { url: url.clone(), objects, prefix, runtime, stop: None })
+        Ok(Self {
+            url: url.clone(),
+            objects,
+            strict,
+            needs_checksums: Cell::new(false),
+            retries: Retries::default(),
+            prefix,
+            runtime,
+            stop: None,
+        })
     }
 
     /// Makes all requests fail as soon as the signal is given.
@@ -88,53 +104,62 @@ impl Store {
 
     /// Lists all histories that have an object, and ignores other files.
     pub(crate) fn list(&self) -> Result<Vec<History>, StoreError> {
-        let folders = self.request(self.objects.list_with_delimiter(Some(&self.prefix)))?;
+        let folders = self
+            .read(async || self.send(self.objects.list_with_delimiter(Some(&self.prefix))).await)?;
         let folders = folders.common_prefixes.iter();
         let ids = folders.filter_map(|folder| HistoryId::parse(folder.filename()?));
         let mut histories = ids.map(|id| self.history(id)).collect::<Result<Vec<_>, _>>()?;
-        histories.retain(|history| !history.snapshots.is_empty() || !history.entries.is_empty());
+        histories.retain(|history| history.names().next().is_some() || history.end().0 > 0);
         histories.sort_by_key(|history| history.id);
         Ok(histories)
     }
 
     /// Lists the objects of one history.
     pub(crate) fn history(&self, id: HistoryId) -> Result<History, StoreError> {
-        let folder = self.prefix.clone().join(id.to_string());
-        let mut listing = self.request(async { Ok(self.objects.list(Some(&folder))) })?;
-        let (mut objects, mut written_ms) = (Vec::new(), 0);
-        while let Some(found) = self.request(listing.try_next())? {
-            let name = found.location.filename().and_then(|file| ObjectName::parse(id, file));
-            if let Some(name) = name.filter(|name| self.key(name) == found.location) {
-                objects.push(Object { name, bytes: found.size });
-                written_ms = written_ms.max(found.last_modified.timestamp_millis());
+        let status = self.status(id)?;
+        let folder = self.folder(id);
+        let history = self.read(async || {
+            let mut listing = self.objects.list(Some(&folder));
+            let (mut objects, mut written_ms) = (Vec::new(), 0);
+            while let Some(found) = self.send(listing.try_next()).await? {
+                let name = found.location.filename().and_then(|file| ObjectName::parse(id, file));
+                if let Some(name) = name.filter(|name| self.key(name) == found.location) {
+                    objects.push(Object { name, bytes: found.size });
+                    written_ms = written_ms.max(found.last_modified.timestamp_millis());
+                }
             }
-        }
-        Ok(History::new(id, objects, written_ms.unsigned_abs()))
-    }
-
-    /// Reads an object with entries, and checks all of it.
-    pub(crate) fn read_entries(&self, name: &ObjectName) -> Result<Vec<ArchivedEntry>, StoreError> {
-        let damaged = |cause| StoreError::Damaged { name: *name, cause };
-        let (mut bytes, mut chunks) = (Vec::new(), self.reader(name)?.chunks);
-        while let Some(chunk) = self.request(chunks.try_next())? {
-            bytes.extend_from_slice(&chunk);
-            if bytes.len() > OBJECT_BYTES_MAX {
-                return Err(damaged(FormatError::Length));
-            }
-        }
-        entries::decode(name, &bytes).map_err(damaged)
-    }
-
-    /// Begins to download an object.
-    pub(crate) fn reader(&self, name: &ObjectName) -> Result<Download<'_>, StoreError> {
-        let found = self.request(async {
-            match self.objects.get(&self.key(name)).await {
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
-                found => found.map(|found| Some(chunks_of(found.payload))),
-            }
+            Ok(History::new(id, objects, written_ms.unsigned_abs()))
         })?;
-        let chunks = found.ok_or(StoreError::Missing { name: *name })?;
-        Ok(Download { store: self, chunks, chunk: Bytes::new() })
+        Ok(History {
+            has_damaged_status: matches!(status, Some(Err(_))),
+            status: status.and_then(Result::ok),
+            ..history
+        })
+    }
+
+    /// Reads the status of a history; `None` if it has none.
+    pub(super) fn status(
+        &self,
+        id: HistoryId,
+    ) -> Result<Option<serde_json::Result<Status>>, StoreError> {
+        let key = self.folder(id).join(STATUS_FILE);
+        let get = async || match self.objects.get(&key).await {
+            // S3 answers 403 for a missing object if the key may list only a prefix of the bucket.
+            Err(
+                object_store::Error::NotFound { .. } | object_store::Error::PermissionDenied { .. },
+            ) => Ok(None),
+            Ok(found) if found.meta.size > STATUS_BYTES_MAX => Ok(Some(Bytes::new())),
+            found => found?.bytes().await.map(Some),
+        };
+        Ok(self.read(async || self.send(get()).await)?.map(|bytes| serde_json::from_slice(&bytes)))
+    }
+
+    pub(super) fn put_status(&self, id: HistoryId, status: &Status) -> Result<(), StoreError> {
+        self.put_file(
+            id,
+            STATUS_FILE,
+            serde_json::to_vec(status).map_err(failed(&self.url))?.into(),
+        )
     }
 
     /// The path, if the store is a directory.
@@ -144,24 +169,52 @@ impl Store {
 
     /// Writes an object, which is durable when this returns.
     pub(crate) fn put(&self, name: &ObjectName, bytes: Bytes) -> Result<(), StoreError> {
-        self.prepare(name)?;
-        self.request(self.objects.put(&self.key(name), bytes.into()))?;
-        self.protect(name);
+        self.put_file(name.history, &name.file(), bytes)
+    }
+
+    fn put_file(&self, id: HistoryId, file: &str, bytes: Bytes) -> Result<(), StoreError> {
+        self.prepare(id)?;
+        let key = self.folder(id).join(file);
+        match self.request(self.writer().put(&key, bytes.clone().into())) {
+            Err(error) if error.is_about_form() && !self.needs_checksums.get() => {
+                self.request(self.strict.put(&key, bytes.into())).map_err(|strict| {
+                    StoreError::Refused { usual: Box::new(error), strict: Box::new(strict) }
+                })?;
+                self.needs_checksums.set(true);
+            }
+            result => drop(result?),
+        }
+        self.protect(id, file);
         Ok(())
+    }
+
+    fn writer(&self) -> &Arc<dyn ObjectStore> {
+        if self.needs_checksums.get() { &self.strict } else { &self.objects }
     }
 
     /// Begins an object that is written in parts.
     pub(super) fn begin(&self, name: &ObjectName) -> Result<Upload<'_>, StoreError> {
-        self.prepare(name)?;
-        let parts = self.request(self.objects.put_multipart(&self.key(name)))?;
+        self.prepare(name.history)?;
+        let parts = self.request(self.writer().put_multipart(&self.key(name)))?;
         Ok(Upload { store: self, name: *name, parts, is_complete: false })
     }
 
     /// Deletes objects. One that is already gone is no error.
     pub(super) fn delete(&self, names: &[ObjectName]) -> Result<(), StoreError> {
+        match self.delete_with(&*self.objects, names) {
+            Err(error) if error.is_about_form() => self.delete_with(&*self.strict, names),
+            result => result,
+        }
+    }
+
+    fn delete_with(
+        &self,
+        client: &dyn ObjectStore,
+        names: &[ObjectName],
+    ) -> Result<(), StoreError> {
         let keys: Vec<_> = names.iter().map(|name| Ok(self.key(name))).collect();
         self.request(async {
-            let mut results = self.objects.delete_stream(stream::iter(keys).boxed());
+            let mut results = client.delete_stream(stream::iter(keys).boxed());
             while let Some(result) = results.next().await {
                 if !matches!(result, Err(object_store::Error::NotFound { .. })) {
                     result?;
@@ -171,23 +224,41 @@ impl Store {
         })
     }
 
-    fn prepare(&self, name: &ObjectName) -> Result<(), StoreError> {
+    fn prepare(&self, id: HistoryId) -> Result<(), StoreError> {
         let Some(root) = self.url.directory() else { return Ok(()) };
-        let path = root.join(name.history.to_string());
+        let path = root.join(id.to_string());
         folder::create(&path).map_err(file_error(&path))
     }
 
-    fn protect(&self, name: &ObjectName) {
+    fn protect(&self, id: HistoryId, file: &str) {
         if let Some(root) = self.directory() {
-            folder::make_private(&root.join(name.to_string()));
+            folder::make_private(&root.join(id.to_string()).join(file));
         }
     }
 
-    fn key(&self, name: &ObjectName) -> Key {
-        self.prefix.clone().join(name.history.to_string()).join(name.file())
+    fn folder(&self, id: HistoryId) -> Key {
+        self.prefix.clone().join(id.to_string())
+    }
+
+    pub(super) fn key(&self, name: &ObjectName) -> Key {
+        self.folder(name.history).join(name.file())
     }
 
     fn request<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, StoreError> {
+        self.block_on(self.send(request))?
+    }
+
+    pub(super) fn read<T>(
+        &self,
+        attempt: impl AsyncFnMut() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        self.block_on(self.retries.run(attempt))?
+    }
+
+    pub(super) async fn send<T>(
         &self,
         request: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
@@ -197,22 +268,18 @@ impl Store {
                 None => std::future::pending().await,
             }
         };
-        self.wait(REQUEST_PATIENCE, async {
-            tokio::select! {
-                biased;
-                () = stopped => Err(StoreError::Stopped),
-                answer = request => answer.map_err(failed(&self.url)),
+        tokio::select! {
+            biased;
+            () = stopped => Err(StoreError::Stopped),
+            answer = request => answer.map_err(failed(&self.url)),
+            () = tokio::time::sleep(REQUEST_PATIENCE) => {
+                Err(StoreError::Timeout { url: self.url.to_string(), seconds: REQUEST_PATIENCE.as_secs() })
             }
-        })?
+        }
     }
 
-    fn wait<T>(&self, patience: Duration, work: impl Future<Output = T>) -> Result<T, StoreError> {
-        let runtime = self.runtime.as_ref().ok_or(StoreError::Stopped)?;
-        let done = runtime.block_on(async { tokio::time::timeout(patience, work).await });
-        done.map_err(|_| StoreError::Timeout {
-            url: self.url.to_string(),
-            seconds: patience.as_secs(),
-        })
+    pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> Result<T, StoreError> {
+        Ok(self.runtime.as_ref().ok_or(StoreError::Stopped)?.block_on(work))
     }
 }
 
@@ -223,44 +290,6 @@ impl Drop for Store {
             runtime.shutdown_background();
         }
     }
-}
-
-/// The bytes of an object, not checked yet. A read error contains a [`StoreError`].
-pub(crate) struct Download<'a> {
-    store: &'a Store,
-    chunks: Chunks,
-    chunk: Bytes,
-}
-
-impl Read for Download<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() {
-            match self.store.request(self.chunks.try_next()).map_err(io::Error::other)? {
-                Some(chunk) => self.chunk = chunk,
-                None => return Ok(0),
-            }
-        }
-        (&mut self.chunk).reader().read(buffer)
-    }
-}
-
-/// Reads a file on the calling thread. The library would switch threads for every 8 KiB.
-fn chunks_of(payload: GetResultPayload) -> Chunks {
-    let file = match payload {
-        GetResultPayload::Stream(chunks) => return chunks.fuse().boxed(),
-        GetResultPayload::File(file, _) => file,
-    };
-    let next = move || {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        match (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk) {
-            Ok(0) => None,
-            Ok(_) => Some(Ok(chunk.into())),
-            Err(error) => {
-                Some(Err(object_store::Error::Generic { store: "file", source: error.into() }))
-            }
-        }
-    };
-    stream::iter(std::iter::from_fn(next)).boxed()
 }
 
 /// An unfinished object. Dropping it discards its parts.
@@ -279,7 +308,7 @@ impl Upload<'_> {
     pub(super) fn complete(mut self) -> Result<(), StoreError> {
         self.store.request(self.parts.complete())?;
         self.is_complete = true;
-        self.store.protect(&self.name);
+        self.store.protect(self.name.history, &self.name.file());
         Ok(())
     }
 }
@@ -288,7 +317,9 @@ impl Drop for Upload<'_> {
     fn drop(&mut self) {
         if !self.is_complete {
             // If this fails, the parts stay behind like those of a killed node.
-            let _aborted = self.store.wait(ABORT_PATIENCE, self.parts.abort());
+            let _aborted = self
+                .store
+                .block_on(async { tokio::time::timeout(ABORT_PATIENCE, self.parts.abort()).await });
         }
     }
 }

@@ -234,6 +234,12 @@ pub enum Query {
     /// The principals that use the most of each shared resource.
     #[n(73)]
     Usage,
+    /// Have the leader upload a snapshot to the continuous backup.
+    #[n(74)]
+    UploadSnapshot,
+    /// Delete the cluster's record of its continuous backup.
+    #[n(75)]
+    ForgetBackup,
 }
 
 /// The new password of a principal.

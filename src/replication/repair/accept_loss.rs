@@ -2,7 +2,10 @@
 //!
 //! The order ensures that after a crash the node either still refuses to start, or is done: first
 //! everything is tried without writing; then the snapshot that the state begins from is written for
-//! the new lineage, then the identity takes that lineage, and only then the log is cut.
+//! the new lineage, then the identity takes that lineage, and only then the log is cut. If entries are lost, a snapshot
+//! of the remaining state with a much higher number is written before the identity too. The next start continues after it.
+
+use bytes::Bytes;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,12 +19,18 @@ use quorate_storage::{
     Diagnosis, Disk, LogOptions, Loss, LossError, OpenError, SnapshotEnd, layout, survey,
 };
 
+use crate::backup::sole_voter;
 use crate::bootstrap::phase::BootstrapPhase;
 use crate::cluster::Roster;
 use crate::directory::data_dir::{Directory, random_number};
 use crate::directory::marker::LINEAGE_OVER;
+use crate::entry_beyond;
 use crate::error::StartError;
+use crate::log_state::replay::offline::{OfflineError, OfflineReplica};
 use quorate_domain::id::{ClusterId, Lineage};
+use quorate_domain::machine::Machine;
+use quorate_runtime::clock::Clock;
+use quorate_storage::snapshot::Owner;
 
 /// Result of an accepted loss.
 #[derive(Debug)]
@@ -94,11 +103,41 @@ pub fn accept_loss(
     dry_run: bool,
 ) -> Result<Option<AcceptedLoss>, AcceptLossError> {
     let dry: Arc<dyn Disk> = Arc::new(OverlayDisk::new(Arc::clone(disk)));
-    let tried = carry_out(&dry, dir)?;
-    if dry_run || tried.is_none() {
-        return Ok(tried);
+    let Some(tried) = carry_out(&dry, dir, None)? else { return Ok(None) };
+    if dry_run {
+        return Ok(Some(tried));
     }
-    carry_out(disk, dir)
+    let is_lossy = tried.loss.parts.iter().any(|part| !part.lost.is_empty());
+    let remaining = is_lossy.then(|| renumbered_state(&dry, dir)).transpose();
+    let remaining =
+        remaining.map_err(|error| AcceptLossError::Snapshot(io::Error::other(error)))?;
+    drop(dry);
+    carry_out(disk, dir, remaining)
+}
+
+/// The newest state of a directory, at an entry that the lost part of its log cannot have reached.
+fn renumbered_state(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+) -> Result<(SnapshotHead, Machine), OfflineError> {
+    let replica = OfflineReplica::open(disk, dir)?;
+    let last = replica.newest().unwrap_or(0);
+    let mut machine = replica.state_with_messages(last)?;
+    let now_ms = Clock::system().wall_ms();
+    let index = entry_beyond(last, machine.wall_time_ms(), now_ms);
+    machine.skip_to(index, now_ms, format!("accept the loss of the entries after {last}"));
+    let term = replica.log.term_at(last).or_else(|| Some(replica.catalogue.newest()?.id.term));
+    let Owner { cluster_id, lineage } = replica.owner;
+    let head = SnapshotHead {
+        cluster_id,
+        lineage,
+        index,
+        term: term.unwrap_or(0),
+        chain: lineage,
+        state_hash: machine.hash(),
+        meta: Bytes::new(),
+    };
+    Ok((head, machine))
 }
 
 /// Number of members of the cluster that a directory belongs to; `None` when it belongs to none,
@@ -112,7 +151,11 @@ pub fn members(disk: &Arc<dyn Disk>, dir: &Path) -> Option<usize> {
     }
 }
 
-fn carry_out(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<AcceptedLoss>, AcceptLossError> {
+fn carry_out(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    remaining: Option<(SnapshotHead, Machine)>,
+) -> Result<Option<AcceptedLoss>, AcceptLossError> {
     let not_a_member = || AcceptLossError::NotAMember { dir: dir.to_owned() };
     if IdentityFile::open(Arc::clone(disk), dir)?.1.is_none() {
         return Err(not_a_member());
@@ -133,6 +176,17 @@ fn carry_out(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<AcceptedLoss>, A
     }
     let lineage = Lineage(random_number()?);
     let kept = renew_snapshot(disk, dir, roster.cluster, lineage)?;
+    // A log that has lost even the bootstrap of its cluster has to repeat it.
+    if let Some((head, machine)) =
+        remaining.filter(|(_, it)| it.configuration().identity().is_some())
+    {
+        let head = SnapshotHead { lineage: lineage.0, meta: sole_voter(founder.id, &head), ..head };
+        let (catalogue, _) = Catalogue::open(Arc::clone(disk), &layout::snapshot_dir(dir), None)
+            .map_err(StartError::Snapshots)?;
+        catalogue
+            .write(head, machine.to_records())
+            .map_err(|error| AcceptLossError::Snapshot(io::Error::other(error)))?;
+    }
     let roster = Roster { lineage, changed: 0, ..roster };
     let options = LogOptions::new(roster.cluster.0, lineage.0);
     // The cluster begins the new lineage when the node starts.

@@ -106,6 +106,7 @@ segment_bytes = "16MiB"
 snapshot_bytes = "1GiB"
 [backup]
 url = "s3://bucket/prod"
+name = "production"
 credentials_file = "aws"
 [security]
 admin_password_file = "admin.password"

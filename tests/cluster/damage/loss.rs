@@ -93,6 +93,7 @@ async fn a_single_node_with_a_hole_names_it_and_continues_only_on_command() {
     cluster.start(&["n1"]).await;
     let node = cluster.node("n1").clone();
     assert_eq!(node.member().lineage, accepted.lineage);
+    assert!(node.view().applied() > lost.end + 1_000_000, "no position is used again");
     let value = number(&node, "kept").unwrap();
     assert!(value > 0 && value < 300, "{value}");
     // It serves and keeps what it acknowledges now.

@@ -93,9 +93,11 @@ export class Locks {
   /** @param {string} name @param {Position} sequence @returns {Api.Lock} */
   #held(name, sequence) {
     let isReleased = false;
+    const [entry, offset] = sequence.split('.').map(BigInt);
     return {
       name,
       sequence,
+      token: () => entry << 16n | offset,
       isHeld: async () => {
         if (isReleased || !this.#channel.isOpen) return false;
         return (await this.#channel.reads.read({ lock: { name, wait_ms: 0 } })).sequence === sequence;

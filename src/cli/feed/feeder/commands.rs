@@ -26,7 +26,7 @@ pub(super) struct Known {
     /// Whether the addition has created the topic; none until it is answered.
     is_new: Option<bool>,
     /// Whether all its lines are skipped because of its removal policy.
-    is_skipped: bool,
+    pub(super) is_skipped: bool,
     /// Of the properties in its first line.
     fingerprint: Option<u64>,
 }

@@ -1,6 +1,7 @@
 //! Sends updates through one session and counts their answers, over failovers.
 
 mod commands;
+mod older_events;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -68,6 +69,7 @@ pub(crate) struct Feeder {
     progress: ProgressBar,
     known: BTreeMap<TopicPath, Known>,
     series: BTreeMap<TopicPath, SeriesEnd>,
+    older: Option<older_events::OlderEvents>,
     /// Commands that have not been answered.
     commands: VecDeque<(Command, Sent, Pending)>,
     removed: u64,
@@ -106,6 +108,7 @@ impl Feeder {
             progress,
             known: BTreeMap::new(),
             series: BTreeMap::new(),
+            older: None,
             commands: VecDeque::new(),
             removed: 0,
             topics: 0,
@@ -132,7 +135,8 @@ impl Feeder {
         self.tally = Tally::new(self.clock.now());
         let fed = self.feed(read_ahead(updates)?).await;
         self.settle().await?;
-        fed
+        fed?;
+        self.prepend_older().await
     }
 
     /// Waits for the answers to what has been sent, also after [`run`](Self::run) was given up.
@@ -253,6 +257,10 @@ impl Feeder {
             return Ok(());
         }
         if self.is_kept(&update.topic).await? {
+            let is_skipped = self.known.get(&update.topic).is_some_and(|it| it.is_skipped);
+            if !is_skipped && matches!(update.change, Change::Append { .. }) {
+                return self.merge(update, ordinal).await;
+            }
             self.backlog.acknowledge(ordinal);
             return Ok(());
         }

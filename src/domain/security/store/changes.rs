@@ -89,7 +89,7 @@ impl SecurityStore {
     }
 
     /// Somebody can connect and change the store.
-    fn has_administrator(&self) -> bool {
+    pub(super) fn has_administrator(&self) -> bool {
         let may = |name: &str| {
             self.explain_global(&self.roles_of(name), GlobalPermission::ModifySecurity).0
         };

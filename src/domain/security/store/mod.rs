@@ -8,6 +8,7 @@ mod providers;
 mod quotas;
 mod safeguards;
 mod to_script;
+mod withdrawals;
 
 use imbl::{OrdMap, OrdSet};
 

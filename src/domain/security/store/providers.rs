@@ -35,7 +35,7 @@ pub struct Issuer {
 /// An issuer with the mappings of its claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MappedIssuer {
-    issuer: Issuer,
+    pub(super) issuer: Issuer,
     /// By claim and value.
     roles: OrdMap<(String, String), Vec<String>>,
     /// Claims, by property.

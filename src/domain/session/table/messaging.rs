@@ -295,6 +295,16 @@ impl SessionTable {
         }
     }
 
+    /// Forgets which QoS 2 messages clients may send again. After a loss of entries, their numbers may name new messages.
+    pub(crate) fn forget_unreleased(&mut self) {
+        let open = self.all_messaging().filter(|(_, it)| it.unreleased().next().is_some());
+        for (id, former) in open.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
+            let mut next = former.clone();
+            former.unreleased().for_each(|number| next.set_unreleased(number, false));
+            self.set_messaging(id, next, None);
+        }
+    }
+
     /// Raises the entry up to which the queue may lack messages of a session; false if the session has no receipts.
     pub(crate) fn record_overflow(&mut self, id: SessionId, entry: u64) -> bool {
         let Some(mut next) = self.messaging(id).cloned() else { return false };

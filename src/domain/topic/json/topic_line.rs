@@ -9,6 +9,7 @@
 //! | `path` or `topic` | which topic |
 //! | `value` | as the type says: any JSON, a text, a number or its digits, base64, null |
 //! | `type`, `properties` | of the topic, if it has to be added |
+//! | `text` | a JSON value with its line breaks, which `value` cannot hold |
 //! | `headers` | of the value |
 //! | [`REPORTED`] | what an export says beside that: no import can write it |
 //!
@@ -130,6 +131,7 @@ struct Fields<'a> {
     version: Option<&'a RawValue>,
     position: Option<&'a RawValue>,
     encoding: Option<&'a RawValue>,
+    text: Option<&'a RawValue>,
     ignored: FieldSet,
     unknown: Option<String>,
 }
@@ -202,6 +204,13 @@ impl<'a> TopicLine<'a> {
     /// # Errors
     /// [`TopicLineError`]: it is none of this type.
     pub fn value(&self, topic_type: TopicType) -> Result<Option<Bytes>, TopicLineError> {
+        let text = self.fields.text.filter(|_| topic_type == TopicType::Json);
+        // The field `value` decides if somebody has edited it.
+        let is_same = |text: &String| Some(text.replace(['\n', '\r'], "").trim()) == self.json();
+        if let Some(text) = text.and_then(|it| serde_json::from_str(it.get()).ok()).filter(is_same)
+        {
+            return Ok(Some(text.into()));
+        }
         self.json().map_or(Ok(None), |json| value_of(topic_type, json))
     }
 
@@ -299,6 +308,7 @@ impl<'de> Visitor<'de> for FieldsVisitor {
                 "headers" => fields.headers = Some(written),
                 "version" => fields.version = Some(written),
                 "position" => fields.position = Some(written),
+                "text" => fields.text = Some(written),
                 "encoding" => fields.encoding = Some(written),
                 reported if REPORTED.contains(&reported) => {}
                 other => {

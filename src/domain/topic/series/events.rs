@@ -11,6 +11,7 @@ use crate::id::TopicId;
 use crate::limits::{PRINCIPAL_BYTES_MAX, SERIES_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::node::feature_level::FeatureLevel;
 use crate::topic::record::DigestedValue;
+use crate::topic::value::{TypedValue, own};
 
 /// Estimated memory of an event beside its value and author.
 const EVENT_BYTES: usize = 160;
@@ -183,6 +184,51 @@ impl Series {
             self.drop_oldest();
         }
         event
+    }
+
+    /// This series, which begins with the sequence 0, behind the newest of the `older` events that it has room for.
+    pub(crate) fn with_older(
+        &self,
+        topic: TopicId,
+        retained: &RetainedRange,
+        author: &str,
+        older: &[(u64, TypedValue)],
+    ) -> Self {
+        let mut bytes = self.bytes;
+        let fitting = older
+            .iter()
+            .rev()
+            .take(retained.limit().saturating_sub(self.len()))
+            .take_while(|(_, value)| {
+                bytes += EVENT_BYTES + author.len() + value.bytes.as_ref().map_or(0, Bytes::len);
+                bytes <= SERIES_BYTES_MAX
+            });
+        let count = fitting.count();
+        let first_ms = self.events.front().map_or(0, |first| first.accepted_ms);
+        let author = Arc::<str>::from(author);
+        let added = older.iter().skip(older.len() - count);
+        let added = added
+            .map(|(time, value)| (*time, first_ms, &author, None, value.bytes.as_deref().map(own)));
+        let kept = self.iter().map(|it| {
+            let original = it.original.map(|original| original + count as u64);
+            (it.timestamp_ms, it.accepted_ms, &it.author, original, it.value.clone())
+        });
+        let mut longer = Self::default();
+        for (sequence, (timestamp_ms, accepted_ms, author, original, value)) in
+            (0..).zip(added.chain(kept))
+        {
+            let digested = &DigestedValue::of(value.as_ref());
+            let new = NewEvent {
+                timestamp_ms,
+                accepted_ms,
+                author,
+                original,
+                value: value.clone(),
+                digested,
+            };
+            longer.push(Arc::new(SeriesEvent::new(topic, sequence, Arc::clone(author), new)));
+        }
+        longer
     }
 
     /// Adds an event of a snapshot; false if it cannot follow the others.

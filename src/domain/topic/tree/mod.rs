@@ -27,7 +27,7 @@ use super::headers::Headers;
 use super::path::TopicPath;
 use super::path_range::PathRange;
 use super::record::{DigestedValue, StreamHold, Topic};
-use super::series::events::{NewEvent, SeriesEvent};
+use super::series::events::{NewEvent, Series, SeriesEvent};
 use super::specification::{Priority, Specification};
 use crate::hash::{ItemKind, ItemSum, item};
 use crate::id::{Index, TopicId};
@@ -434,6 +434,14 @@ impl TopicTree {
         let mut appended = None;
         self.change(id, |topic| appended = topic.append_event(new));
         appended
+    }
+
+    /// Replaces the events of a time series, and the headers of its value.
+    pub(crate) fn replace_series(&mut self, id: TopicId, series: Series, headers: &Headers) {
+        self.change(id, |topic| {
+            topic.set_series(series);
+            topic.set_headers(headers);
+        });
     }
 
     /// Adds an event of a snapshot; false if the topic cannot have it.

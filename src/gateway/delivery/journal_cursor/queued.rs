@@ -6,7 +6,6 @@ use crate::context::GatewayContext;
 use crate::delivery::fanout::session_queue::ReadOrder;
 use crate::delivery::item::Item;
 use crate::delivery::write_buffer::WriteBuffer;
-use quorate_domain::effect::{Effect, Event};
 use quorate_domain::id::{Position, SessionId, TopicId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -19,25 +18,6 @@ use quorate_replication::Replication;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a session looks again for an absent member that has its messages.
 const ABSENT_PAUSE: Duration = Duration::from_secs(1);
-
-/// The message of an event that publishes a value.
-#[must_use]
-pub fn message_of(event: &Event) -> Option<QueuedMessage> {
-    let Effect::Value { topic, value, .. } = &event.effect else { return None };
-    let Item::Value { position, topic_type, headers, transient, dealt, .. } = Item::of(event)?
-    else {
-        return None;
-    };
-    Some(QueuedMessage {
-        position,
-        path: topic.path.clone(),
-        topic_type,
-        value: value.clone(),
-        headers: headers.clone(),
-        transient,
-        dealt: dealt.to_vec(),
-    })
-}
 
 /// The item of a message, for an encoding that names topics by their paths.
 #[must_use]

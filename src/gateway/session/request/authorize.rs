@@ -134,6 +134,8 @@ fn permit(asker: Asker<'_>, query: &Query) -> Result<(), Denied> {
         | Query::TransferLeadership(_)
         | Query::DrainMember(_)
         | Query::UpgradeCheck(_)
+        | Query::UploadSnapshot
+        | Query::ForgetBackup
         | Query::TakeSnapshots(_) => globally(GlobalPermission::ControlServer),
         Query::BeginBackup | Query::BackupPart(_) => globally(GlobalPermission::CreateBackup),
         Query::SecurityRules(_)

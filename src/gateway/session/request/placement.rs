@@ -37,7 +37,9 @@ pub(crate) fn check(
         // No other log has these identifiers, and a selector matches in each log.
         Target::Id(..) | Target::Selector(_) => return Ok(()),
         Target::Nothing if matches!(command, Command::Refused(_)) => return Ok(()),
-        Target::Path(path, Access::Append(_) | Access::Edit(_)) if !replicated.contains(path) => {
+        Target::Path(path, Access::Append(_) | Access::Prepend | Access::Edit(_))
+            if !replicated.contains(path) =>
+        {
             return refused(ErrorCode::NotTimeSeries, NO_TIME_SERIES);
         }
         _ if log == Log::Node => {
@@ -49,7 +51,11 @@ pub(crate) fn check(
         }
         Target::Path(
             _,
-            Access::Append(_) | Access::Edit(_) | Access::LeaveWill | Access::PublishWill(_),
+            Access::Append(_)
+            | Access::Prepend
+            | Access::Edit(_)
+            | Access::LeaveWill
+            | Access::PublishWill(_),
         )
         | Target::Copies(_) => return Ok(()),
         Target::Steps(steps) => return check_steps(steps, replicated),

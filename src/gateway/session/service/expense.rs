@@ -3,6 +3,8 @@
 //! A command that needs more than the work of one step counts as several expensive requests, so a session gets the same
 //! share of a node's time from a few large commands as from many small ones.
 
+use std::cell::LazyCell;
+
 use tokio::time::Instant;
 
 use super::RequestedCommand;
@@ -10,7 +12,9 @@ use super::{INVALID_OR_EXPENSIVE, Session};
 use crate::log::Log;
 use crate::session::request::translate::{self, InvalidRequest, ParsedCommand};
 use quorate_domain::command::Command;
+use quorate_domain::limits::ClientClass;
 use quorate_domain::limits::{COMMAND_WORK_MAX, COMPILING_WORK_MAX};
+use quorate_domain::machine::cost::writing_work;
 use quorate_domain::machine::cost::{large_constraint_work, may_compile};
 use quorate_domain::selector::compiling::Prices;
 use quorate_protocol::DecodeError;
@@ -48,6 +52,12 @@ impl Session {
                     true => COMMAND_WORK_MAX,
                     false => COMMAND_WORK_MAX / 64,
                 }
+            }
+            // The whole series is hashed again.
+            Command::PrependEvents(_) => COMMAND_WORK_MAX,
+            _ if self.entitlement.class == ClientClass::EndUser => {
+                let view = LazyCell::new(|| self.context.delivery(log).view());
+                writing_work(command, |path| view.value_bytes_at(path))
             }
             _ => work,
         }

@@ -16,7 +16,7 @@ use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Outcome;
 use quorate_domain::session::messaging::queue::{Queue, QueuedMessage};
 use quorate_gateway::context::GatewayContext;
-use quorate_gateway::delivery::journal_cursor::queued::{message_of, readable_after};
+use quorate_gateway::delivery::journal_cursor::queued::readable_after;
 use quorate_replication::log_state::Read;
 use quorate_runtime::simulated_host::{PlantedFault, is_planted};
 use quorate_runtime::telemetry::event;
@@ -148,7 +148,7 @@ impl<'a> Round<'a> {
                     for block in &blocks {
                         for event in block.after(after) {
                             if event.position <= until
-                                && let Some(message) = message_of(event)
+                                && let Some(message) = event.message()
                             {
                                 self.offer(message).await?;
                             }

@@ -1,6 +1,7 @@
 //! Why a continuous backup does not give the requested state.
 
 use std::io;
+use std::ops::RangeInclusive;
 
 use super::point::Point;
 use crate::archive::error::StoreError;
@@ -49,16 +50,27 @@ pub(crate) enum ReadError {
     )]
     Outside { point: Point, histories: Vec<History> },
     #[error(
-        "the backup ends before {point}, with entry {entry} at {}: the cluster has written nothing since, or has not \
-         uploaded it; for the newest state in the backup, use `--at {entry}` instead",
+        "the backup ends before {point}, with entry {entry} at {}: it cannot show whether the cluster has written \
+         anything since; for the newest state in the backup, use `--at {entry}` instead",
         wall_time_text(*until_ms)
     )]
     AfterEnd { point: Point, entry: u64, until_ms: u64 },
     #[error(
-        "the store has backups of several clusters or lineages; choose one with --cluster:{}",
+        "the store has backups of several clusters or lineages that do not simply succeed each other; choose one \
+         with --cluster:{}",
         periods(histories)
     )]
     Ambiguous { histories: Vec<History> },
+    #[error(transparent)]
+    Clock(#[from] quorate_replication::ClockWentBack),
+    #[error(
+        "the object {history}/{entry:020}-*.backup is missing: the cluster has uploaded it, and it has not expired"
+    )]
+    LostSnapshot { history: HistoryId, entry: u64 },
+    #[error(
+        "the object {history}/status.json is damaged, so the loss of the newest objects cannot be ruled out"
+    )]
+    Status { history: HistoryId },
 }
 
 impl ReadError {
@@ -75,13 +87,29 @@ impl ReadError {
         }
     }
 
+    /// The entries of the object that is wrong or missing.
+    pub(super) fn entries(&self) -> Option<RangeInclusive<u64>> {
+        match *self {
+            Self::MissingEntries { first, last, .. } => Some(first..=last),
+            Self::MissingSnapshot { entry, .. } | Self::LostSnapshot { entry, .. } => {
+                Some(entry..=entry)
+            }
+            Self::Newer { name, .. } => Some(name.first..=name.last),
+            _ => self.object().map(|name| name.first..=name.last),
+        }
+    }
+
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
-            Self::Outside { .. } | Self::AfterEnd { .. } | Self::Ambiguous { .. } => {
-                ExitCode::USAGE
-            }
+            Self::Outside { .. }
+            | Self::AfterEnd { .. }
+            | Self::Ambiguous { .. }
+            | Self::Clock(_) => ExitCode::USAGE,
             Self::Newer { .. } => ExitCode::WRONG_CLUSTER,
-            Self::MissingEntries { .. } | Self::MissingSnapshot { .. } => ExitCode::DAMAGED,
+            Self::MissingEntries { .. }
+            | Self::MissingSnapshot { .. }
+            | Self::LostSnapshot { .. }
+            | Self::Status { .. } => ExitCode::DAMAGED,
             _ if self.object().is_some() => ExitCode::DAMAGED,
             _ => ExitCode::FAILED,
         }
@@ -110,6 +138,10 @@ fn periods(histories: &[History]) -> String {
             let (from, until) = (wall_time_text(period.from_ms), wall_time_text(period.until_ms));
             let (id, first, last) = (history.id, period.first, period.last);
             text.push_str(&format!("\n  {id}  {from} to {until}  entries {first} to {last}"));
+            text.push_str(&format!("  named {:?}", history.name()));
+            text.extend(history.origin().map(|it| {
+                format!(", restored from {:.16}", it.history.escape_debug().to_string())
+            }));
         }
     }
     text

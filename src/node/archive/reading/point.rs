@@ -1,4 +1,4 @@
-//! Finds the history, the entry and the snapshot for the point that a user asks for.
+//! Finds the entry and the snapshot for the point that a user asks for.
 
 use std::fmt;
 
@@ -7,6 +7,7 @@ use crate::archive::entries::wall_time;
 use crate::archive::listing::{History, Object};
 use crate::archive::store::Store;
 use quorate_domain::id::Index;
+use quorate_replication::ClockCheck;
 use quorate_runtime::clock::wall_time_text;
 
 /// A place in a log.
@@ -32,21 +33,6 @@ impl fmt::Display for Point {
     }
 }
 
-/// The only history that `point` can refer to. Only a time can decide among several: their entry numbers overlap, and the
-/// newest history may be that of an empty cluster that was started by mistake.
-pub(crate) fn choose(histories: &[History], point: Point) -> Result<&History, ReadError> {
-    let spans = |history: &&History| {
-        let Point::Time(ms) = point else { return true };
-        let names = || history.snapshots.iter().chain(&history.entries).map(|object| object.name);
-        names().any(|name| name.earliest_ms <= ms) && names().any(|name| ms <= name.latest_ms)
-    };
-    match (histories, &histories.iter().filter(spans).collect::<Vec<_>>()[..]) {
-        ([only], _) | (_, &[only]) => Ok(only),
-        (_, []) => Err(ReadError::Outside { point, histories: histories.to_vec() }),
-        _ => Err(ReadError::Ambiguous { histories: histories.to_vec() }),
-    }
-}
-
 /// The snapshot from which `point` is reached, and the last entry that is needed.
 pub(super) fn route(
     store: &Store,
@@ -56,7 +42,11 @@ pub(super) fn route(
     let last = match point {
         Point::Newest => newest(history),
         Point::Entry(entry) => entry,
-        Point::Time(ms) => entry_at(store, history, ms)?,
+        Point::Time(ms) => {
+            let entry = entry_at(store, history, ms);
+            check_clock(store, history, ms, entry.as_ref().ok().copied())?;
+            entry?
+        }
         Point::Before(index) => index.entry(),
     };
     if last > newest(history) {
@@ -74,6 +64,36 @@ pub(super) fn route(
         reached if reached < last => Err(in_gap(history, point, reached)),
         _ => Ok((*snapshot, last)),
     }
+}
+
+/// The names give the times of most objects. Only objects around the wanted time or the `found` entry are read.
+fn check_clock(
+    store: &Store,
+    history: &History,
+    ms: u64,
+    found: Option<u64>,
+) -> Result<(), ReadError> {
+    let mut names: Vec<_> = history.names().collect();
+    names.sort_by_key(|name| name.first);
+    let (mut clock, mut next) = (ClockCheck::new(ms), 0);
+    for name in names {
+        let has_found = found.is_some_and(|entry| (name.first..=name.last).contains(&entry));
+        if name.last < next {
+            continue;
+        } else if (name.earliest_ms..name.latest_ms).contains(&ms)
+            || has_found && name.first < name.last
+        {
+            // The replay reports a damaged object, or avoids it.
+            let entries = store.read_entries(&name).unwrap_or_default();
+            for record in entries.iter().map(|it| &it.record).filter(|it| it.index >= next) {
+                wall_time(record).into_iter().for_each(|time| clock.note(record.index, time));
+            }
+        } else {
+            clock.note(name.last, name.latest_ms);
+        }
+        next = name.last + 1;
+    }
+    Ok(clock.finish()?)
 }
 
 fn entry_at(store: &Store, history: &History, ms: u64) -> Result<u64, ReadError> {
@@ -107,6 +127,7 @@ fn entry_at(store: &Store, history: &History, ms: u64) -> Result<u64, ReadError>
         // The next entry is known from a snapshot, and is later.
         Some(entry) if history.snapshots.iter().any(|it| it.name.last == entry + 1) => Ok(entry),
         Some(entry) if entry < newest(history) => Err(in_gap(history, Point::Time(ms), entry)),
+        Some(entry) if history.status.as_ref().is_some_and(|it| ms <= it.complete_ms) => Ok(entry),
         Some(_) => Err(after_end(history, Point::Time(ms))),
     }
 }
@@ -116,9 +137,9 @@ pub(super) fn reach(history: &History, entry: u64) -> u64 {
     history.entries_after(entry).last().map_or(entry, |object| object.name.last)
 }
 
-/// The newest entry in any object.
+/// The newest entry that was uploaded.
 pub(super) fn newest(history: &History) -> u64 {
-    history.snapshots.iter().chain(&history.entries).map(|it| it.name.last).max().unwrap_or(0)
+    history.end().0
 }
 
 /// The last of the absent entries after `reached`. They are an error, unless the leader began a new period after them
@@ -126,7 +147,8 @@ pub(super) fn newest(history: &History) -> u64 {
 pub(super) fn absent_after(history: &History, reached: u64) -> (u64, Option<ReadError>) {
     let entries = history.entries.iter().map(|object| object.name.first.saturating_sub(1));
     let ends = entries.chain(history.snapshots.iter().map(|object| object.name.last));
-    let last = ends.filter(|end| *end > reached).min().unwrap_or(reached + 1);
+    let last =
+        ends.filter(|end| *end > reached).min().unwrap_or_else(|| newest(history).max(reached + 1));
     let next = history.snapshots.iter().find(|it| it.name.last > reached);
     // If the upload of a period's first snapshot was interrupted, only the entries after it remain.
     let was_begun =
@@ -162,6 +184,6 @@ fn before_start(history: &History, point: Point, is_stored: bool) -> ReadError {
 }
 
 fn after_end(history: &History, point: Point) -> ReadError {
-    let times = history.snapshots.iter().chain(&history.entries).map(|it| it.name.latest_ms);
-    ReadError::AfterEnd { point, entry: newest(history), until_ms: times.max().unwrap_or(0) }
+    let (entry, until_ms) = history.end();
+    ReadError::AfterEnd { point, entry, until_ms }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::error::ReadError;
-use super::replay::{Reader, apply, needed};
+use super::replay::{Reader, apply};
 use super::verify::since;
 use crate::archive::listing::History;
 use crate::archive::name::HistoryId;
@@ -61,8 +61,8 @@ impl Removals {
                 continue;
             };
             let mut state = reader.begin(history, snapshot, period.last)?;
-            for object in needed(history, period.first, period.last) {
-                for entry in reader.entries(object, state.head.index, period.last)? {
+            for (object, entries) in reader.entries(history, period.first, period.last) {
+                for entry in entries? {
                     let (payload, applied) = apply(&mut state, object.name, entry, None)?;
                     if payload.wall_time_ms < self.since_ms {
                         continue;
@@ -81,8 +81,11 @@ impl Removals {
     /// Looks at the events of one command.
     fn note(&mut self, history: HistoryId, machine: &Machine, payload: &Payload, events: &[Event]) {
         let mut removed = events.iter().filter_map(|event| match &event.effect {
+            // The topic of a message that is not retained lives only within its command.
             Effect::TopicRemoved(topic)
-                if !topic.is_reference() && self.selector.matches(&topic.path) =>
+                if topic.added != event.position.index
+                    && !topic.is_reference()
+                    && self.selector.matches(&topic.path) =>
             {
                 Some((event.position.index, &topic.path))
             }
@@ -93,6 +96,10 @@ impl Removals {
         let Some(proposal) = payload.proposals.get(usize::from(position.offset())) else { return };
         let (session, command) =
             (proposal.origin.session, Command::decode(proposal.command.clone()));
+        if matches!(command, Ok(Command::RemoveSpentTopics(_))) {
+            // They had no value.
+            return;
+        }
         let continues = matches!(&command, Ok(Command::RemoveTopics(page)) if page.from.is_some());
         let command =
             command.map_or_else(|_| "unknown".to_owned(), |it| it.describe(machine.topics()));

@@ -1,5 +1,6 @@
 //! Loads a snapshot and applies the entries after it. It checks the checksum chain and every recorded state hash.
 
+use std::collections::VecDeque;
 use std::io;
 
 use quorate_storage::RecordKind;
@@ -7,13 +8,18 @@ use quorate_storage::RecordKind;
 use super::error::ReadError;
 use super::point::{Point, route};
 use crate::archive::entries::ArchivedEntry;
+use crate::archive::error::StoreError;
 use crate::archive::listing::{History, Object};
 use crate::archive::name::ObjectName;
 use crate::archive::store::Store;
+use quorate_cli::compression::read_decompressed;
 use quorate_cli::output::ProgressBar;
 use quorate_domain::command::entry::Payload;
+use quorate_domain::effect::Event;
+use quorate_domain::id::Position;
 use quorate_domain::machine::Applied;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_replication::BackupState;
 use quorate_replication::log_state::Outdated;
 
@@ -21,6 +27,14 @@ use quorate_replication::log_state::Outdated;
 pub(crate) struct Reader<'a> {
     pub(crate) store: &'a Store,
     pub(crate) progress: ProgressBar,
+}
+
+/// The values of a replay that the queue of messages has not examined yet.
+#[derive(Default)]
+struct RecentMessages {
+    /// Where the replay began.
+    since: Position,
+    messages: VecDeque<QueuedMessage>,
 }
 
 impl Reader<'_> {
@@ -31,6 +45,42 @@ impl Reader<'_> {
         history: &History,
         point: Point,
     ) -> Result<(BackupState, Vec<ReadError>), ReadError> {
+        self.read(history, point, &mut RecentMessages::default())
+    }
+
+    /// Checks that a history has a point, without a replay.
+    pub(crate) fn check_point(&self, history: &History, point: Point) -> Result<(), ReadError> {
+        route(self.store, history, point).map(drop)
+    }
+
+    /// As [`Self::state_at`], with the messages for persistent sessions that only the log had at that point.
+    pub(crate) fn state_with_messages(
+        &self,
+        history: &History,
+        point: Point,
+    ) -> Result<(BackupState, Vec<ReadError>, VecDeque<QueuedMessage>), ReadError> {
+        let mut recent = RecentMessages::default();
+        let (mut state, mut avoided) = self.read(history, point, &mut recent)?;
+        // Shortly after a snapshot, some of the messages precede that snapshot.
+        if let Some(after) = state.machine.unqueued_after().filter(|it| *it < recent.since) {
+            let mut earlier = history.clone();
+            earlier.snapshots.retain(|it| Position::end_of_entry(it.name.last) <= after);
+            if route(self.store, &earlier, point).is_ok_and(|(_, last)| last >= state.head.index) {
+                drop(state);
+                (state, avoided) = self
+                    .read(&earlier, point, &mut recent)
+                    .or_else(|_| self.read(history, point, &mut recent))?;
+            }
+        }
+        Ok((state, avoided, recent.messages))
+    }
+
+    fn read(
+        &self,
+        history: &History,
+        point: Point,
+        recent: &mut RecentMessages,
+    ) -> Result<(BackupState, Vec<ReadError>), ReadError> {
         let (mut snapshot, last) = route(self.store, history, point)?;
         // Without the damaged object, "newest" or a time could mean an earlier entry.
         let (point, commands) = match point {
@@ -39,7 +89,7 @@ impl Reader<'_> {
         };
         let (mut history, mut avoided) = (history.clone(), Vec::new());
         loop {
-            let error = match self.replay(&history, &snapshot, last, commands) {
+            let error = match self.replay(&history, &snapshot, last, commands, recent) {
                 Ok(state) => return Ok((state, avoided)),
                 // Intact objects that contradict each other do not say which one is right.
                 Err(error @ (ReadError::Hash { .. } | ReadError::Chain { .. })) => {
@@ -63,16 +113,32 @@ impl Reader<'_> {
         snapshot: &Object,
         last: u64,
         commands: Option<u16>,
+        recent: &mut RecentMessages,
     ) -> Result<BackupState, ReadError> {
         let mut state = self.begin(history, snapshot, last)?;
-        for object in needed(history, snapshot.name.last, last) {
+        *recent = RecentMessages {
+            since: Position::end_of_entry(snapshot.name.last),
+            messages: VecDeque::new(),
+        };
+        for (object, entries) in self.entries(history, snapshot.name.last, last) {
             state.bytes += object.bytes;
-            for entry in self.entries(object, state.head.index, last)? {
+            let mut events = Vec::new();
+            for entry in entries? {
                 let commands = commands.filter(|_| entry.record.index == last);
                 if commands != Some(0) {
-                    apply(&mut state, object.name, entry, commands)?;
+                    events.push(apply(&mut state, object.name, entry, commands)?.1.events);
                 }
             }
+            let after = state.machine.unqueued_after();
+            let is_recent = |position| after.is_some_and(|after| position > after);
+            while recent.messages.pop_front_if(|it| !is_recent(it.position)).is_some() {}
+            recent.messages.extend(
+                events
+                    .iter()
+                    .flatten()
+                    .filter(|it| is_recent(it.position))
+                    .filter_map(Event::message),
+            );
         }
         Ok(state)
     }
@@ -90,10 +156,15 @@ impl Reader<'_> {
     }
 
     pub(super) fn snapshot(&self, name: ObjectName) -> Result<BackupState, ReadError> {
-        let read = BackupState::read(&mut self.progress.wrap_read(self.store.reader(&name)?));
+        let read = read_decompressed(
+            self.progress.wrap_read(self.store.reader(&name)?),
+            BackupState::read,
+        );
         let state = read.map_err(|cause| match cause.kind() {
             _ if Outdated::is_in(&cause) => ReadError::Newer { name, cause },
-            io::ErrorKind::InvalidData => ReadError::Snapshot { name, cause },
+            io::ErrorKind::InvalidData | io::ErrorKind::Unsupported => {
+                ReadError::Snapshot { name, cause }
+            }
             _ => ReadError::Download { name, cause },
         })?;
         let (head, id) = (&state.head, name.history);
@@ -105,26 +176,26 @@ impl Reader<'_> {
         Ok(state)
     }
 
-    /// The entries of an object that follow `applied`, up to `last`. The whole object is checked.
-    pub(super) fn entries(
-        &self,
-        object: &Object,
-        applied: u64,
+    /// The entries that follow `applied`, up to `last`, with their objects. Each object is checked completely.
+    pub(super) fn entries<'a>(
+        &'a self,
+        history: &'a History,
+        mut applied: u64,
         last: u64,
-    ) -> Result<Vec<ArchivedEntry>, ReadError> {
-        let mut entries = self.store.read_entries(&object.name)?;
-        self.progress.inc(object.bytes);
-        entries.retain(|entry| applied < entry.record.index && entry.record.index <= last);
-        Ok(entries)
+    ) -> impl Iterator<Item = (&'a Object, Result<Vec<ArchivedEntry>, StoreError>)> {
+        self.store.read_ahead(needed(history, applied, last)).map(move |(object, mut entries)| {
+            self.progress.inc(object.bytes);
+            if let Ok(entries) = &mut entries {
+                entries.retain(|entry| applied < entry.record.index && entry.record.index <= last);
+            }
+            applied = object.name.last;
+            (object, entries)
+        })
     }
 }
 
 /// The objects that lead from the state after `applied` to the state after `last`.
-pub(super) fn needed(
-    history: &History,
-    mut applied: u64,
-    last: u64,
-) -> impl Iterator<Item = &Object> {
+fn needed(history: &History, mut applied: u64, last: u64) -> impl Iterator<Item = &Object> {
     let objects = history.entries_after(applied);
     objects.take_while(move |object| std::mem::replace(&mut applied, object.name.last) < last)
 }

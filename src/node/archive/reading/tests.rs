@@ -12,6 +12,7 @@ use super::{Point, ReadError, Reader, Removals, choose};
 use crate::archive::entries::Encoder;
 use crate::archive::listing::History;
 use crate::archive::name::{HistoryId, ObjectName};
+use crate::archive::status::Status;
 use crate::archive::store::{Access, Store};
 use quorate_cli::output::ProgressBar;
 use quorate_domain::command::entry::{Payload, Proposal};
@@ -255,16 +256,68 @@ fn the_state_before_a_removal_has_the_earlier_commands_of_its_entry() {
 }
 
 #[test]
-fn only_a_time_chooses_among_histories() {
+fn only_a_plain_succession_needs_no_identifier() {
     let mut it = Fixture::new();
-    let _names = [it.snapshot(1), it.entries(2, 5)];
-    it.id.lineage = Lineage(3);
-    let _names = [it.snapshot(4), it.entries(5, 9)];
-    let histories = it.store.list().unwrap();
-    let lineage = |point| choose(&histories, point).map(|history| history.id.lineage.0);
-    assert_eq!((lineage(Point::Time(20)).unwrap(), lineage(Point::Time(60)).unwrap()), (2, 3));
-    for point in [Point::Newest, Point::Entry(2), Point::Time(45)] {
-        assert!(matches!(lineage(point), Err(ReadError::Ambiguous { .. })));
+    let _names = [it.snapshot(1), it.entries(2, 4)];
+    let origin = Some(crate::archive::Origin { history: it.id.to_string(), entry: 4 });
+    it.id.cluster = ClusterId(3);
+    let _names = [it.snapshot(6), it.entries(7, 9)];
+    let chosen = |first: Option<Status>, second: Option<Status>| {
+        let mut histories = it.store.list().unwrap();
+        (histories[0].status, histories[1].status) = (first, second);
+        [Point::Newest, Point::Entry(2), Point::Time(20), Point::Time(80)]
+            .map(|point| choose(&histories, point).map_or(0, |it| it.id.cluster.0))
+    };
+    let until = |complete_ms| Some(Status { complete_ms, ..Status::default() });
+    let restored = Status { origin, began_ms: 60, ..Status::default() };
+    assert_eq!(chosen(until(50), Some(restored.clone())), [3, 1, 1, 3]);
+    assert_eq!(
+        chosen(until(70), Some(restored.clone())),
+        [0, 0, 1, 0],
+        "a clone of an idle cluster"
+    );
+    assert_eq!(
+        chosen(until(50), Some(Status { name: "staging".into(), ..restored.clone() })),
+        [0, 0, 1, 0]
+    );
+    assert_eq!(
+        chosen(until(50), Some(Status { origin: None, ..restored })),
+        [0, 0, 1, 0],
+        "an empty cluster"
+    );
+    assert_eq!(chosen(None, None), [0, 0, 1, 3], "the store of an earlier release");
+}
+
+#[test]
+fn the_status_proves_idleness_and_tells_lost_objects_from_expired_ones() {
+    let it = Fixture::new();
+    let [first, old, middle, _, newest] =
+        [it.snapshot(1), it.entries(2, 5), it.snapshot(5), it.entries(6, 7), it.entries(8, 9)];
+    let status =
+        Status { entry: 9, complete_ms: 500, snapshots: [1, 5].into(), ..Status::default() };
+    it.store.put_status(it.id, &status).unwrap();
+    assert_eq!(it.at(Point::Time(500)).unwrap(), 9);
+    assert!(matches!(it.at(Point::Time(501)), Err(ReadError::AfterEnd { .. })));
+
+    it.store.delete(&[middle, newest]).unwrap();
+    assert!(matches!(
+        it.problems()[..],
+        [
+            ReadError::LostSnapshot { entry: 5, .. },
+            ReadError::MissingEntries { first: 8, last: 9, .. }
+        ]
+    ));
+    for point in [Point::Newest, Point::Time(500)] {
+        assert!(matches!(it.at(point), Err(ReadError::MissingEntries { first: 8, .. })));
     }
-    assert!(matches!(lineage(Point::Time(5)), Err(ReadError::Outside { .. })));
+
+    let _again = [it.snapshot(5), it.entries(8, 9)];
+    let listed = it.history();
+    it.store.put_status(it.id, &Status { oldest: 5, snapshots: [5].into(), ..status }).unwrap();
+    for expired in [first, old] {
+        it.store.delete(&[expired]).unwrap();
+        assert!(
+            it.problems().is_empty() && it.reader().verify(&listed, 0).unwrap().problems.is_empty()
+        );
+    }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::error::ReadError;
 use super::point::{absent_after, missing_snapshot, newest, reach};
-use super::replay::{Reader, apply, needed};
+use super::replay::{Reader, apply};
 use crate::archive::listing::History;
-use crate::archive::name::ObjectName;
+use crate::archive::name::{ObjectKind, ObjectName};
 use quorate_replication::Backup;
 
 /// The result for one history.
@@ -38,10 +38,23 @@ impl Reader<'_> {
             verified.note(replayed)?;
         }
         // These overlap with other objects, or follow a problem.
-        for object in &history.entries {
-            if verified.objects.insert(object.name) {
-                verified.note(self.entries(object, 0, 0).map(drop))?;
-            }
+        let others: Vec<_> =
+            history.entries.iter().filter(|it| verified.objects.insert(it.name)).collect();
+        for (object, entries) in self.store.read_ahead(others.into_iter()) {
+            self.progress.inc(object.bytes);
+            verified.note(entries.map(drop).map_err(ReadError::from))?;
+        }
+        if !verified.problems.is_empty() {
+            // The leader may have deleted expired objects meanwhile.
+            let oldest =
+                self.store.status(history.id)?.and_then(Result::ok).map_or(0, |it| it.oldest);
+            verified.problems.retain(|problem| {
+                !problem.entries().is_some_and(|it| match problem.object() {
+                    Some(name) if name.kind == ObjectKind::Entries => name.last <= oldest,
+                    _ if matches!(problem, ReadError::MissingEntries { .. }) => *it.end() <= oldest,
+                    _ => *it.end() < oldest,
+                })
+            });
         }
         Ok(verified)
     }
@@ -65,9 +78,9 @@ impl Reader<'_> {
             }
             _ => verified.hashes += 1,
         }
-        for object in needed(history, entry, last) {
+        for (object, entries) in self.entries(history, entry, last) {
             verified.objects.insert(object.name);
-            for entry in self.entries(object, state.head.index, last)? {
+            for entry in entries? {
                 let has_hash = entry.state_hash.is_some();
                 apply(&mut state, object.name, entry, None)?;
                 verified.entries += 1;
@@ -94,19 +107,35 @@ impl Verified {
     }
 }
 
-/// A history without the objects before the newest snapshot that is older than `ms`.
+/// A history without its expired objects, and without the objects before the newest snapshot that is older than `ms`.
 pub(super) fn since(history: &History, ms: u64) -> History {
     let mut rest = history.clone();
-    if let Some(first) = history.snapshots.iter().rfind(|object| object.name.latest_ms < ms) {
-        rest.snapshots.retain(|object| object.name.last >= first.name.last);
-        rest.entries.retain(|object| object.name.last > first.name.last);
+    let first =
+        history.snapshots.iter().rfind(|object| object.name.latest_ms < ms).map(|it| it.name.last);
+    if let Some(first) = first.max(history.status.as_ref().map(|it| it.oldest)) {
+        rest.snapshots.retain(|object| object.name.last >= first);
+        rest.entries.retain(|object| object.name.last > first);
+        rest.status.iter_mut().for_each(|it| it.snapshots.retain(|entry| *entry >= first));
     }
     rest
 }
 
-/// The objects that the names of the other objects show to be missing.
+/// The objects that the status or the names of the other objects show to be missing.
 fn missing(history: &History) -> Vec<ReadError> {
     let mut missing = Vec::from_iter(missing_snapshot(history));
+    let mut lost = history.status.as_ref().map(|it| it.snapshots.clone()).unwrap_or_default();
+    for entry in history
+        .snapshots
+        .iter()
+        .map(|it| it.name.last)
+        .chain(missing.iter().filter_map(ReadError::entries).flatten())
+    {
+        lost.remove(&entry);
+    }
+    missing.extend(
+        lost.into_iter().map(|entry| ReadError::LostSnapshot { history: history.id, entry }),
+    );
+    missing.extend(history.has_damaged_status.then_some(ReadError::Status { history: history.id }));
     let Some(oldest) = history.snapshots.first() else { return missing };
     let (mut reached, newest) = (reach(history, oldest.name.last), newest(history));
     while reached < newest {

@@ -13,8 +13,8 @@ use crate::archive::entries::{Encoder, FormatError, decode};
 use crate::archive::error::{StoreError, UploadError};
 use crate::archive::listing::Period;
 use crate::archive::name::{HistoryId, ObjectName};
-use crate::archive::retention;
 use crate::archive::store::Store;
+use crate::archive::uploading::retention;
 use quorate_domain::command::entry::Payload;
 use quorate_domain::id::{ClusterId, Lineage};
 use quorate_runtime::clock::Clock;
@@ -55,13 +55,9 @@ fn ranges(periods: &[Period]) -> Vec<(u64, u64)> {
 
 /// Retains ten seconds.
 fn expire(store: &Store, now_ms: u64) -> Result<(), UploadError> {
-    retention::apply(
-        store,
-        &store.history(OWN).unwrap(),
-        now_ms,
-        Duration::from_secs(10),
-        || Ok(()),
-    )
+    retention::apply(store, &store.history(OWN).unwrap(), now_ms, Duration::from_secs(10), |_| {
+        Ok(())
+    })
 }
 
 #[test]
@@ -158,7 +154,7 @@ fn a_clock_that_is_far_ahead_of_the_store_makes_nothing_expire() {
         (open(dir.path()), Clock::system().wall_ms(), Duration::from_secs(86_400));
     fill(&store, OWN, &[now_ms / 1_000 - 60, now_ms / 1_000], &[]);
     let before = store.history(OWN).unwrap();
-    retention::apply(&store, &before, 2 * now_ms, day, || Ok(())).unwrap();
+    retention::apply(&store, &before, 2 * now_ms, day, |_| Ok(())).unwrap();
     assert_eq!(store.history(OWN).unwrap(), before);
 }
 

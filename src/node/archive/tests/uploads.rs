@@ -7,21 +7,20 @@ use std::time::Duration;
 
 use quorate_storage::RecordKind;
 use quorate_storage::disk::RealDisk;
-use quorate_storage::snapshot::{SnapshotReader, SnapshotStream};
+use quorate_storage::snapshot::SnapshotReader;
 use tokio::runtime::{Builder, Runtime};
 
 use super::open;
 use crate::archive::error::UploadError;
 use crate::archive::listing::History;
 use crate::archive::name::ObjectName;
-use crate::archive::reading::Reader;
-use crate::archive::service::Context;
-use crate::archive::uploader::Uploader;
+use crate::archive::reading::{Point, Reader};
+use crate::archive::uploading::service::Context;
+use crate::archive::uploading::uploader::Uploader;
 use crate::{Environment, Node};
 use quorate_cli::output::ProgressBar;
 use quorate_client::{Authority, Client, ClientConfig, Value};
 use quorate_domain::command::entry::Payload;
-use quorate_domain::machine::Machine;
 use quorate_domain::node::name::NodeName;
 use quorate_domain::topic::specification::{Specification, TopicType};
 use quorate_runtime::clock::Clock;
@@ -78,7 +77,9 @@ impl Running {
                     .add_topic(path.as_str(), &Specification::plain(TopicType::Binary))
                     .await
                     .unwrap();
-                client.set(path.as_str(), Value::Binary(&vec![number; bytes])).await.unwrap();
+                let mut value = vec![0; bytes];
+                quorate_runtime::entropy::fill(&mut value).unwrap();
+                client.set(path.as_str(), Value::Binary(&value)).await.unwrap();
             }
             let entry = self.context.applied();
             client.close().await;
@@ -87,8 +88,12 @@ impl Running {
     }
 
     fn stop(self) {
+        self.stop_with(ExitCode::DONE);
+    }
+
+    fn stop_with(self, code: ExitCode) {
         let exit = soon(&self.runtime, self.node.run_until_stopped(std::future::ready(())));
-        assert_eq!(exit.code, ExitCode::DONE, "{exit}");
+        assert_eq!(exit.code, code, "{exit}");
     }
 }
 
@@ -121,10 +126,9 @@ fn restored_topics(dir: &Path) -> usize {
     let (store, history) = (open(dir), history(dir).unwrap());
     let first = history.periods().pop().unwrap().first;
     let name = history.snapshots.iter().find(|object| object.name.last == first).unwrap().name;
-    let records = SnapshotStream::open(store.reader(&name).unwrap()).unwrap();
-    let (mut chain, hash) = (records.head().chain, records.head().state_hash);
-    let mut machine = Machine::from_records(records.map(Result::unwrap)).unwrap();
-    assert_eq!(machine.hash(), hash);
+    let reader = Reader { store: &store, progress: ProgressBar::hidden() };
+    let (state, _) = reader.state_at(&history, Point::Entry(name.last)).unwrap();
+    let (mut chain, mut machine) = (state.head.chain, state.machine);
     for entry in
         history.entries_after(first).flat_map(|object| store.read_entries(&object.name).unwrap())
     {
@@ -186,7 +190,8 @@ fn an_absent_store_is_filled_later_old_objects_expire_and_lost_ones_are_replaced
     });
     fs::rename(&store, dir.path().join("moved")).unwrap();
     await_entry(&store, written);
-    node.stop();
+    // Nobody has confirmed that the new folder replaces the cluster's store.
+    node.stop_with(ExitCode::FAILED);
     assert_eq!(restored_topics(&store), 4);
 }
 
@@ -358,7 +363,7 @@ fn a_new_leader_continues_the_period_and_a_quarantined_node_uploads_nothing() {
 
 #[cfg(feature = "s3")]
 #[test]
-fn a_store_that_never_answers_delays_neither_start_nor_writes_nor_stop() {
+fn a_store_that_never_answers_delays_neither_start_nor_writes_and_fails_the_stop() {
     let dir = tempfile::tempdir().unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     silent.set_nonblocking(true).unwrap();
@@ -374,7 +379,5 @@ fn a_store_that_never_answers_delays_neither_start_nor_writes_nor_stop() {
         connection.is_some()
     });
     node.write("a", 10, 10);
-    let began = Clock::system().now();
-    node.stop();
-    assert!(Clock::system().since(began) < Duration::from_secs(5));
+    node.stop_with(ExitCode::FAILED);
 }

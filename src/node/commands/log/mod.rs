@@ -235,6 +235,9 @@ fn loss_text(accepted: &AcceptedLoss, dry_run: bool) -> String {
         let last = loss.kept.end - 1;
         text.push_str(&format!("kept: entries {} to {last}\n", loss.kept.start));
     }
+    if loss.parts.iter().any(|part| !part.lost.is_empty()) {
+        text.push_str("the node continues from their state with much higher entry numbers, and without their history\n");
+    }
     if let Some(index) = snapshot {
         text.push_str(&format!("the state begins from the snapshot at entry {index}\n"));
     }

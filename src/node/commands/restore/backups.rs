@@ -106,7 +106,8 @@ fn list(arguments: &List) -> anyhow::Result<ExitCode> {
             if arguments.json {
                 output::json(&json!({
                     "cluster": cluster, "lineage": lineage, "kind": kind, "from": from, "until": until,
-                    "first_entry": first, "last_entry": last, "bytes": bytes,
+                    "first_entry": first, "last_entry": last, "bytes": bytes, "name": history.name(),
+                    "origin": history.origin(),
                 }));
             } else {
                 let (entries, size) = (format!("{first}-{last}"), HumanBytes(bytes).to_string());
@@ -118,13 +119,18 @@ fn list(arguments: &List) -> anyhow::Result<ExitCode> {
                     until,
                     entries,
                     size,
+                    output::visible(history.name()).into_owned(),
+                    history.origin().map_or_else(
+                        || "-".to_owned(),
+                        |it| format!("{:.16}", output::visible(&it.history)),
+                    ),
                 ]);
             }
         }
     }
     if !arguments.json {
         output::lines(&output::table(
-            &["cluster", "lineage", "kind", "from", "until", "entries", "size"],
+            &["cluster", "lineage", "kind", "from", "until", "entries", "size", "name", "origin"],
             &rows,
         ));
     }

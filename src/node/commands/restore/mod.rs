@@ -1,6 +1,7 @@
 //! `quorate restore`, and the other subcommands that read backups: `state` and `backups`.
 
 pub mod backups;
+mod plan;
 mod source;
 pub mod state;
 
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
+use self::plan::Plan;
 use self::source::{PointArguments, StoreArguments};
 use crate::{Backup, BackupFileError, offline};
 use quorate_cli::failure::Failure;
@@ -19,8 +21,8 @@ use quorate_runtime::supervisor::ExitCode;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The restored node is the first member of a new cluster. Start it with DIR as its data directory. \
-Then add its address to the seeds of the other nodes, and start them with empty data directories. Sessions are not \
-restored, so clients open new ones.
+Then add its address to the seeds of the other nodes, and start them with empty data directories. Persistent MQTT \
+sessions are restored, and other clients open new sessions.
 
 The exit code is 2 if a continuous backup does not cover the requested point, and 73 if an object that is needed \
 is damaged or missing. In both cases, nothing is written.
@@ -41,35 +43,51 @@ pub struct Arguments {
     point: PointArguments,
     #[command(flatten)]
     store: StoreArguments,
+    /// Accept the passwords and tokens of the restored point, even if a continuous backup shows that they were changed or
+    /// revoked later.
+    #[arg(long)]
+    old_credentials: bool,
+    /// Read and check the backup, and print what would be restored, but write nothing.
+    #[arg(long)]
+    dry_run: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
 pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let Arguments { backup, dir, name, point, store, json } = arguments;
+    let Arguments { backup, dir, name, point, store, old_credentials, dry_run, json } = arguments;
     // Reading may take long, and standard input cannot be read again.
-    offline::check_empty(dir).map_err(failure)?;
-    let state = source::read(backup, store, point.point())?;
-    let progress = output::spinner(format!("writing {}", dir.display()));
-    let restored = runtime::block_on(offline::restore_state(state, dir, name))?;
-    drop(progress);
-    let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } =
-        restored.map_err(failure)?;
-    let time = output::time(wall_time_ms);
+    if !dry_run {
+        offline::check_empty(dir).map_err(failure)?;
+    }
+    let Plan { state, original, name: history, withdrawals } =
+        Plan::read(backup, store, point.point(), *old_credentials)?;
+    let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } = original;
+    let (time, place) = (output::time(wall_time_ms), state::place(point.point(), entry));
+    let named = history.as_ref().map(|it| format!(" named {it:?}")).unwrap_or_default();
+    output::note(format!("chosen: cluster {cluster}{named}, {place}, {time}"));
+    withdrawals.iter().for_each(|text| output::note(output::visible(text)));
+    if !dry_run {
+        let _progress = output::spinner(format!("writing {}", dir.display()));
+        runtime::block_on(offline::restore_state(state, dir, name))?.map_err(failure)?;
+    }
     if *json {
         output::json(&json!({
             "of_cluster": cluster.to_string(), "entry": entry, "time": time, "topics": topics,
-            "bytes": bytes, "state_hash": format!("{state_hash:016x}"),
+            "bytes": bytes, "state_hash": format!("{state_hash:016x}"), "name": history,
+            "withdrawals": withdrawals, "dry_run": dry_run,
         }));
+    } else if *dry_run {
+        output::line(format!("{topics} topics can be restored; nothing was written"));
     } else {
         output::line(format!(
-            "{} is the first node of a new cluster with {topics} topics: the state of cluster {cluster} {}, {time}",
-            dir.display(),
-            state::place(point.point(), entry)
+            "{} is the first node of a new cluster with {topics} topics: the state of cluster {cluster} {place}, {time}",
+            dir.display()
         ));
     }
-    if let Ok(owner) = std::fs::metadata(dir).map(|found| found.uid())
+    if !dry_run
+        && let Ok(owner) = std::fs::metadata(dir).map(|found| found.uid())
         && owner != rustix::process::geteuid().as_raw()
     {
         output::note(format!("its files belong to user {owner}: run the node as that user"));

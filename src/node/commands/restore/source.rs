@@ -45,8 +45,8 @@ impl Source {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct StoreArguments {
-    /// The cluster to read, if the store has backups of several clusters. Give the cluster ID or the lineage ID. The
-    /// first characters of an ID are enough.
+    /// The cluster to read, if the store has backups of several clusters. Give its name (backup.name), its
+    /// cluster ID or its lineage ID. The first characters of an ID are enough.
     #[arg(long, value_name = "ID", visible_alias = "lineage")]
     cluster: Option<String>,
     /// A file with S3 credentials, in the format of ~/.aws/credentials. By default, the AWS environment variables are
@@ -61,6 +61,11 @@ pub(super) struct StoreArguments {
 impl StoreArguments {
     /// Opens a store, and lists the selected histories, oldest first. There is at least one.
     pub(super) fn open(&self, url: &Path) -> anyhow::Result<(Store, Vec<History>)> {
+        let (store, histories) = self.open_all(url)?;
+        Ok((store, self.select(&histories)?))
+    }
+
+    pub(super) fn open_all(&self, url: &Path) -> anyhow::Result<(Store, Vec<History>)> {
         let url = url.to_string_lossy();
         let access =
             Access { credentials_file: self.credentials_file.clone(), iam_role: self.iam_role };
@@ -74,18 +79,28 @@ impl StoreArguments {
                 "{url} contains no continuous backup; specify the directory or URL of the setting backup.url"
             )));
         }
-        if let Some(wanted) = &self.cluster {
-            histories.retain(|History { id, .. }| {
-                id.to_string().starts_with(wanted) || id.lineage.to_string().starts_with(wanted)
-            });
-            if histories.is_empty() {
-                return Err(Failure::usage(format!(
-                    "{url} has no cluster or lineage {wanted}; `quorate backups list` shows them"
-                )));
-            }
-        }
-        histories.sort_by_key(|history| history.snapshots.first().map(|it| it.name.latest_ms));
+        histories.sort_by_key(History::began_ms);
         Ok((store, histories))
+    }
+
+    pub(super) fn select(&self, histories: &[History]) -> anyhow::Result<Vec<History>> {
+        let Some(wanted) = &self.cluster else { return Ok(histories.to_vec()) };
+        // A name such as `db` could also be the beginning of an ID.
+        let is_name = histories.iter().any(|it| it.name() == wanted);
+        let is_wanted = |it: &&History| match is_name {
+            true => it.name() == wanted,
+            false => {
+                it.id.to_string().starts_with(wanted)
+                    || it.id.lineage.to_string().starts_with(wanted)
+            }
+        };
+        let selected: Vec<_> = histories.iter().filter(is_wanted).cloned().collect();
+        if selected.is_empty() {
+            return Err(Failure::usage(format!(
+                "the store has no cluster or lineage {wanted}; `quorate backups list` shows them"
+            )));
+        }
+        Ok(selected)
     }
 
     /// Refuses a choice that only a store offers.
@@ -169,11 +184,15 @@ pub(super) fn read(
             let history = choose(&histories, point).map_err(|error| failure(&error))?;
             let read = reader(&store).state_at(history, point);
             let (state, avoided) = read.map_err(|error| failure(&error))?;
-            for error in avoided {
-                output::note(format!("warning: {error}; other objects were used instead"));
-            }
+            warn_of_avoided(&avoided);
             Ok(state)
         }
+    }
+}
+
+pub(super) fn warn_of_avoided(avoided: &[ReadError]) {
+    for error in avoided {
+        output::note(format!("warning: {error}; other objects were used instead"));
     }
 }
 

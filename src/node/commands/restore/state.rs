@@ -9,7 +9,7 @@ use crate::archive::reading::Point;
 use crate::{OfflineError, offline};
 use quorate_cli::failure::Failure;
 use quorate_cli::output;
-use quorate_cli::topics::fields::{json_headers, json_value, value_in_line};
+use quorate_cli::topics::fields::{exported_value, json_headers, value_in_line};
 use quorate_domain::machine::Machine;
 use quorate_domain::selector::Selector;
 use quorate_domain::topic::record::Topic;
@@ -116,6 +116,7 @@ fn of_node(dir: &Path, point: Point) -> anyhow::Result<Machine> {
     };
     state.map_err(|error| match error {
         OfflineError::NotANode { .. }
+        | OfflineError::Clock(_)
         | OfflineError::NoSuchEntry { .. }
         | OfflineError::NoSuchTime { .. } => Failure::usage(error.to_string()),
         error => error.into(),
@@ -130,7 +131,7 @@ fn print_json(topic: &Topic, is_written: bool, with_events: bool) {
         let head = head.strip_suffix('}').unwrap_or(&head);
         output::line(output::visible_json(&format!(
             "{head},{}{rest}}}",
-            json_value(topic_type, value)
+            exported_value(topic_type, value)
         )));
     };
     let events = topic.series().filter(|_| with_events && is_written).map_or_else(Vec::new, edited);

@@ -3,6 +3,7 @@
 //! replay of a start would take.
 
 pub(crate) mod budget;
+pub(crate) mod clock_check;
 pub(crate) mod comparison;
 pub(crate) mod damage_reports;
 pub(crate) mod explain;

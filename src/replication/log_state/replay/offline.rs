@@ -9,8 +9,11 @@ use quorate_storage::inspect::OverlayDisk;
 use quorate_storage::snapshot::{Catalogue, CatalogueError, Owner, SnapshotId};
 use quorate_storage::{Disk, Log, LogOptions, OpenError, ReadError, RecordKind, layout};
 
+use super::clock_check::{ClockCheck, ClockWentBack};
+use super::replayer::first_reachable;
 use crate::log_state::replay::replayer::{ReplayError, Replayer, restore};
 use quorate_domain::command::entry::{Payload, wall_time_of};
+use quorate_domain::effect::Event;
 use quorate_domain::id::Index;
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::wall_time_text;
@@ -60,6 +63,9 @@ pub enum OfflineError {
         /// The highest wall time of its entries.
         until_ms: u64,
     },
+    /// The time does not name one entry.
+    #[error(transparent)]
+    Clock(#[from] ClockWentBack),
     /// An entry or a snapshot cannot be decoded.
     #[error("the log cannot be applied")]
     Replay(#[source] io::Error),
@@ -117,6 +123,31 @@ impl OfflineReplica {
         self.snapshot_ahead().map(|id| id.index).or_else(|| self.log.next_index().checked_sub(1))
     }
 
+    /// As [`Self::state_after`], for use without the log.
+    pub(crate) fn state_with_messages(&self, entry: u64) -> Result<Machine, OfflineError> {
+        let machine = self.state_after(entry)?;
+        let first = machine
+            .unqueued_after()
+            .map(|after| after.index.entry().max(first_reachable(&self.log, &self.catalogue)));
+        let Some(first) = first.filter(|first| *first <= entry && entry < self.log.next_index())
+        else {
+            return Ok(machine);
+        };
+        drop(machine);
+        let mut replayer = Replayer::at(&self.log, &self.catalogue, first).map_err(replay_fault)?;
+        let mut messages = Vec::new();
+        while replayer.next() <= entry {
+            let stepped = replayer.step(entry + 1, |_, _, applied| {
+                messages.extend(applied.events.iter().filter_map(Event::message));
+                true
+            });
+            stepped.map_err(replay_fault)?;
+        }
+        let mut machine = replayer.into_machine();
+        machine.queue_recent(messages);
+        Ok(machine)
+    }
+
     /// The state after `entry`.
     pub(crate) fn state_after(&self, entry: u64) -> Result<Machine, OfflineError> {
         if let Some(id) = self.snapshot_ahead().filter(|id| id.index == entry) {
@@ -172,6 +203,7 @@ pub fn state_at_time(
     let log_state = OfflineReplica::open(disk, dir)?;
     let (mut next, end) = (log_state.log.first_index(), log_state.log.next_index());
     let (mut from_ms, mut until_ms) = (None, 0);
+    let (mut found, mut clock) = (None, ClockCheck::new(wall_ms));
     while next < end {
         for record in log_state.log.read(next..end, PAGE_BYTES)? {
             next = record.index + 1;
@@ -179,13 +211,16 @@ pub fn state_at_time(
                 wall_time_of(&record.payload).filter(|_| record.kind == RecordKind::Commands);
             let Some(time) = time else { continue };
             if (*from_ms.get_or_insert(time)..time).contains(&wall_ms) {
-                return log_state.state_after(record.index - 1);
+                found.get_or_insert(record.index - 1);
             }
+            clock.note(record.index, time);
             until_ms = until_ms.max(time);
         }
     }
-    match from_ms {
-        Some(_) if wall_ms == until_ms => log_state.state_after(end - 1),
+    clock.finish()?;
+    match (found, from_ms) {
+        (Some(entry), _) => log_state.state_after(entry),
+        (None, Some(_)) if wall_ms == until_ms => log_state.state_after(end - 1),
         _ => Err(OfflineError::NoSuchTime { from_ms: from_ms.unwrap_or(0), until_ms }),
     }
 }

@@ -319,6 +319,9 @@ settings! { written;
         /// on all voters. The node creates a missing directory, but an S3 bucket must exist.
         #[see = "docs/operate/continuous-backup.md"]
         url: Option<StoreUrl> = None, shown "off";
+        /// The name of this cluster's history in the store, such as `production`. Use the same name on all voters.
+        #[see = "docs/operate/restore.md#several-clusters-in-one-store"]
+        name: Option<NodeName> = None, shown "default";
         /// How often the leader uploads the newly committed log entries. The range is 100ms to 5m.
         interval: Duration = Duration::from_secs(10), from Duration::from_millis(100) => Duration::from_secs(300);
         /// How often the leader uploads a snapshot, if the state has changed. A restore replays the entries since the

@@ -2,7 +2,7 @@
 
 import { alerts } from '../parts/alerts.mjs';
 import { chart } from '../parts/chart.mjs';
-import { article, bytes, count, fill, h } from '../parts/dom.mjs';
+import { article, bytes, count, fill, h, span } from '../parts/dom.mjs';
 import { lags, lagText, sessionOf } from '../parts/lags.mjs';
 import { address } from '../parts/route.mjs';
 import { FIGURES, lines } from '../parts/samples.mjs';
@@ -58,7 +58,8 @@ export function overview({ read, samples }) {
       tile('Sessions', count(sum(there.flatMap(({ name }) => samples.nodes.get(name)?.now?.quorate_sessions_hosted ?? []))), 'connected'),
       tile('Topics', count(Math.max(...there.map((node) => node.topics ?? 0))), 'replicated'),
       tile('Memory of the state', bytes(size), limit
-        ? [`of ${bytes(limit)} `, h('meter', { value: size, max: limit, high: 0.8 * limit, 'aria-label': 'Share of the limit' })] : 'no limit'));
+        ? [`of ${bytes(limit)} `, h('meter', { value: size, max: limit, high: 0.8 * limit, 'aria-label': 'Share of the limit' })] : 'no limit'),
+      ...status.backup ? [tile('Backup', `${span(status.backup.age_ms)} ago`, `entry ${status.backup.entry}`)] : []);
     const end = Date.now();
     for (const { metric, show } of charts) show(lines(samples, metric, end - CHART_MS), end - CHART_MS, end);
   }

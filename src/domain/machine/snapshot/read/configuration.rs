@@ -8,6 +8,7 @@ use crate::collectors::{Collector, CollectorDefinition};
 use crate::configuration::{ClusterIdentity, NodeRun};
 use crate::id::{ClusterId, Index, Lineage, NodeId};
 use crate::machine::snapshot::kind;
+use crate::node::backup::BackupRecord;
 use crate::node::feature_level::FeatureLevel;
 use crate::node::members::{Member, MemberRole};
 use crate::session::trees::BranchMapping;
@@ -57,6 +58,17 @@ impl Reader {
             }
         };
         if is_double { Err(RestoreError::Double { kind: body.kind }) } else { Ok(()) }
+    }
+
+    pub(super) fn backup(&mut self, body: &mut Body) -> Result<(), RestoreError> {
+        self.machine.configuration.set_backup(Some(BackupRecord {
+            store: body.u64()?,
+            entry: body.u64()?,
+            snapshot: body.u64()?,
+            reported_ms: body.u64()?,
+            wanted_snapshot: body.u64()?,
+        }));
+        Ok(())
     }
 
     pub(super) fn capacity(&mut self, body: &mut Body) -> Result<(), RestoreError> {

@@ -158,6 +158,7 @@ impl Reader {
             kind::QUEUE => self.queue(body),
             kind::QUEUED => self.queued(body),
             kind::MESSAGE_TOPIC => self.message_topic(body),
+            kind::BACKUP => self.backup(body),
             kind::CAPACITY => self.capacity(body),
             kind::END => {
                 let (topics, sessions) = (body.u64()?, body.u64()?);
@@ -213,6 +214,7 @@ fn may_follow(kind: u8, after: u8, version: u8) -> bool {
         | kind::VIEWS
         | kind::COLLECTOR..=kind::REMOTE
         | kind::UNUSED..=kind::MESSAGE_TOPIC => (WITH_VIEWS, kind::HEAD..=kind),
+        kind::BACKUP => (WITH_VIEWS, kind::HEAD..=kind::LOGOUT),
         kind::QUEUE => (WITH_VIEWS, kind::HEAD..=kind::CAPACITY),
         kind::QUEUED => (WITH_VIEWS, kind::QUEUE..=kind),
         // A local log has it at a lower feature level.

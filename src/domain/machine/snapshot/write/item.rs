@@ -8,6 +8,7 @@ use crate::configuration::NodeRun;
 use crate::id::{Index, NodeId, SessionId, TopicId};
 use crate::machine::Machine;
 use crate::machine::snapshot::kind;
+use crate::node::backup::BackupRecord;
 use crate::node::members::Member;
 use crate::outcome::Outcome;
 use crate::security::audit::AuditRecord;
@@ -78,6 +79,7 @@ pub(super) enum Item<'a> {
     Revocation(&'a str, Revocation),
     ConsoleToken(&'a str, &'a Token),
     Logout(u64),
+    Backup(BackupRecord),
     End(&'a Machine),
 }
 
@@ -127,6 +129,7 @@ impl Item<'_> {
             Self::Revocation(..) => kind::REVOCATION,
             Self::ConsoleToken(..) => kind::CONSOLE_TOKEN,
             Self::Logout(_) => kind::LOGOUT,
+            Self::Backup(_) => kind::BACKUP,
             Self::End(_) => kind::END,
         }
     }
@@ -214,6 +217,9 @@ impl Item<'_> {
             Self::Revocation(principal, one) => body::put_revocation(record, principal, *one),
             Self::ConsoleToken(hash, token) => body::put_console_token(record, hash, token),
             Self::Logout(entry) => record.put_u64_le(*entry),
+            Self::Backup(backup) => {
+                backup.words().into_iter().for_each(|word| record.put_u64_le(word))
+            }
             Self::End(machine) => body::put_end(record, machine),
         }
     }

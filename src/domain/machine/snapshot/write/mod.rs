@@ -65,6 +65,7 @@ impl<'a> Records<'a> {
             .chain(machine.sessions().ended_members().map(Item::EndedMember))
             .chain(overflow_items(machine))
             .chain(login_items(configuration.security()))
+            .chain(configuration.backup().map(Item::Backup))
             .chain(std::iter::once(Item::End(machine)));
         let runs = configuration.runs().map(|(_, run)| run.feature_level);
         let version = match configuration.feature_level() {

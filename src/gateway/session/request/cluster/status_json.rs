@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use quorate_replication::{ClusterStatus, NodeState, NodeStatus};
+use quorate_runtime::clock::Clock;
 
 /// One object on one line; fields and their order are relied upon by other tools.
 #[must_use]
@@ -44,6 +45,12 @@ fn status_value(status: &ClusterStatus) -> Value {
         "missing_links": missing_links,
         "waiting_for": status.waiting_for,
         "nodes": nodes,
+        "backup": status.backup.map(|backup| json!({
+            "entry": backup.entry,
+            "age_ms": Clock::system().wall_ms().saturating_sub(backup.reported_ms),
+            "snapshot": backup.snapshot,
+            "wanted_snapshot": backup.wanted_snapshot,
+        })),
     })
 }
 
@@ -140,6 +147,7 @@ mod tests {
             hash_index: Some(11),
             feature_level: FeatureLevel::OLDEST,
             state_bytes: 300,
+            backup: None,
             state_limit_bytes: Some(4_000),
             missing_links: vec![(NodeName::parse("n1").unwrap(), NodeName::parse("n2").unwrap())],
             waiting_for: Some("a leader".to_owned()),

@@ -15,11 +15,13 @@ use crate::context::GatewayContext;
 use crate::metrics::{definitions, members};
 use crate::remotes;
 use crate::session::calls::requests;
+use crate::session::request::cluster::backup_record;
 use crate::session::request::cluster::usage;
 use crate::session::request::cluster::{
     backups, membership, snapshots, status_json, upgrade_check,
 };
 use crate::session::request::{authentication, authorize, locks, security, sessions, views};
+use quorate_domain::command::RecordBackup;
 use quorate_domain::command::{Command, SetAnonymous, SetPassword};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::feature_level::FeatureLevel;
@@ -119,6 +121,12 @@ fn dispatch<'a>(
             upgrade_check::check(context, reader, *level, view, left).boxed()
         }
         Query::Usage => usage::largest(context, view).boxed(),
+        Query::UploadSnapshot => {
+            backup_record::change(context, reader, RecordBackup::WantSnapshot, left).boxed()
+        }
+        Query::ForgetBackup => {
+            backup_record::change(context, reader, RecordBackup::Forget, left).boxed()
+        }
         Query::BeginBackup => backups::begin(context, reader, level, left).boxed(),
         Query::BackupPart(at) => backups::part(context, session, *at).boxed(),
         Query::TransferLeadership(to) => {

@@ -59,6 +59,7 @@ impl QueryRules {
             // Only the request of a client without a session is treated as a read, and it is refused.
             Query::Request(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
             // A large state takes minutes to write.
+            Query::UploadSnapshot | Query::ForgetBackup => PLAIN,
             Query::TakeSnapshots(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..PLAIN },
             // The search may visit every topic for each view.
             Query::UpgradeCheck(_) => Self { timeout_max: REQUEST_TIMEOUT_MAX, ..TOPICS },

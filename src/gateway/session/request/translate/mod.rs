@@ -11,9 +11,10 @@ use crate::session::request_window::{Note, Selected};
 use quorate_domain::command::step::Step;
 use quorate_domain::command::{
     AcquireLock, AddTopic, AppendEvent, Command, CommandError, ControlSessions, EditEvent, Listen,
-    OpenStream, OpenTopic, PutBranchMapping, PutRemote, PutView, Refused, RegisterHandler,
-    ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView, Select, SessionControl,
-    SetByPath, SetTopic, SetWill, Subscribe, Unlisten, UnregisterHandler, Update, UpdateWith,
+    OpenStream, OpenTopic, PrependEvents, PutBranchMapping, PutRemote, PutView, Refused,
+    RegisterHandler, ReleaseLock, RemoveCollector, RemoveRemote, RemoveTopics, RemoveView, Select,
+    SessionControl, SetByPath, SetTopic, SetWill, Subscribe, Unlisten, UnregisterHandler, Update,
+    UpdateWith,
 };
 use quorate_domain::limits;
 use quorate_domain::machine::cost::{check_compiling, compiling_work};
@@ -372,6 +373,14 @@ fn domain_command(asked: ClientCommand) -> Result<Command, InvalidRequest> {
         ClientCommand::AppendEvent { path: text, value, timestamp_ms } => {
             let value = typed_value(value)?;
             Command::AppendEvent(AppendEvent { path: path(&text)?, value, timestamp_ms })
+        }
+        ClientCommand::PrependEvents { path: text, events } => {
+            let events =
+                events.into_iter().map(|(time, value)| typed_value(value).map(|it| (time, it)));
+            Command::PrependEvents(PrependEvents {
+                path: path(&text)?,
+                events: events.collect::<Result<_, _>>()?,
+            })
         }
         ClientCommand::EditEvent { path: text, original, value } => {
             let value = typed_value(value)?;

@@ -54,7 +54,8 @@ pub(in crate::session::request) async fn begin(
 
     let source = context.supervisor.blocking("backup source", move || replication.backup_source());
     let source = source.await.map_err(not_ready)?;
-    let source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
+    let mut source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
+    source.add_recent_messages(&context.replication).await;
     let (summary, state) = (source.summary(), context.hold(Log::Cluster, source.machine().clone()));
     let parts = source.into_parts(&context.supervisor).map_err(not_ready)?;
     let transfer = Transfer { session: reader.session, state, parts, requests };

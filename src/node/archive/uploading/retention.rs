@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use quorate_storage::snapshot::SnapshotStream;
 
-use super::error::UploadError;
-use super::folder;
-use super::listing::History;
-use super::name::ObjectName;
-use super::store::{Store, file_error};
+use crate::archive::error::UploadError;
+use crate::archive::folder;
+use crate::archive::listing::History;
+use crate::archive::name::ObjectName;
+use crate::archive::store::{Store, file_error};
+use quorate_cli::compression::read_decompressed;
 use quorate_runtime::clock::milliseconds;
 use quorate_runtime::telemetry::event;
 
@@ -19,18 +20,18 @@ const BATCH_MAX: usize = 1_000;
 const CLOCK_LEAD_MS_MAX: u64 = 3_600_000;
 
 /// Deletes what precedes the newest snapshot that is at least `retain` old, after reading that snapshot back. `meanwhile` is
-/// called between the steps, and can end the work with an error.
-pub(super) fn apply(
+/// called between the steps, and can end the work with an error. Before each deletion, it gets the entry of that snapshot.
+pub(in crate::archive) fn apply(
     store: &Store,
     history: &History,
     now_ms: u64,
     retain: Duration,
-    mut meanwhile: impl FnMut() -> Result<(), UploadError>,
+    mut meanwhile: impl FnMut(Option<u64>) -> Result<(), UploadError>,
 ) -> Result<(), UploadError> {
     if let Some((base, expired)) = expired(history, now_ms, retain) {
-        verify(store, base, &mut meanwhile)?;
+        verify(store, base, &mut || meanwhile(None))?;
         for batch in expired.chunks(BATCH_MAX) {
-            meanwhile()?;
+            meanwhile(Some(base.last))?;
             store.delete(batch)?;
         }
         tracing::info!(
@@ -71,8 +72,21 @@ fn verify(
     name: ObjectName,
     meanwhile: &mut impl FnMut() -> Result<(), UploadError>,
 ) -> Result<(), UploadError> {
+    let checked = read_decompressed(store.reader(&name)?, |source| {
+        check(source, name, meanwhile).map_err(io::Error::other)
+    });
+    checked.map_err(|cause| {
+        cause.downcast().unwrap_or_else(|cause| UploadError::Unverified { name, cause })
+    })
+}
+
+fn check(
+    source: &mut dyn io::Read,
+    name: ObjectName,
+    meanwhile: &mut impl FnMut() -> Result<(), UploadError>,
+) -> Result<(), UploadError> {
     let unverified = |fault| UploadError::Unverified { name, cause: io::Error::other(fault) };
-    let mut records = SnapshotStream::open(store.reader(&name)?).map_err(unverified)?;
+    let mut records = SnapshotStream::open(source).map_err(unverified)?;
     if (records.head().index, records.head().chain) != (name.last, name.chain) {
         let cause = io::Error::other("it contains another state than its name says");
         return Err(UploadError::Unverified { name, cause });

@@ -1,18 +1,21 @@
 //! Continues one history in the store from this node's log and state. It holds one object and one snapshot part at a time.
 
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_storage::snapshot::{self, SnapshotHead};
 use tokio::time::Instant;
 
-use super::entries::Encoder;
-use super::error::UploadError;
-use super::listing::History;
-use super::name::{HistoryId, ObjectKind, ObjectName};
+use super::reporter::Reporter;
 use super::retention;
 use super::service::Context;
-use super::store::Store;
+use crate::archive::compression::{compress_entries, compress_snapshot};
+use crate::archive::entries::Encoder;
+use crate::archive::error::UploadError;
+use crate::archive::listing::History;
+use crate::archive::name::{HistoryId, ObjectKind, ObjectName};
+use crate::archive::store::Store;
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::milliseconds;
 use quorate_runtime::telemetry::{event, metrics};
@@ -28,36 +31,66 @@ const REVIEW_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The longest pause after a failed periodic snapshot.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-pub(super) struct Uploader<'a> {
+pub(in crate::archive) struct Uploader<'a> {
     context: &'a Context,
     store: &'a Store,
     /// The object that the next one continues.
     end: ObjectName,
     /// The newest complete snapshot of this period. Without one, the uploaded entries cannot be restored yet.
     snapshot: Option<ObjectName>,
+    /// `None` below feature level 8, and on a follower.
+    reporter: Option<Reporter<'a>>,
     entries_due: Instant,
     review_due: Instant,
     snapshot_allowed: Instant,
+    /// The entry of the last periodic or requested snapshot, which may have failed.
+    attempted_snapshot: u64,
 }
 
 impl<'a> Uploader<'a> {
     /// Lists the store and brings it up to date. If the log does not continue the store, a snapshot begins a new period.
-    pub(super) fn resume(context: &'a Context, store: &'a Store) -> Result<Self, UploadError> {
+    pub(in crate::archive) fn resume(
+        context: &'a Context,
+        store: &'a Store,
+    ) -> Result<Self, UploadError> {
         let id = history_of(&sound_state(context)?)?;
         let history = store.history(id)?;
+        let reporter = context.has_recovery().then(|| Reporter::resume(context, store, &history));
+        let mut reporter = reporter.transpose()?;
         let resumed = Self::catch_up(context, store, &history);
         // A full store takes nothing until its expired objects are gone.
         if matches!(resumed, Err(UploadError::Store(_))) && context.may_reclaim() {
             let (now_ms, retain) = (context.clock.wall_ms(), context.backup.retain);
-            tolerate(retention::apply(store, &history, now_ms, retain, || {
-                sound_state(context).map(drop)
+            tolerate(retention::apply(store, &history, now_ms, retain, |oldest| {
+                sound_state(context)?;
+                announce_expiry(reporter.as_mut(), oldest)
             }))?;
         }
-        resumed
+        let uploader = Self { reporter, ..resumed? };
+        uploader.note_stored(context.clock.now());
+        Ok(uploader)
+    }
+
+    /// Uploads the entries that a stopping follower has applied and the store lacks. If the whole cluster stops, the leader may
+    /// have finished before this node acknowledged its last write.
+    pub(in crate::archive) fn complete(
+        context: &'a Context,
+        store: &'a Store,
+    ) -> Result<(), UploadError> {
+        let history = store.history(history_of(&sound_state(context)?)?)?;
+        let Some((snapshot, end)) = end_of(&history) else { return Ok(()) };
+        Self::after(context, store, end, Some(snapshot)).upload_entries()
+    }
+
+    /// The last upload of a leader.
+    pub(in crate::archive) fn finish(mut self) -> Result<(), UploadError> {
+        self.upload_and_report()?;
+        let other = self.reporter.as_ref().and_then(Reporter::other_store);
+        other.map_or(Ok(()), |record| Err(UploadError::OtherStore { entry: record.entry }))
     }
 
     /// An uploader that continues the object `end`.
-    pub(super) fn after(
+    pub(in crate::archive) fn after(
         context: &'a Context,
         store: &'a Store,
         end: ObjectName,
@@ -69,9 +102,11 @@ impl<'a> Uploader<'a> {
             store,
             end,
             snapshot,
+            reporter: None,
             entries_due: now,
             review_due: now,
             snapshot_allowed: now,
+            attempted_snapshot: 0,
         }
     }
 
@@ -112,15 +147,20 @@ impl<'a> Uploader<'a> {
     }
 
     /// Does whatever is due. A failed snapshot or deletion does not stop the upload of entries.
-    pub(super) fn step(&mut self) -> Result<(), UploadError> {
+    pub(in crate::archive) fn step(&mut self) -> Result<(), UploadError> {
         let Context { clock, backup, .. } = self.context;
+        if self.reporter.is_none() && self.context.has_recovery() {
+            return Err(UploadError::Interrupted);
+        }
         self.upload_entries_if_due()?;
         if self.is_snapshot_due() {
             let machine = sound_state(self.context)?;
             let (name, head) = describe(self.context, &machine)?;
             // The entries first, so that the snapshot never appears behind a gap.
             self.upload_entries()?;
+            self.attempted_snapshot = name.last;
             tolerate(self.upload_snapshot(name, &head, &machine))?;
+            self.upload_and_report()?;
             self.snapshot_allowed = clock.now() + backup.snapshot_interval.min(SNAPSHOT_PAUSE_MAX);
         }
         if clock.now() >= self.review_due {
@@ -129,9 +169,16 @@ impl<'a> Uploader<'a> {
                 return Err(UploadError::Lost { entry: self.end.last });
             }
             let store = self.store;
-            tolerate(retention::apply(store, &history, clock.wall_ms(), backup.retain, || {
-                self.keep_up()
-            }))?;
+            tolerate(retention::apply(
+                store,
+                &history,
+                clock.wall_ms(),
+                backup.retain,
+                |oldest| {
+                    announce_expiry(self.reporter.as_mut(), oldest)?;
+                    self.keep_up()
+                },
+            ))?;
             let interval = backup.retain.min(backup.snapshot_interval).min(REVIEW_INTERVAL_MAX);
             self.review_due = clock.now() + interval;
         }
@@ -139,18 +186,45 @@ impl<'a> Uploader<'a> {
     }
 
     /// Uploads all entries that this node has applied.
-    pub(super) fn upload_entries(&mut self) -> Result<(), UploadError> {
+    pub(in crate::archive) fn upload_entries(&mut self) -> Result<(), UploadError> {
         let began = self.context.clock.now();
         self.entries_due = began + self.context.backup.interval;
         let (newest, hash) = self.state().map(|machine| (machine.applied(), machine.hash()))?;
         while let Some((name, bytes)) = self.encode_entries(newest, hash)? {
-            self.put(&name, bytes)?;
+            self.put(
+                &name,
+                if self.context.has_recovery() { compress_entries(bytes) } else { bytes },
+            )?;
             self.end = name;
         }
-        if self.snapshot.is_some() {
-            self.context.record_stored(self.end.last, began);
-        }
+        self.note_stored(began);
         Ok(())
+    }
+
+    /// Uploads to another store than the cluster's do not reduce the lag.
+    fn note_stored(&self, at: Instant) {
+        let is_own = self
+            .reporter
+            .as_ref()
+            .map_or_else(|| self.context.record().is_none(), |it| it.other_store().is_none());
+        if self.snapshot.is_some() && is_own {
+            self.context.record_stored(self.end.last, at);
+        }
+    }
+
+    pub(in crate::archive) fn upload_and_report(&mut self) -> Result<(), UploadError> {
+        let complete_ms = self.reporter.as_ref().and_then(Reporter::confirm);
+        self.upload_entries()?;
+        match (&mut self.reporter, self.snapshot) {
+            (Some(reporter), Some(snapshot)) => {
+                reporter.report(self.end.last, snapshot.last, complete_ms)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(in crate::archive) fn newest(&self) -> u64 {
+        self.end.last
     }
 
     fn upload_entries_if_due(&mut self) -> Result<(), UploadError> {
@@ -159,7 +233,10 @@ impl<'a> Uploader<'a> {
         let waiting = self.context.applied().saturating_sub(self.end.last);
         let is_urgent = first > 0 && waiting > self.end.last.saturating_sub(first);
         if is_urgent || self.context.clock.now() >= self.entries_due {
-            self.upload_entries()?;
+            match self.reporter.as_ref().is_some_and(Reporter::is_due) {
+                true => self.upload_and_report()?,
+                false => self.upload_entries()?,
+            }
         }
         Ok(())
     }
@@ -199,7 +276,9 @@ impl<'a> Uploader<'a> {
             let age_ms = clock.wall_ms().abs_diff(snapshot.latest_ms);
             snapshot.last < self.end.last && age_ms >= milliseconds(backup.snapshot_interval)
         };
-        clock.now() >= self.snapshot_allowed && self.snapshot.is_some_and(is_old)
+        let wanted = self.context.record().map_or(0, |it| it.wanted_snapshot);
+        (clock.now() >= self.snapshot_allowed || wanted > self.attempted_snapshot)
+            && self.snapshot.is_some_and(|it| is_old(it) || it.last < wanted)
     }
 
     fn upload_snapshot(
@@ -209,7 +288,12 @@ impl<'a> Uploader<'a> {
         machine: &Machine,
     ) -> Result<(), UploadError> {
         let part_bytes = PART_BYTES_MIN.max(machine.state_bytes() / PARTS_PLANNED_MAX) as usize;
-        let mut pieces = snapshot::encode(head, machine.to_records());
+        let plain =
+            snapshot::encode(head, machine.to_records()).map(|it| it.map_err(io::Error::other));
+        let mut pieces: Box<dyn Iterator<Item = _>> = match self.context.has_recovery() {
+            true => Box::new(compress_snapshot(plain)),
+            false => Box::new(plain),
+        };
         let (mut piece, mut bytes) = (Bytes::new(), 0);
         // Some stores require parts of equal size.
         let mut next_part = || -> Result<Bytes, UploadError> {
@@ -217,7 +301,7 @@ impl<'a> Uploader<'a> {
             while part.len() < part_bytes {
                 if piece.is_empty() {
                     let Some(next) = pieces.next() else { break };
-                    piece = next?;
+                    piece = next.map_err(UploadError::Encode)?;
                 }
                 part.extend_from_slice(&piece.split_to(piece.len().min(part_bytes - part.len())));
             }
@@ -232,7 +316,7 @@ impl<'a> Uploader<'a> {
             while !part.is_empty() {
                 let length = part.len() as u64;
                 upload.put(part.into())?;
-                metrics::backup_uploaded(length);
+                self.context.count_upload(length);
                 self.keep_up()?;
                 part = next_part()?;
             }
@@ -263,7 +347,7 @@ impl<'a> Uploader<'a> {
         self.state()?;
         let length = bytes.len() as u64;
         self.store.put(name, bytes)?;
-        metrics::backup_uploaded(length);
+        self.context.count_upload(length);
         Ok(())
     }
 
@@ -274,6 +358,13 @@ impl<'a> Uploader<'a> {
             .then_some(machine)
             .ok_or(UploadError::Interrupted)
     }
+}
+
+fn announce_expiry(
+    reporter: Option<&mut Reporter<'_>>,
+    oldest: Option<u64>,
+) -> Result<(), UploadError> {
+    reporter.zip(oldest).map_or(Ok(()), |(reporter, oldest)| reporter.expire_before(oldest))
 }
 
 fn sound_state(context: &Context) -> Result<Machine, UploadError> {
@@ -313,14 +404,14 @@ fn describe(
 }
 
 /// Reports the failure of work that will be repeated later.
-fn tolerate(result: Result<(), UploadError>) -> Result<(), UploadError> {
+pub(in crate::archive) fn tolerate(result: Result<(), UploadError>) -> Result<(), UploadError> {
     match result {
         Err(error) if !error.is_interruption() => {
             metrics::backup_failed();
             tracing::warn!(
                 event = event::BACKUP_MAINTENANCE_FAILS,
                 %error,
-                "a backup snapshot cannot be uploaded, or expired objects cannot be deleted"
+                "a backup snapshot or status cannot be uploaded, or expired objects cannot be deleted"
             );
             Ok(())
         }

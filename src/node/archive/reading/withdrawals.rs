@@ -1,0 +1,99 @@
+//! Reads the security rules at the end of a history and of its successors, whose revocations a restore keeps in force.
+
+use super::error::ReadError;
+use super::point::Point;
+use super::replay::Reader;
+use super::succession::line_from;
+use crate::archive::listing::History;
+use quorate_domain::configuration::Configuration;
+use quorate_domain::machine::Machine;
+use quorate_runtime::supervisor::ExitCode;
+
+/// The configurations of the histories, without their states, which would take memory beside the restored state.
+#[derive(Debug, Default)]
+pub(crate) struct LaterRules {
+    steps: Vec<Step>,
+    /// The damage that has hidden a part of the later changes.
+    pub(crate) unread: Vec<ReadError>,
+}
+
+#[derive(Debug)]
+struct Step {
+    /// The configuration with which a successor began. It lacks what was added after its own origin, which is no removal.
+    first: Option<(u64, Configuration)>,
+    last: (u64, Configuration),
+}
+
+impl Reader<'_> {
+    pub(crate) fn later_rules(
+        &self,
+        chosen: &History,
+        histories: &[History],
+        point: Point,
+    ) -> Result<LaterRules, ReadError> {
+        let mut rules = LaterRules::default();
+        for history in
+            line_from(chosen, histories).into_iter().skip(usize::from(point == Point::Newest))
+        {
+            let Some(last) = self.last_readable(history, history.end().0, &mut rules.unread)?
+            else {
+                continue;
+            };
+            let first = match history.snapshots.first().filter(|_| history.id != chosen.id) {
+                Some(snapshot) => {
+                    let Some((_, first)) =
+                        self.last_readable(history, snapshot.name.last, &mut rules.unread)?
+                    else {
+                        continue;
+                    };
+                    Some((
+                        history.origin().filter(|it| it.is(chosen.id)).map_or(0, |it| it.entry),
+                        first,
+                    ))
+                }
+                None => None,
+            };
+            rules.steps.push(Step { first, last });
+        }
+        Ok(rules)
+    }
+
+    /// The newest configuration up to `entry` that no damaged object hides, with its entry.
+    fn last_readable(
+        &self,
+        history: &History,
+        mut entry: u64,
+        unread: &mut Vec<ReadError>,
+    ) -> Result<Option<(u64, Configuration)>, ReadError> {
+        loop {
+            let error = match self.state_at(history, Point::Entry(entry)) {
+                Ok((state, _)) => return Ok(Some((entry, state.machine.configuration().clone()))),
+                Err(error) if error.exit_code() == ExitCode::FAILED => return Err(error),
+                Err(error) => error,
+            };
+            let hidden = error.entries().map_or(entry, |it| entry.min(*it.start()));
+            unread.push(error);
+            let Some(period) = history.periods().into_iter().rfind(|it| it.first < hidden) else {
+                return Ok(None);
+            };
+            entry = period.last.min(hidden - 1);
+        }
+    }
+}
+
+impl LaterRules {
+    /// Withdraws the same credentials in a restored state, and describes each withdrawal.
+    pub(crate) fn apply(&self, machine: &mut Machine) -> Vec<String> {
+        let (entry, restored) = (machine.applied(), machine.configuration().clone());
+        let later = self.steps.iter().filter(|it| it.first.is_some() || it.last.0 >= entry);
+        let kept = later.flat_map(|Step { first, last }| {
+            let before =
+                first.as_ref().filter(|(origin, _)| *origin < entry).map_or(&restored, |it| &it.1);
+            machine.keep_withdrawals(before.security(), &last.1)
+        });
+        let mut kept: Vec<String> = kept.collect();
+        kept.sort();
+        kept.dedup();
+        kept
+    }
+}

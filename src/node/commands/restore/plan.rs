@@ -1,0 +1,80 @@
+//! Reads all that a restore needs, before anything is written.
+
+use std::path::Path;
+
+use super::source::{self, Source, StoreArguments, failure};
+use crate::Backup;
+use crate::archive::History;
+use crate::archive::reading::{Point, ReadError, Reader, choose};
+use quorate_cli::output;
+use quorate_replication::{BackupState, entry_beyond};
+use quorate_runtime::clock::Clock;
+
+/// No cluster has written a name with a higher entry.
+const ENTRY_MAX: u64 = 3 << 45;
+
+pub(super) struct Plan {
+    pub(super) state: BackupState,
+    /// The state as its cluster had it.
+    pub(super) original: Backup,
+    /// The name of its history; `None` for a backup file.
+    pub(super) name: Option<String>,
+    /// The later withdrawals of credentials that stay in force.
+    pub(super) withdrawals: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn read(
+        path: &Path,
+        arguments: &StoreArguments,
+        point: Point,
+        old_credentials: bool,
+    ) -> anyhow::Result<Self> {
+        if Source::of(path) != Source::Store {
+            let state = source::read(path, arguments, point)?;
+            return Ok(Self {
+                original: state.describe(),
+                state,
+                name: None,
+                withdrawals: Vec::new(),
+            });
+        }
+        let (store, all) = arguments.open_all(path)?;
+        let selected = arguments.select(&all)?;
+        let plan = choose(&selected, point).and_then(|it| {
+            Self::of_store(&source::reader(&store), it, &all, point, old_credentials)
+        });
+        plan.map_err(|error| failure(&error))
+    }
+
+    fn of_store(
+        reader: &Reader<'_>,
+        history: &History,
+        all: &[History],
+        point: Point,
+        old_credentials: bool,
+    ) -> Result<Self, ReadError> {
+        reader.check_point(history, point)?;
+        let later = (!old_credentials)
+            .then(|| reader.later_rules(history, all, point))
+            .transpose()?
+            .unwrap_or_default();
+        let (mut state, avoided, messages) = reader.state_with_messages(history, point)?;
+        source::warn_of_avoided(&avoided);
+        for error in &later.unread {
+            output::note(format!(
+                "warning: later revocations and password changes may be missing, because {error}"
+            ));
+        }
+        let original = state.describe();
+        state.machine.queue_recent(messages);
+        let withdrawals = later.apply(&mut state.machine);
+        let now_ms = Clock::system().wall_ms();
+        let used = all
+            .iter()
+            .map(History::end)
+            .map(|(entry, time_ms)| entry_beyond(entry, time_ms, now_ms));
+        state.used_entry = used.filter(|it| *it < ENTRY_MAX).max().unwrap_or(0);
+        Ok(Self { state, original, name: Some(history.name().to_owned()), withdrawals })
+    }
+}
