@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::context::GatewayLimits;
 use crate::session::network_permits::NetworkPermits;
 use crate::session::request::cluster::backups::slots::BackupSlots;
 use crate::session::service::PublishRates;
-use quorate_domain::limits::{Exceeded, FairShare, Limit, MISSING_TOPICS_MAX, VALUE_BYTES_MAX};
-use quorate_runtime::memory::{Holder, Share, SharedPool};
+use quorate_domain::limits::{COMMAND_BYTES_MAX, Exceeded, FairShare, Limit, MISSING_TOPICS_MAX};
+use quorate_runtime::memory::{Holder, LARGE_BYTES, Share, SharedPool};
 use quorate_runtime::telemetry::metrics;
 
 /// Large fetches that are evaluated at once.
@@ -26,6 +26,7 @@ pub struct Permits {
     /// For rows that wait to be sent on bulk streams.
     unread_results: SharedPool,
     unread_results_max: u64,
+    pending_reads: SharedPool,
     /// For large fetches, and for texts of metrics.
     pub(super) fetches: Semaphore,
     pub(super) expensive_fetches: Semaphore,
@@ -33,6 +34,13 @@ pub struct Permits {
     missing_topics: SharedPool,
     pub(super) backups: BackupSlots,
     pub(super) publish_rates: PublishRates,
+}
+
+/// What a read or a request holds until its connection has taken the reply.
+#[derive(Debug)]
+pub(crate) struct ReadPermit {
+    pub(crate) _of_session: OwnedSemaphorePermit,
+    pub(crate) _of_node: Option<Share>,
 }
 
 impl Permits {
@@ -44,6 +52,7 @@ impl Permits {
             unread_results_max: limits.fetches_unsent as u64,
             fetches: Semaphore::new(FETCHES_MAX),
             expensive_fetches: Semaphore::new(EXPENSIVE_FETCHES_MAX),
+            pending_reads: SharedPool::default(),
             request_bytes: SharedPool::default(),
             missing_topics: SharedPool::default(),
             backups: BackupSlots::default(),
@@ -59,17 +68,23 @@ impl Permits {
     }
 
     /// Counts the value of a large request, or of its answer. A handler may take minutes, so these values have a pool of
-    /// their own, which is half as large as `buffer_bytes`.
+    /// their own, of the size `most`.
     pub(super) fn take_request(
         &self,
         holder: &Holder,
         bytes: usize,
-        buffer_bytes: u64,
+        most: u64,
     ) -> Result<Share, Exceeded> {
-        let most = buffer_bytes / 2;
-        let size = FairShare::above(most).with_unit(VALUE_BYTES_MAX as u64);
+        let size = FairShare::above(most).with_unit(COMMAND_BYTES_MAX as u64);
         let share = self.request_bytes.take(size, holder, bytes as u64);
         share.ok_or_else(|| counted(Limit::RequestBytes.at(most)))
+    }
+
+    /// Counts a read or a request as the largest message that has no charge of its own, within `bytes`.
+    pub(super) fn take_read(&self, holder: &Holder, bytes: u64) -> Result<Share, Exceeded> {
+        let most = bytes / LARGE_BYTES as u64;
+        let share = self.pending_reads.take(FairShare::doubled(most), holder, 1);
+        share.ok_or_else(|| counted(Limit::PendingReads.at(most)))
     }
 
     /// Counts a selection until the handlers have received its missing topics.
@@ -88,7 +103,7 @@ fn counted(exceeded: Exceeded) -> Exceeded {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use quorate_domain::limits::ClientClass;
+    use quorate_domain::limits::{ClientClass, VALUE_BYTES_MAX};
 
     /// One end user and then a hundred take all that they can. Returns what the first got, and which classes are still served.
     pub(crate) fn after_a_crowd<T>(take: impl Fn(&Holder) -> Option<T>) -> (usize, [bool; 3]) {
@@ -112,6 +127,12 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn pending_reads_are_shared() {
+        let permits = Permits::new(&GatewayLimits::default());
+        assert_eq!(after_a_crowd(|it| permits.take_read(it, 16 << 20).ok()), (1_024, [true; 3]));
+    }
+
+    #[test]
     fn missing_topic_notices_are_shared() {
         let permits = Permits::new(&GatewayLimits::default());
         assert_eq!(after_a_crowd(|it| permits.take_notice(it).ok()), (512, [true; 3]));
@@ -121,7 +142,7 @@ pub(crate) mod tests {
     #[test]
     fn request_bytes_are_shared() {
         let permits = Permits::new(&GatewayLimits::default());
-        let take = |it: &Holder| permits.take_request(it, VALUE_BYTES_MAX, 32 << 20).ok();
+        let take = |it: &Holder| permits.take_request(it, VALUE_BYTES_MAX, 16 << 20).ok();
         assert_eq!(after_a_crowd(take), (16, [false, true, true]));
         assert_eq!(permits.request_bytes.used_by("0"), 0);
     }

@@ -136,7 +136,9 @@ limits! {
     BufferBytes = "buffer_bytes", NodePool, Memory,
         "bytes of large messages in transit", "send and read large messages faster";
     RequestBytes = "request_bytes", NodePool, Memory,
-        "bytes of large requests to clients and of their answers", "wait for the answers to earlier requests";
+        "bytes of large reads, requests and answers of handlers", "wait for the answers to earlier requests";
+    PendingReads = "pending_reads", NodePool, Memory,
+        "unanswered reads and requests beyond two of each session", "wait for the earlier answers";
     HandlerRequests = "handler_requests", NodePool, Fixed(super::HANDLER_REQUESTS_MAX),
         "unanswered requests to each handler", "retry later, or run more handlers";
     UnreadResults = "unread_results", NodePool, Fixed(super::UNREAD_RESULTS_MAX),

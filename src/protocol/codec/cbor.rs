@@ -35,6 +35,24 @@ pub(crate) fn encode(value: &impl Encode<()>) -> Bytes {
     buffer.freeze()
 }
 
+/// The length of the encoding, which is not kept.
+pub(crate) fn length(value: &impl Encode<()>) -> usize {
+    struct Count(usize);
+
+    impl Write for Count {
+        type Error = Infallible;
+
+        fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+            self.0 += bytes.len();
+            Ok(())
+        }
+    }
+
+    let mut count = Count(0);
+    let _infallible = minicbor::encode(value, &mut count);
+    count.0
+}
+
 /// Reads one CBOR item that must fill `bytes`, in any form that RFC 8949 allows.
 pub(crate) fn take<T: for<'b> Decode<'b, ()>>(bytes: &[u8]) -> Result<T, DecodeError> {
     match take_definite(bytes) {

@@ -255,6 +255,14 @@ pub struct NewPassword {
     pub password: String,
 }
 
+impl Query {
+    /// Its length in the native protocol.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        cbor::length(self)
+    }
+}
+
 impl std::fmt::Debug for NewPassword {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // A password is never logged.

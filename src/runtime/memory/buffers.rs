@@ -2,7 +2,7 @@
 //!
 //! Input is [reserved](BufferAccount::reserve) when its length becomes known. Output is [shared](BufferAccount::share) when it has
 //! been encoded, and needs a reservation before that only while memory is [scarce](BufferAccount::is_scarce). Small messages never
-//! wait. While a transfer waits, the clients that hold memory for too long are disconnected.
+//! wait. While a transfer waits or the pool overflows, the clients that hold memory for too long are disconnected.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -115,7 +115,11 @@ impl Buffers {
                 let ledger = self.lock();
                 let waiting = ledger.waiting();
                 metrics::buffer_memory(ledger.used(), (self.capacity)(), waiting);
-                if waiting > 0 { ledger.overdue(self.clock.now()) } else { Vec::new() }
+                if waiting > 0 || ledger.used() > self.capacity() {
+                    ledger.overdue(self.clock.now())
+                } else {
+                    Vec::new()
+                }
             };
             for BufferAccount(account) in overdue {
                 if !account.is_disconnected.swap(true, Ordering::Relaxed) {
@@ -160,7 +164,12 @@ impl BufferAccount {
     /// The unread answers from which on a connection reads no more requests.
     #[must_use]
     pub fn backlog_bytes_max(&self) -> usize {
-        if self.is_scarce() { LARGE_BYTES } else { BACKLOG_BYTES_MAX }
+        let class = self.0.holder.lock().unwrap_or_else(PoisonError::into_inner).class;
+        if class == ClientClass::EndUser || self.is_scarce() {
+            LARGE_BYTES
+        } else {
+            BACKLOG_BYTES_MAX
+        }
     }
 
     pub(super) fn now(&self) -> Instant {
@@ -395,5 +404,15 @@ mod tests {
         review().await.unwrap_err();
         assert!(stalled.reason_for_disconnection().unwrap().contains("buffer_bytes"));
         assert_eq!(steady.reason_for_disconnection(), None);
+    }
+
+    #[test]
+    fn a_medium_message_passes_a_crowd_of_large_ones() {
+        let pool = Buffers::new(Clock::system(), || 32 << 20);
+        let request = |user: usize, bytes| {
+            pool.account(user.to_string().into(), EndUser, || ()).request(bytes)
+        };
+        let mut crowd: Vec<_> = (0..100).map(|user| request(user, MESSAGE_BYTES_MAX)).collect();
+        assert!(!crowd[99].is_granted() && request(100, 200_000).is_granted());
     }
 }

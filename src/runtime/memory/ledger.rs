@@ -15,6 +15,18 @@ use quorate_model::limits::{ClientClass, Demand, FairShare};
 /// A payload that several clients share costs less for each of them, so they get up to so many times longer.
 const SHARERS_MAX: u32 = 8;
 
+/// Reservations up to this size take separate turns, and have a little room of their own. Slow transfers of megabytes would
+/// otherwise delay them beyond the timeouts of their clients.
+const MEDIUM_BYTES_MAX: u64 = 256 * 1024;
+const MEDIUM_ROOM_BYTES: u64 = 4 * MEDIUM_BYTES_MAX;
+
+/// The class of a client, and whether its reservation is larger than medium.
+type Lane = (ClientClass, bool);
+
+fn lane(holder: &Holder, bytes: u64) -> Lane {
+    (holder.class, bytes > MEDIUM_BYTES_MAX)
+}
+
 /// The length and a hash of a payload. Different payloads can have the same key.
 pub(super) type Key = (usize, u64);
 
@@ -24,8 +36,8 @@ pub(super) struct Ledger {
     leases: BTreeMap<u64, Lease>,
     payloads: HashMap<Key, Payload>,
     /// The waiting leases of each principal. The principals of a class take turns.
-    waiting: HashMap<(ClientClass, Arc<str>), VecDeque<u64>>,
-    rounds: BTreeMap<ClientClass, VecDeque<Arc<str>>>,
+    waiting: HashMap<(Lane, Arc<str>), VecDeque<u64>>,
+    rounds: BTreeMap<Lane, VecDeque<Arc<str>>>,
     last_id: u64,
 }
 
@@ -111,9 +123,9 @@ impl Ledger {
     pub(super) fn request(&mut self, account: &BufferAccount, bytes: u64) -> u64 {
         let holder = account.holder();
         let id = self.insert(account, holder.clone(), bytes, State::Waiting(None));
-        let queue = self.waiting.entry((holder.class, Arc::clone(&holder.principal)));
+        let queue = self.waiting.entry((lane(&holder, bytes), Arc::clone(&holder.principal)));
         let queue = queue.or_insert_with(|| {
-            self.rounds.entry(holder.class).or_default().push_back(holder.principal);
+            self.rounds.entry(lane(&holder, bytes)).or_default().push_back(holder.principal);
             VecDeque::new()
         });
         queue.push_back(id);
@@ -172,7 +184,7 @@ impl Ledger {
         let Some(Lease { holder, bytes, state, .. }) = self.leases.remove(&id) else { return };
         match state {
             State::Waiting(_) => {
-                let queue = self.waiting.get_mut(&(holder.class, holder.principal));
+                let queue = self.waiting.get_mut(&(lane(&holder, bytes), holder.principal));
                 if let Some(queue) = queue
                     && let Ok(place) = queue.binary_search(&id)
                 {
@@ -196,12 +208,12 @@ impl Ledger {
     /// Grants the requests that fit, and returns their wakers.
     pub(super) fn grant(&mut self, pool: FairShare, now: Instant) -> Vec<Waker> {
         let mut wakers = Vec::new();
-        for (class, round) in self.rounds.iter_mut().rev() {
+        for ((class, is_large), round) in self.rounds.iter_mut().rev() {
             let mut passed = 0;
             while passed < round.len()
                 && let Some(principal) = round.pop_front()
             {
-                let key = (*class, principal);
+                let key = ((*class, *is_large), principal);
                 let Some(queue) = self.waiting.get_mut(&key) else { continue };
                 let Some(lease) = queue.front().and_then(|id| self.leases.get_mut(id)) else {
                     self.waiting.remove(&key);
@@ -213,8 +225,9 @@ impl Ledger {
                     ClientClass::EndUser => 0,
                     _ => self.usage.of_end_users.saturating_sub(pool.end_user_capacity()),
                 };
+                let own_room = if !is_large && own == 0 { MEDIUM_ROOM_BYTES } else { 0 };
                 let demand = Demand {
-                    total: self.usage.total - excess + lease.bytes,
+                    total: (self.usage.total - excess + lease.bytes).saturating_sub(own_room),
                     own: own + lease.bytes,
                 };
                 if pool.admits(*class, demand) {

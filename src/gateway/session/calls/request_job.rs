@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::requests;
 use crate::context::GatewayContext;
-use crate::session::refusal::RETRY_MS;
+use crate::permits::ReadPermit;
 use crate::session::request::reads::freshness::{Freshness, begin_by};
 use crate::session::request::reads::refused;
 use crate::session::request::reads::reply::{reply_at, reply_refusing};
@@ -28,7 +27,7 @@ pub struct RequestJob {
     pub(crate) asked: SendRequest,
     pub(crate) freshness: Freshness,
     /// One of the session's permits for unanswered requests.
-    pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) permit: ReadPermit,
 }
 
 /// The reply to a request, and the permits that it holds until the connection takes it.
@@ -36,7 +35,7 @@ pub struct RequestJob {
 pub struct RequestDone {
     pub(crate) correlation: u64,
     pub(crate) reply: ReadReply,
-    _unanswered: OwnedSemaphorePermit,
+    _unanswered: ReadPermit,
     /// The node's permit for a large answer.
     _large: Option<Share>,
 }
@@ -57,12 +56,7 @@ impl RequestJob {
     pub(crate) async fn run(self: Box<Self>) -> RequestDone {
         let reply = self.exchange().await;
         let mut reply = reply.unwrap_or_else(|refusal| reply_refusing(&self.context, refusal));
-        let bytes = match &reply.answer {
-            Answer::Response(value) => value.bytes.as_ref(),
-            _ => None,
-        };
-        // A request that was answered must not be sent again, so a refusal names no time for a retry.
-        let large = self.hold(bytes, None).unwrap_or_else(|refusal| {
+        let large = self.hold(&mut reply.answer).unwrap_or_else(|refusal| {
             reply.answer = refusal;
             None
         });
@@ -77,18 +71,25 @@ impl RequestJob {
         }
     }
 
-    /// Counts a value if it is large.
-    fn hold(&self, value: Option<&Bytes>, retry_ms: Option<u32>) -> Result<Option<Share>, Answer> {
-        let Some(value) = value.filter(|it| it.len() > LARGE_BYTES) else { return Ok(None) };
+    /// Counts a large answer. It may use twice the room of a new request, because its handler has already done the work. For the
+    /// same reason, a refusal names no time for a retry.
+    fn hold(&self, answer: &mut Answer) -> Result<Option<Share>, Answer> {
+        let Answer::Response(value) = answer else { return Ok(None) };
+        let Some(bytes) = value.bytes.as_mut().filter(|it| it.len() > LARGE_BYTES) else {
+            return Ok(None);
+        };
         let capacity = self.context.buffers.capacity();
         let share =
-            self.context.permits.take_request(&self.buffers.holder(), value.len(), capacity);
-        share.map(Some).map_err(|it| refused(ErrorCode::TooManyRequests, &it.to_string(), retry_ms))
+            self.context.permits.take_request(&self.buffers.holder(), bytes.len(), capacity);
+        let share =
+            share.map_err(|it| refused(ErrorCode::TooManyRequests, &it.to_string(), None))?;
+        // A sender that does not read loses its connection, as with any other large output.
+        *bytes = self.buffers.share(std::mem::take(bytes));
+        Ok(Some(share))
     }
 
     async fn exchange(&self) -> Result<ReadReply, Answer> {
         let context = &self.context;
-        let _large = self.hold(self.asked.value.bytes.as_ref(), Some(RETRY_MS))?;
         let deadline = context.clock.now() + self.freshness.patience;
         if !self.freshness.is_reached(context) {
             // Boxed, so that the future of every other request stays small.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{RequestJob, Response, Session};
+use crate::permits::ReadPermit;
 use crate::session::calls::CALL_BATCH_BYTES_MAX;
 use crate::session::calls::deliver::is_permitted;
 use crate::session::calls::requests;
@@ -21,13 +22,11 @@ impl Session {
         correlation: u64,
         asked: SendRequest,
         freshness: Freshness,
+        permit: ReadPermit,
         out: &mut Vec<Response>,
     ) {
         // The exchange would not survive a move.
         self.context.registry.pin(self.session);
-        let Ok(permit) = Arc::clone(&self.reads.requests).try_acquire_owned() else {
-            return self.refuse_over_limit(correlation, out);
-        };
         out.push(Response::Request(Box::new(RequestJob {
             context: Arc::clone(&self.context),
             sender: self.session,

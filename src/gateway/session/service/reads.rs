@@ -7,13 +7,18 @@ use tokio::time::Instant;
 
 use super::{INVALID_OR_EXPENSIVE, Response, Session};
 use crate::context::{READS_MAX, REQUEST_TIMEOUT_MAX};
+use crate::permits::ReadPermit;
 use crate::session::refusal::RETRY_MS;
 use crate::session::request::reads::freshness::Freshness;
 use crate::session::request::reads::rules::QueryRules;
 use crate::session::request::reads::{ReadDone, ReadJob, Reader, refused};
 use quorate_protocol::read::{Answer as ReadAnswer, Query, Read, ReadReply};
 use quorate_protocol::{DecodeError, ErrorCode};
+use quorate_runtime::memory::LARGE_BYTES;
 use quorate_runtime::telemetry::metrics;
+
+/// The small reads, and the small requests, that a session can have pending whatever other clients do.
+const FREE_READS: usize = 2;
 
 /// Permits for the reads of one session, and the way of their answers.
 #[derive(Debug)]
@@ -44,19 +49,57 @@ impl Session {
             }
         };
         let for_request = Freshness::of(&read, self.answered, REQUEST_TIMEOUT_MAX);
+        let permit = match self.permit_for(&read.query) {
+            Ok(permit) => permit,
+            Err(text) => {
+                return self.refuse(
+                    correlation,
+                    ErrorCode::TooManyRequests,
+                    &text,
+                    Some(RETRY_MS),
+                    out,
+                );
+            }
+        };
         match read.query {
-            Query::Request(asked) => self.send_request(correlation, asked, for_request, out),
-            _ => self.start_read(correlation, read, out),
+            Query::Request(asked) => {
+                self.send_request(correlation, asked, for_request, permit, out)
+            }
+            _ => self.start_read(correlation, read, permit, out),
         }
     }
 
-    fn start_read(&self, correlation: u64, read: Read, out: &mut Vec<Response>) {
+    /// The error is the text of the refusal.
+    fn permit_for(&self, query: &Query) -> Result<ReadPermit, String> {
+        let own =
+            if matches!(query, Query::Request(_)) { &self.reads.requests } else { &self.reads.all };
+        let of_session = Arc::clone(own)
+            .try_acquire_owned()
+            .map_err(|_| format!("{READS_MAX} reads are already pending"))?;
+        let (permits, pool_bytes) = (&self.context.permits, || self.context.buffers.capacity() / 2);
+        let of_node = match query.bytes() {
+            bytes if bytes > LARGE_BYTES => {
+                Some(permits.take_request(&self.buffers.holder(), bytes, pool_bytes()))
+            }
+            _ if own.available_permits() + FREE_READS >= READS_MAX => None,
+            _ => Some(permits.take_read(&self.buffers.holder(), pool_bytes())),
+        };
+        Ok(ReadPermit {
+            _of_session: of_session,
+            _of_node: of_node.transpose().map_err(|it| it.to_string())?,
+        })
+    }
+
+    fn start_read(
+        &self,
+        correlation: u64,
+        read: Read,
+        permit: ReadPermit,
+        out: &mut Vec<Response>,
+    ) {
         if QueryRules::of(&read.query).pins_session {
             self.context.registry.pin(self.session);
         }
-        let Ok(permit) = Arc::clone(&self.reads.all).try_acquire_owned() else {
-            return self.refuse_over_limit(correlation, out);
-        };
         let reader = Reader {
             session: self.session,
             rights: Arc::clone(&self.rights),
@@ -78,12 +121,6 @@ impl Session {
             permit: Arc::new(permit),
             done: self.reads.done.clone(),
         })));
-    }
-
-    /// Refuses a read or a request for which the session has no permit.
-    pub(super) fn refuse_over_limit(&self, correlation: u64, out: &mut Vec<Response>) {
-        let text = format!("{READS_MAX} reads are already pending");
-        self.refuse(correlation, ErrorCode::TooManyRequests, &text, Some(RETRY_MS), out);
     }
 
     fn refuse(

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::reply::counted_bytes;
 use super::reply::{HeldPermits, ReadDone, send_reply};
 use super::{Found, Reader, answer};
 use crate::context::GatewayContext;
 use crate::delivery::subscriber::Subscriber;
+use crate::permits::ReadPermit;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
 use quorate_protocol::read::{Answer, INLINE_ROWS_MAX, Limit, Query, Read, Row};
 use quorate_runtime::memory::Share;
@@ -23,7 +24,7 @@ pub struct ReadJob {
     pub(crate) reader: Reader,
     pub(crate) correlation: u64,
     pub(crate) read: Read,
-    pub(crate) permit: Arc<OwnedSemaphorePermit>,
+    pub(crate) permit: Arc<ReadPermit>,
     pub(crate) done: mpsc::Sender<Box<ReadDone>>,
 }
 

@@ -7,6 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::Reader;
 use crate::context::GatewayContext;
+use crate::permits::ReadPermit;
 use crate::session::refusal::RETRY_MS;
 use crate::session::request::fetch::{INLINE_ROWS_BYTES_MAX, rows_bytes};
 use crate::session::request::{history, series};
@@ -31,7 +32,7 @@ pub struct ReadDone {
 #[derive(Debug)]
 pub(crate) struct HeldPermits {
     _memory: Option<Reservation>,
-    _unanswered: Arc<OwnedSemaphorePermit>,
+    _unanswered: Arc<ReadPermit>,
     _fetch: Option<OwnedSemaphorePermit>,
     /// The node's permit for a large answer.
     pub(super) node: Option<Share>,
@@ -40,7 +41,7 @@ pub(crate) struct HeldPermits {
 impl HeldPermits {
     /// `unanswered` counts the session's reads, and `fetch` its large results.
     pub(crate) fn new(
-        unanswered: Arc<OwnedSemaphorePermit>,
+        unanswered: Arc<ReadPermit>,
         fetch: Option<OwnedSemaphorePermit>,
         node: Option<Share>,
     ) -> Self {
