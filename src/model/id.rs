@@ -77,6 +77,26 @@ impl TopicId {
     }
 }
 
+impl Lineage {
+    /// The number of [parts](Self::part).
+    pub const PARTS: u16 = 32;
+
+    /// Which part of a small range of identifiers this lineage uses. Clients may still hold identifiers from the lost end of the
+    /// previous lineage.
+    #[must_use]
+    pub fn part(self) -> u16 {
+        (self.0 % u64::from(Self::PARTS)) as u16
+    }
+
+    /// The lineage that follows this one, from a random number. It has another part, and never the first part, with which
+    /// earlier releases began.
+    #[must_use]
+    pub fn successor(self, random: u64) -> Self {
+        let mut candidates = (0..3).map(|bits| Self(random ^ bits));
+        candidates.find(|next| ![0, self.part()].contains(&next.part())).unwrap_or(Self(random))
+    }
+}
+
 impl SessionId {
     /// Represents the cluster itself, as the origin of commands that have no request number from a client.
     pub const CLUSTER: Self = Self(0);

@@ -214,7 +214,8 @@ async fn write_directory(
     let mut directory = Directory::open(Arc::clone(disk), dir.to_owned())?;
     // As drawn by the founders of a cluster: 63 bits, never zero.
     let id = || random_number().map(|number| (number >> 1).max(1));
-    let (cluster, lineage, node) = (ClusterId(id()?), Lineage(id()?), NodeId(id()?));
+    let (cluster, lineage, node) =
+        (ClusterId(id()?), Lineage(head.lineage).successor(id()?), NodeId(id()?));
     let role = MemberRole::Voter;
     let member = Member { name: name.as_str().to_owned(), nonce: directory.nonce(), role };
     let machine = machine.into_new_cluster(ClusterIdentity { cluster, lineage }, node, member);

@@ -12,6 +12,12 @@ const BY_CLOCK_MAX: u64 = 1 << 46;
 /// The step without a usable clock.
 const BLIND_STEP: u64 = 1 << 36;
 
+/// Whether numbers can follow from this time.
+#[must_use]
+pub fn is_usable_clock(now_ms: u64) -> bool {
+    (EPOCH_MS..EPOCH_MS + BY_CLOCK_MAX / ENTRIES_PER_MS).contains(&now_ms)
+}
+
 /// An entry beyond all that a log can have reached at `now_ms`, if it had `entry` at `entry_ms`.
 #[must_use]
 pub fn entry_beyond(entry: u64, entry_ms: u64, now_ms: u64) -> u64 {

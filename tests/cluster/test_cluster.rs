@@ -230,13 +230,13 @@ impl TestCluster {
             retention: settings.retention,
             permits: settings.permits,
         });
-        let node = Box::pin(Replication::start(settings, &supervisor, self.clock)).await?;
+        let node = Replication::start(settings, &supervisor, self.clock).await?;
         let local = match local {
             Some(settings) => {
                 let settings = LocalLogSettings { member: node.member().id, ..settings };
                 let opening =
                     LocalLog::open(settings, session_rights(&node), &supervisor, self.clock);
-                let local = Box::pin(opening).await.unwrap();
+                let local = opening.await.unwrap();
                 node.has_local_log(local.health().clone());
                 Some(local)
             }

@@ -44,6 +44,10 @@ pub(super) async fn upload_snapshot(
 
 async fn recorded(client: &Client, field: &str) -> anyhow::Result<u64> {
     let status: Value = serde_json::from_slice(&client.cluster_status().await?)?;
+    anyhow::ensure!(
+        status.pointer("/backup/stopped") != Some(&Value::Bool(true)),
+        "the leader has no store or another one; check its backup.url, or run `quorate cluster forget-backup`"
+    );
     let number = status.get("backup").and_then(|backup| backup.get(field)?.as_u64());
     number.context("the cluster has no continuous backup yet; set backup.url on all voters, and check the leader's log")
 }

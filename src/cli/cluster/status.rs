@@ -165,8 +165,14 @@ fn retained(nodes: &[Value]) -> String {
 /// A line with the age of the continuous backup, if the cluster has one.
 fn backup(status: &Value) -> Option<String> {
     let number = |key: &str| status.get("backup")?.get(key)?.as_u64();
+    let is_stopped = status.pointer("/backup/stopped") == Some(&Value::Bool(true));
+    let warning = if is_stopped {
+        "; it has stopped, because the leader has no store or another one"
+    } else {
+        ""
+    };
     Some(format!(
-        "the backup reached entry {}, {} ago\n",
+        "the backup reached entry {}, {} ago{warning}\n",
         number("entry")?,
         span(number("age_ms")?)
     ))

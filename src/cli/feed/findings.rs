@@ -40,6 +40,7 @@ pub(super) enum Subject {
     OtherSpecification,
     EarlierEvent,
     PrependedEvent,
+    EventWithoutRoom,
     /// A removal policy with a selector.
     Policy,
     SkippedPolicy,
@@ -153,7 +154,12 @@ impl Subject {
             Self::EarlierEvent => (
                 "earlier_event",
                 "time series events were skipped",
-                "the series already has these events or later ones; --keep-existing adds older events if the series has room",
+                "the series already has these events or later ones",
+            ),
+            Self::EventWithoutRoom => (
+                "event_without_room",
+                "older events were not restored",
+                "the series is full or cannot take them; load them under another path",
             ),
             Self::PrependedEvent => (
                 "prepended_event",

@@ -39,14 +39,18 @@ impl Tally {
 
     /// One update that was sent at `sent` is acknowledged now.
     pub(crate) fn record(&mut self, index: Index, sent: Instant, now: Instant) {
+        self.record_without_index(sent, now);
+        self.first_index = Some(self.first_index.map_or(index, |first| first.min(index)));
+        self.last_index = Some(self.last_index.map_or(index, |last| last.max(index)));
+    }
+
+    pub(crate) fn record_without_index(&mut self, sent: Instant, now: Instant) {
         let latency = now.saturating_duration_since(sent).as_micros();
         self.latencies_us.saturating_record(u64::try_from(latency).unwrap_or(u64::MAX).max(1));
         let pause = now.saturating_duration_since(self.last.unwrap_or(now));
         self.longest_pause = self.longest_pause.max(pause);
         self.last = Some(now);
         self.count += 1;
-        self.first_index = Some(self.first_index.map_or(index, |first| first.min(index)));
-        self.last_index = Some(self.last_index.map_or(index, |last| last.max(index)));
     }
 
     /// How many.

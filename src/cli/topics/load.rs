@@ -45,7 +45,8 @@ pub(super) struct Load {
     /// Whether slow subscribers may skip values of the topics that this command adds.
     #[arg(long, value_enum, default_value_t = Conflation::Off)]
     conflation: Conflation,
-    /// Skip the lines of topics that exist already, instead of overwriting their values.
+    /// Skip the lines of topics that exist already, instead of overwriting their values. An existing time series gets the
+    /// events that precede its own.
     #[arg(long, conflicts_with = "removals")]
     keep_existing: bool,
     #[command(flatten)]

@@ -68,6 +68,8 @@ impl BeginLineage {
             return Ok(Outcome::Unchanged);
         }
         configuration.set_identity(ClusterIdentity { lineage, ..identity });
+        // A lineage has its own folder in the store.
+        configuration.set_backup(None);
         effects.push(Effect::Configuration);
         Ok(Outcome::Done)
     }

@@ -24,6 +24,8 @@ pub enum RecordBackup {
     WantSnapshot,
     /// Deletes the record, so that the next report may name any store.
     Forget,
+    /// The leader does not continue the store.
+    Stopped,
 }
 
 #[derive(Archive, Serialize)]
@@ -37,6 +39,7 @@ impl StoredCommand for RecordBackup {
             Self::Uploaded { store, entry, snapshot } => [1, store, entry, snapshot],
             Self::WantSnapshot => [2, 0, 0, 0],
             Self::Forget => [3, 0, 0, 0],
+            Self::Stopped => [4, 0, 0, 0],
         };
         pack(1, &RecordBackupV1 { words })
     }
@@ -47,6 +50,7 @@ impl StoredCommand for RecordBackup {
             [1, store, entry, snapshot] => Ok(Self::Uploaded { store, entry, snapshot }),
             [2, 0, 0, 0] => Ok(Self::WantSnapshot),
             [3, 0, 0, 0] => Ok(Self::Forget),
+            [4, 0, 0, 0] => Ok(Self::Stopped),
             _ => Err(CommandError::Malformed),
         }
     }
@@ -73,6 +77,7 @@ impl InternalRules for RecordBackup {
         match self {
             Self::Uploaded { entry, .. } => format!("the backup has reached entry {entry}"),
             Self::WantSnapshot => "upload a snapshot to the backup store".to_owned(),
+            Self::Stopped => "the backup has stopped".to_owned(),
             Self::Forget => "forget the backup store".to_owned(),
         }
     }
@@ -92,6 +97,7 @@ impl RecordBackup {
                     entry,
                     snapshot,
                     reported_ms: context.wall_time_ms,
+                    is_stopped: false,
                     ..known
                 })
             }
@@ -99,6 +105,7 @@ impl RecordBackup {
                 known.map(|it| BackupRecord { wanted_snapshot: context.index.entry(), ..it })
             }
             Self::Forget => None,
+            Self::Stopped => known.map(|it| BackupRecord { is_stopped: true, ..it }),
         };
         configuration.set_backup(next);
         Ok(if next == known { Outcome::Unchanged } else { Outcome::Done })

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::Machine;
 use crate::command::entry::{Payload, Proposal};
-use crate::command::{CloseSession, Command, NodeLost};
+use crate::command::{BeginLineage, CloseSession, Command, NodeLost};
 use crate::configuration::{ClusterIdentity, Configuration};
 use crate::effect::CloseReason;
-use crate::id::{Index, NodeId, Origin, Position};
+use crate::id::{Index, Lineage, NodeId, Origin, Position};
 use crate::node::feature_level::FeatureLevel;
 use crate::node::members::Member;
 use crate::outcome::Outcome;
@@ -49,6 +49,11 @@ impl Machine {
         Self { clock, topics, sessions, configuration, views, ..Self::default() }
     }
 
+    /// Begins a lineage without an entry in the log.
+    pub fn begin_lineage(&mut self, lineage: Lineage) {
+        self.apply_unlogged(&Command::BeginLineage(BeginLineage { lineage }));
+    }
+
     /// Continues after `entry`, without the log up to there. The audit trail records the reason.
     pub fn skip_to(&mut self, entry: u64, wall_time_ms: u64, reason: String) {
         self.pass(entry);
@@ -60,7 +65,7 @@ impl Machine {
             let act = if self.has_queue() { AuditAct::Backup } else { AuditAct::Members };
             let note = AuditNote {
                 act,
-                principal: String::new(),
+                principal: "(offline)".to_owned(),
                 address: String::new(),
                 text: reason,
                 count: 1,
@@ -110,7 +115,7 @@ impl Machine {
         let (security, kept) =
             former.with_withdrawals(before, after.security(), at, self.wall_time_ms());
         if security != former {
-            let level = self.configuration.feature_level().max(after.feature_level());
+            let level = self.configuration.feature_level().max(security.feature_level());
             self.configuration.restore_feature_level(level);
             self.end_sessions(|session| security.has_dismissed(&former, session.principal()));
             self.configuration.restore_security(security);

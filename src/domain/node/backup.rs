@@ -15,11 +15,20 @@ pub struct BackupRecord {
     pub reported_ms: u64,
     /// An operator has asked for a snapshot that includes this entry.
     pub wanted_snapshot: u64,
+    /// The leader has no store, or another one.
+    pub is_stopped: bool,
 }
 
 impl BackupRecord {
-    pub(crate) fn words(self) -> [u64; 5] {
-        [self.store, self.entry, self.snapshot, self.reported_ms, self.wanted_snapshot]
+    pub(crate) fn words(self) -> [u64; 6] {
+        [
+            self.store,
+            self.entry,
+            self.snapshot,
+            self.reported_ms,
+            self.wanted_snapshot,
+            self.is_stopped.into(),
+        ]
     }
 
     pub(crate) fn item(self) -> u64 {

@@ -10,6 +10,7 @@ use super::script::{Password, Script, ScriptError, ScriptLine, Statement, quoted
 use super::store::{ConsoleTokens, SecurityStore};
 use crate::id::Index;
 use crate::limits;
+use crate::node::feature_level::FeatureLevel;
 
 /// One change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -301,6 +302,17 @@ impl VersionedStore {
         next.logins.follow(&store);
         next.store = store;
         (next, kept)
+    }
+
+    /// The lowest feature level that can hold the present rules and revocations.
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        let statements =
+            if self.version == 0 { Vec::new() } else { self.store.to_script().statements };
+        let of_rules = statements
+            .iter()
+            .map(|line| line.statement.feature_level().max(FeatureLevel::SECURITY));
+        let of_logins = (self.logins_hash() != 0).then_some(FeatureLevel::BUDGETS);
+        of_rules.chain(of_logins).max().unwrap_or_default()
     }
 
     /// Whether a principal, its backend or its provider was removed or revoked since the `former` store.

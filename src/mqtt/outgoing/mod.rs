@@ -92,6 +92,7 @@ impl Outgoing {
         let resumed_at = accepted.resumed_at.unwrap_or_default();
         let receive_maximum = asked.number(id::RECEIVE_MAXIMUM);
         let mut window = Window::of_connection(receive_maximum, lasting, welcome.epoch, resumed_at);
+        window.lineage = welcome.lineage;
         if view.configuration().feature_level() >= FeatureLevel::BUDGETS {
             window.record_progress(lasting.map(Messaging::receipts));
         }

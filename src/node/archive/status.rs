@@ -9,6 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::name::HistoryId;
+use quorate_domain::id::{Index, LOCAL};
 
 pub(super) const STATUS_FILE: &str = "status.json";
 pub(super) const DEFAULT_NAME: &str = "default";
@@ -39,6 +40,17 @@ pub(crate) struct Origin {
     /// The name of that history's folder.
     pub(crate) history: String,
     pub(crate) entry: u64,
+}
+
+impl Status {
+    pub(super) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
+        let status: Self = serde_json::from_slice(bytes)?;
+        let is_legal = status.entry.max(status.oldest) < Index(LOCAL).entry()
+            && !status.name.contains(char::is_control);
+        is_legal
+            .then_some(status)
+            .ok_or_else(|| serde::de::Error::custom("no node writes such a status"))
+    }
 }
 
 impl Origin {

@@ -3,12 +3,12 @@
 //! All calls block, and each request has a timeout. They must not be made from async code.
 
 use std::cell::Cell;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
@@ -151,7 +151,7 @@ impl Store {
             Ok(found) if found.meta.size > STATUS_BYTES_MAX => Ok(Some(Bytes::new())),
             found => found?.bytes().await.map(Some),
         };
-        Ok(self.read(async || self.send(get()).await)?.map(|bytes| serde_json::from_slice(&bytes)))
+        Ok(self.read(async || self.send(get()).await)?.map(|bytes| Status::decode(&bytes)))
     }
 
     pub(super) fn put_status(&self, id: HistoryId, status: &Status) -> Result<(), StoreError> {

@@ -179,7 +179,7 @@ impl AppliedLog {
         };
         let written = tokio::select! {
             biased;
-            written = self.write(head, machine.clone()) => written?,
+            written = Box::pin(self.write(head, machine.clone())) => written?,
             never = self.count_replaced(machine.state_bytes()) => match never {},
         };
         // This clone alone holds what has been replaced or removed meanwhile.

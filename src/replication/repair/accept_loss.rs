@@ -174,13 +174,19 @@ fn carry_out(
     if survey(Arc::clone(disk), &log_dir, &old)? == Diagnosis::Sound {
         return Ok(None);
     }
-    let lineage = Lineage(random_number()?);
+    let lineage = roster.lineage.successor(random_number()?);
     let kept = renew_snapshot(disk, dir, roster.cluster, lineage)?;
     // A log that has lost even the bootstrap of its cluster has to repeat it.
-    if let Some((head, machine)) =
+    if let Some((head, mut machine)) =
         remaining.filter(|(_, it)| it.configuration().identity().is_some())
     {
-        let head = SnapshotHead { lineage: lineage.0, meta: sole_voter(founder.id, &head), ..head };
+        machine.begin_lineage(lineage);
+        let head = SnapshotHead {
+            lineage: lineage.0,
+            state_hash: machine.hash(),
+            meta: sole_voter(founder.id, &head),
+            ..head
+        };
         let (catalogue, _) = Catalogue::open(Arc::clone(disk), &layout::snapshot_dir(dir), None)
             .map_err(StartError::Snapshots)?;
         catalogue

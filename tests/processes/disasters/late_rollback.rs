@@ -36,6 +36,12 @@ fn newer_records() -> std::vec::IntoIter<Bytes> {
 
 /// Replaces the records of a backup file.
 fn make_newer(file: &Path) {
+    let mut plain = Vec::new();
+    if std::io::copy(&mut flate2::read::GzDecoder::new(fs::File::open(file).unwrap()), &mut plain)
+        .is_ok()
+    {
+        fs::write(file, plain).unwrap();
+    }
     let reader = SnapshotReader::open(&RealDisk, file).unwrap();
     let parts = Vec::from_iter(encode(reader.head(), newer_records()).map(Result::unwrap));
     fs::write(file, parts.concat()).unwrap();

@@ -282,7 +282,12 @@ def restored(compare: Comparison, program: str, scratch: str, port: int, name: s
         cluster.ready()
         # The removal of this one is due, since its session is gone; the others were made after the recording.
         topics = {path: topic for path, topic in expected["topics"].items() if not path.endswith("/of-a-session")}
+        # The sessions end with their wills, which the releases wrongly dropped.
+        wills = [path for path in ("a/state", "b/state") if path in topics]
+        wait("the wills", lambda: all(cluster.run("topics", "get", path).strip() == "offline" for path in wills))
         found = collect.by("topic", cluster.json("topics", "list", "--values"))
+        for path in wills:
+            topics[path] = {**topics[path], "value": "offline", "version": found[path]["version"]}
         compare.equal(f"{name}.backup", topics, found)
         for what, arguments in {
             "rules": ["security", "show"],

@@ -204,7 +204,7 @@ declare namespace Answer {
     term: number;
     hash_index?: number;
     state_bytes?: number;
-    backup?: { entry: number; age_ms: number } | null;
+    backup?: { entry: number; age_ms: number; stopped: boolean } | null;
     state_limit_bytes?: number | null;
     missing_links: [string, string][];
   }

@@ -69,7 +69,7 @@ pub(crate) struct Feeder {
     progress: ProgressBar,
     known: BTreeMap<TopicPath, Known>,
     series: BTreeMap<TopicPath, SeriesEnd>,
-    older: Option<older_events::OlderEvents>,
+    older: older_events::Collected,
     /// Commands that have not been answered.
     commands: VecDeque<(Command, Sent, Pending)>,
     removed: u64,
@@ -108,7 +108,7 @@ impl Feeder {
             progress,
             known: BTreeMap::new(),
             series: BTreeMap::new(),
-            older: None,
+            older: older_events::Collected::default(),
             commands: VecDeque::new(),
             removed: 0,
             topics: 0,

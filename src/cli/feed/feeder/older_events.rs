@@ -1,5 +1,7 @@
 //! With `--keep-existing`, gives an existing time series the events of the input that precede its own.
 
+use std::collections::{BTreeMap, VecDeque};
+
 use anyhow::Context as _;
 
 use super::{Feeder, value_of};
@@ -18,11 +20,20 @@ use quorate_domain::topic::path::TopicPath;
 /// The values in one command, unless it has only one.
 const PAGE_BYTES_MAX: usize = 512 * 1024;
 
-/// The consecutive events of one topic. They are sent newest first, so all of them have to be read before.
-pub(super) struct OlderEvents {
-    topic: TopicPath,
+/// The estimated memory of collected events above which they are sent at the next change of the topic.
+const COLLECTED_BYTES_MAX: usize = 512 << 20;
+
+/// The events of each topic. They are sent newest first, so all of them have to be read before.
+#[derive(Default)]
+pub(super) struct Collected {
+    by_topic: BTreeMap<TopicPath, OlderEvents>,
+    last_topic: Option<TopicPath>,
+    bytes: usize,
+}
+
+struct OlderEvents {
     start: Start,
-    events: std::collections::VecDeque<(Update, Ordinal)>,
+    events: VecDeque<(Update, Ordinal)>,
     bytes: usize,
 }
 
@@ -32,7 +43,7 @@ enum Start {
     Empty,
     /// The time of the first event.
     At(u64),
-    /// It is no time series that this session may read, or it has already dropped events.
+    /// It is no time series that this session may read.
     Closed,
 }
 
@@ -50,12 +61,17 @@ fn bytes_of(update: &Update) -> usize {
 impl Feeder {
     /// Takes an event for a topic that existed before the load.
     pub(super) async fn merge(&mut self, update: Update, ordinal: Ordinal) -> anyhow::Result<()> {
-        let mut older = match self.older.take_if(|it| it.topic == update.topic) {
+        let topic = update.topic.clone();
+        if self.older.last_topic.replace(topic.clone()).as_ref() != Some(&topic)
+            && self.older.bytes > COLLECTED_BYTES_MAX
+        {
+            self.prepend_older().await?;
+        }
+        let mut older = match self.older.by_topic.remove(&topic) {
             Some(older) => older,
             None => {
-                self.prepend_older().await?;
                 let start = self.start_of(&update.topic).await?;
-                OlderEvents { topic: update.topic.clone(), start, events: [].into(), bytes: 0 }
+                OlderEvents { start, events: [].into(), bytes: 0 }
             }
         };
         let (time_ms, value) = event_of(&update);
@@ -65,17 +81,20 @@ impl Feeder {
             }
             Start::At(first_ms) if time_ms < first_ms => {
                 older.bytes += bytes_of(&update);
+                self.older.bytes += size_of::<Update>() + bytes_of(&update);
                 older.events.push_back((update, ordinal));
             }
-            Start::At(_) | Start::Closed => self.skip_event(&update, ordinal),
+            Start::At(_) | Start::Closed => {
+                self.skip_event(Subject::EarlierEvent, &update, ordinal)
+            }
         }
         while (older.events.len() > SERIES_EVENTS_MAX || older.bytes > SERIES_BYTES_MAX)
             && let Some((oldest, ordinal)) = older.events.pop_front()
         {
             older.bytes -= bytes_of(&oldest);
-            self.skip_event(&oldest, ordinal);
+            self.skip_event(Subject::EventWithoutRoom, &oldest, ordinal);
         }
-        self.older = Some(older);
+        self.older.by_topic.insert(topic, older);
         Ok(())
     }
 
@@ -100,7 +119,17 @@ impl Feeder {
 
     /// Sends the events that have been collected.
     pub(super) async fn prepend_older(&mut self) -> anyhow::Result<()> {
-        let Some(OlderEvents { topic, mut events, .. }) = self.older.take() else { return Ok(()) };
+        for (topic, older) in std::mem::take(&mut self.older).by_topic {
+            self.prepend(topic, older.events).await?;
+        }
+        Ok(())
+    }
+
+    async fn prepend(
+        &mut self,
+        topic: TopicPath,
+        mut events: VecDeque<(Update, Ordinal)>,
+    ) -> anyhow::Result<()> {
         events.make_contiguous().sort_by_key(|(update, _)| event_of(update).0);
         let mut has_room = true;
         while has_room && !events.is_empty() {
@@ -113,6 +142,7 @@ impl Feeder {
             let page = page
                 .map(|(update, _)| Ok((event_of(update).0, value_of(update, event_of(update).1)?)));
             let page = page.collect::<anyhow::Result<Vec<_>>>()?;
+            let sent_at = self.clock.now();
             let sending = self.client.prepend_events(&topic, &page);
             let added = match attended(&self.client, self.options.patience, sending).await? {
                 Err(error) if is_unsupported(&error) => {
@@ -127,15 +157,19 @@ impl Feeder {
             for (update, ordinal) in events.drain(events.len().saturating_sub(added)..) {
                 self.options.findings.add(Subject::PrependedEvent, update.line, topic.as_str());
                 self.backlog.acknowledge(ordinal);
+                self.sent += 1;
+                self.tally.record_without_index(sent_at, self.clock.now());
                 self.progress.inc(1);
             }
         }
-        events.into_iter().for_each(|(update, ordinal)| self.skip_event(&update, ordinal));
+        events.into_iter().for_each(|(update, ordinal)| {
+            self.skip_event(Subject::EventWithoutRoom, &update, ordinal)
+        });
         Ok(())
     }
 
-    fn skip_event(&mut self, update: &Update, ordinal: Ordinal) {
-        self.options.findings.add(Subject::EarlierEvent, update.line, update.topic.as_str());
+    fn skip_event(&mut self, reason: Subject, update: &Update, ordinal: Ordinal) {
+        self.options.findings.add(reason, update.line, update.topic.as_str());
         self.backlog.acknowledge(ordinal);
     }
 }

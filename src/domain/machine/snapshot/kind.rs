@@ -60,7 +60,7 @@
 //! 51 revoked   before u64 · entry u64 · blocked u8 · text principal, from feature level 7 on
 //! 52 console   until u64 · text hash of a token · text principal, from feature level 7 on
 //! 53 logout    the newest entry that has ended a console login u64, from feature level 7 on
-//! 54 backup    store u64 · entry u64 · snapshot u64 · reported at u64 · wanted snapshot u64, from feature level 8 on
+//! 54 backup    store u64 · entry u64 · snapshot u64 · reported at u64 · wanted snapshot u64 · stopped u64, from feature level 8 on
 //! 11 end       topics u64 · sessions u64 · state hash u64 · applied u64
 //! ```
 

@@ -12,7 +12,7 @@ use self::ledger::{Ledger, POSITIONAL_IDS, positional_id};
 use self::progress::Tracker;
 use crate::codec::{Acknowledgement, Qos, Reason, Step};
 use crate::connection::output::Output;
-use quorate_domain::id::{Index, Position};
+use quorate_domain::id::{Index, Lineage, Position};
 use quorate_domain::limits::EXCHANGES_MAX;
 use quorate_domain::session::messaging::Messaging;
 use quorate_domain::session::messaging::progress::{OPEN_MESSAGES_MAX, RetainedMessage};
@@ -89,6 +89,9 @@ pub(super) struct Window {
     /// The step that is expected of the client for each packet identifier.
     in_flight: InFlight<(Step, Bound)>,
     last_id: u16,
+    /// See [`Self::exchange_id`].
+    pub(super) lineage: Lineage,
+    exchanges: u16,
     /// The cluster can record what is acknowledged beyond the position of the receipts.
     records_progress: bool,
     /// The cluster can record copies of retained messages, and the session may outlast the connection.
@@ -122,6 +125,8 @@ impl Window {
             in_flight_max: allowed.min(IN_FLIGHT_MAX),
             in_flight: in_flight.collect(),
             last_id: 0,
+            lineage: Lineage::default(),
+            exchanges: 0,
             records_progress: false,
             keeps_copies: false,
             unmet: at(Stage::Sent).count(),
@@ -243,7 +248,8 @@ impl Window {
                 if qos == Qos::ExactlyOnce && !self.has_room_for_exchange() {
                     return Err(Withheld::Waits);
                 }
-                (self.free_id(), false)
+                let of_lineage = (qos == Qos::ExactlyOnce).then(|| self.exchange_id()).flatten();
+                (of_lineage.unwrap_or_else(|| self.free_id()), false)
             }
         };
         Ok(Ticket { qos, packet_id, is_repeated })
@@ -253,6 +259,20 @@ impl Window {
     fn is_taken(&self, packet_id: u16) -> bool {
         self.in_flight.contains(packet_id)
             || self.ledger.as_ref().is_some_and(|ledger| ledger.reserves(packet_id))
+    }
+
+    /// An identifier for QoS 2 in a persistent session, from the part of its lineage. After a restore, the client may hold
+    /// identifiers of exchanges that were lost, and would drop new messages with them as duplicates.
+    fn exchange_id(&mut self) -> Option<u16> {
+        const PART_IDS: u16 = (u16::MAX - POSITIONAL_IDS) / Lineage::PARTS;
+        for _ in 0..PART_IDS {
+            let next = POSITIONAL_IDS + 1 + self.lineage.part() * PART_IDS + self.exchanges;
+            self.exchanges = (self.exchanges + 1) % PART_IDS;
+            if self.ledger.as_mut()?.open_exchange(next).is_none() && !self.is_taken(next) {
+                return Some(next);
+            }
+        }
+        None
     }
 
     fn free_id(&mut self) -> u16 {

@@ -270,3 +270,15 @@ fn the_recorded_position_moves_only_with_receipts() {
     window.recorded();
     assert_eq!([102, 103].map(|entry| window.can_record(at(entry).index)), [false, true]);
 }
+
+#[test]
+fn a_restored_session_uses_other_identifiers_for_qos_2() {
+    let used = |lineage| {
+        let mut window = Window { lineage, ..resumed(&Receipts::default()) };
+        (0..500).map(|_| window.exchange_id().unwrap()).collect::<std::collections::BTreeSet<_>>()
+    };
+    for number in 0..64 {
+        let after = used(Lineage(number).successor(number));
+        assert!(after.is_disjoint(&used(Lineage(number))) && !after.contains(&60_001));
+    }
+}

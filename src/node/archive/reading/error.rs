@@ -50,8 +50,8 @@ pub(crate) enum ReadError {
     )]
     Outside { point: Point, histories: Vec<History> },
     #[error(
-        "the backup ends before {point}, with entry {entry} at {}: it cannot show whether the cluster has written \
-         anything since; for the newest state in the backup, use `--at {entry}` instead",
+        "the backup ends before {point}, with entry {entry}: it cannot show whether the cluster has written anything \
+         after {}; for the last known state before that point, use `--at {entry}` instead",
         wall_time_text(*until_ms)
     )]
     AfterEnd { point: Point, entry: u64, until_ms: u64 },
@@ -68,7 +68,7 @@ pub(crate) enum ReadError {
     )]
     LostSnapshot { history: HistoryId, entry: u64 },
     #[error(
-        "the object {history}/status.json is damaged, so the loss of the newest objects cannot be ruled out"
+        "the object {history}/status.json is damaged or missing, so the loss of the newest objects cannot be ruled out"
     )]
     Status { history: HistoryId },
 }

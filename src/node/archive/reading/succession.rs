@@ -58,7 +58,9 @@ fn is_after(history: &History, earlier: &[&History]) -> bool {
 
 fn succeeds(history: &History, earlier: &[&History]) -> bool {
     let is_parent = |it: &&History| {
-        (it.status.is_none() || it.name() == history.name())
+        // Without a status, an idle cluster looks as if it had ended.
+        it.status.is_some()
+            && it.name() == history.name()
             && (it.id.cluster == history.id.cluster
                 || history.origin().is_some_and(|origin| origin.is(it.id)))
     };

@@ -270,6 +270,7 @@ fn only_a_plain_succession_needs_no_identifier() {
     };
     let until = |complete_ms| Some(Status { complete_ms, ..Status::default() });
     let restored = Status { origin, began_ms: 60, ..Status::default() };
+    assert_eq!(chosen(None, Some(restored.clone())), [0, 0, 1, 0]);
     assert_eq!(chosen(until(50), Some(restored.clone())), [3, 1, 1, 3]);
     assert_eq!(
         chosen(until(70), Some(restored.clone())),

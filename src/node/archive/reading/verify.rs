@@ -22,6 +22,8 @@ pub(crate) struct Verified {
     pub(crate) newest: Option<Backup>,
     /// The checksum chain at that state.
     chain: u64,
+    /// The cluster has reported an upload, which follows the first status.
+    expects_status: bool,
     pub(crate) problems: Vec<ReadError>,
 }
 
@@ -43,6 +45,9 @@ impl Reader<'_> {
         for (object, entries) in self.store.read_ahead(others.into_iter()) {
             self.progress.inc(object.bytes);
             verified.note(entries.map(drop).map_err(ReadError::from))?;
+        }
+        if history.has_damaged_status || verified.expects_status && history.status.is_none() {
+            verified.problems.push(ReadError::Status { history: history.id });
         }
         if !verified.problems.is_empty() {
             // The leader may have deleted expired objects meanwhile.
@@ -87,6 +92,7 @@ impl Reader<'_> {
                 verified.hashes += u64::from(has_hash);
             }
         }
+        verified.expects_status |= state.machine.configuration().backup().is_some();
         (verified.newest, verified.chain) = (Some(state.describe()), state.head.chain);
         Ok(())
     }
@@ -135,7 +141,6 @@ fn missing(history: &History) -> Vec<ReadError> {
     missing.extend(
         lost.into_iter().map(|entry| ReadError::LostSnapshot { history: history.id, entry }),
     );
-    missing.extend(history.has_damaged_status.then_some(ReadError::Status { history: history.id }));
     let Some(oldest) = history.snapshots.first() else { return missing };
     let (mut reached, newest) = (reach(history, oldest.name.last), newest(history));
     while reached < newest {

@@ -5,6 +5,7 @@ use super::point::Point;
 use super::replay::Reader;
 use super::succession::line_from;
 use crate::archive::listing::History;
+use crate::archive::name::HistoryId;
 use quorate_domain::configuration::Configuration;
 use quorate_domain::machine::Machine;
 use quorate_runtime::supervisor::ExitCode;
@@ -15,6 +16,8 @@ pub(crate) struct LaterRules {
     steps: Vec<Step>,
     /// The damage that has hidden a part of the later changes.
     pub(crate) unread: Vec<ReadError>,
+    /// Histories that may be successors or clones, and successors whose beginning is unknown.
+    pub(crate) ignored: Vec<HistoryId>,
 }
 
 #[derive(Debug)]
@@ -32,30 +35,52 @@ impl Reader<'_> {
         point: Point,
     ) -> Result<LaterRules, ReadError> {
         let mut rules = LaterRules::default();
-        for history in
-            line_from(chosen, histories).into_iter().skip(usize::from(point == Point::Newest))
-        {
+        let line = line_from(chosen, histories);
+        let others = histories
+            .iter()
+            .filter(|it| it.end().1 > chosen.began_ms() && !line.iter().any(|own| own.id == it.id));
+        rules.ignored = others
+            .filter(|it| {
+                it.status.is_none() || chosen.status.is_none() || it.name() == chosen.name()
+            })
+            .map(|it| it.id)
+            .collect();
+        for history in line.iter().skip(usize::from(point == Point::Newest)) {
             let Some(last) = self.last_readable(history, history.end().0, &mut rules.unread)?
             else {
                 continue;
             };
-            let first = match history.snapshots.first().filter(|_| history.id != chosen.id) {
-                Some(snapshot) => {
-                    let Some((_, first)) =
-                        self.last_readable(history, snapshot.name.last, &mut rules.unread)?
-                    else {
-                        continue;
-                    };
-                    Some((
-                        history.origin().filter(|it| it.is(chosen.id)).map_or(0, |it| it.entry),
-                        first,
-                    ))
-                }
-                None => None,
-            };
+            let mut first = None;
+            if history.id != chosen.id {
+                let Some((_, began)) = self.beginning(history, &line, &mut rules)? else {
+                    continue;
+                };
+                first = Some((
+                    history.origin().filter(|it| it.is(chosen.id)).map_or(0, |it| it.entry),
+                    began,
+                ));
+            }
             rules.steps.push(Step { first, last });
         }
         Ok(rules)
+    }
+
+    /// The configuration from which a successor began. Its own first snapshot may have expired.
+    fn beginning(
+        &self,
+        history: &History,
+        line: &[&History],
+        rules: &mut LaterRules,
+    ) -> Result<Option<(u64, Configuration)>, ReadError> {
+        if let Some(origin) = history.origin()
+            && let Some(parent) = line.iter().find(|it| it.id.to_string() == origin.history)
+            && self.check_point(parent, Point::Entry(origin.entry)).is_ok()
+        {
+            return self.last_readable(parent, origin.entry, &mut rules.unread);
+        }
+        let Some(oldest) = history.snapshots.first() else { return Ok(None) };
+        rules.ignored.extend((!oldest.name.begins_period).then_some(history.id));
+        self.last_readable(history, oldest.name.last, &mut rules.unread)
     }
 
     /// The newest configuration up to `entry` that no damaged object hides, with its entry.

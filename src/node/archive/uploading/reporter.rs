@@ -19,7 +19,7 @@ use quorate_domain::node::backup::BackupRecord;
 const STATUS_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The pause after the store has refused the status, and the shortest time between two reports to the cluster.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-const QUORUM_PATIENCE: Duration = Duration::from_millis(500);
+pub(super) const QUORUM_PATIENCE: Duration = Duration::from_millis(500);
 
 pub(in crate::archive) struct Reporter<'a> {
     context: &'a Context,
@@ -117,8 +117,7 @@ impl<'a> Reporter<'a> {
         self.status_due = self.context.clock.now() + STATUS_INTERVAL_MIN;
         self.write()?;
         if let Some(record) = self.other_store() {
-            self.context.record_stored(0, self.context.clock.now());
-            self.context.fail(&UploadError::OtherStore { entry: record.entry });
+            self.store.block_on(self.context.report_other_store(record))?;
         } else if !self.context.is_finishing() {
             self.tell_cluster(entry, snapshot)?;
         }
@@ -127,10 +126,9 @@ impl<'a> Reporter<'a> {
 
     fn tell_cluster(&mut self, entry: u64, snapshot: u64) -> Result<(), UploadError> {
         let now = self.context.clock.now();
-        let is_awaited = self
-            .context
-            .record()
-            .is_none_or(|it| (it.snapshot + 1..=snapshot).contains(&it.wanted_snapshot));
+        let is_awaited = self.context.record().is_none_or(|it| {
+            it.is_stopped || (it.snapshot + 1..=snapshot).contains(&it.wanted_snapshot)
+        });
         if is_awaited || now >= self.report_due {
             let report = Command::RecordBackup(RecordBackup::Uploaded {
                 store: self.status.store,

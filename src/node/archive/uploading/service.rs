@@ -8,12 +8,14 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::reporter::QUORUM_PATIENCE;
 use super::uploader::Uploader;
 use crate::NodeError;
 use crate::archive::error::{StoreError, UploadError};
 use crate::archive::folder;
 use crate::archive::status::Origin;
 use crate::archive::store::{Access, Store, file_error};
+use quorate_domain::command::{Command, RecordBackup};
 use quorate_domain::node::backup::BackupRecord;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_replication::Replication;
@@ -186,9 +188,21 @@ impl Context {
             let (entry, lag) =
                 if has_store || record.is_some() { self.progress() } else { Default::default() };
             metrics::backup_progress(entry, lag);
-            if !has_store && record.is_some() {
-                self.fail(&UploadError::OtherStore { entry });
+            if let Some(record) = record.filter(|_| !has_store) {
+                self.report_other_store(record).await;
             }
+        }
+    }
+
+    /// Makes the metrics, the log and the cluster's status show that this leader does not continue the store.
+    pub(super) async fn report_other_store(&self, record: BackupRecord) {
+        self.record_stored(0, self.clock.now());
+        self.fail(&UploadError::OtherStore { entry: record.entry });
+        if !record.is_stopped {
+            let _repeated_later = self
+                .replication
+                .propose(&Command::RecordBackup(RecordBackup::Stopped), QUORUM_PATIENCE)
+                .await;
         }
     }
 
@@ -345,5 +359,5 @@ fn access(backup: &BackupSettings) -> Access {
 }
 
 fn log_failure(error: &UploadError) {
-    tracing::warn!(event = event::BACKUP_FAILS, %error, "the continuous backup cannot upload");
+    tracing::warn!(event = event::BACKUP_FAILS, %error, "the continuous backup cannot upload to its store");
 }

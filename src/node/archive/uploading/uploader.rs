@@ -127,6 +127,9 @@ impl<'a> Uploader<'a> {
             stored => {
                 let machine = sound_state(context)?;
                 let (name, head) = describe(context, &machine)?;
+                if name.history != history.id {
+                    return Err(UploadError::Interrupted);
+                }
                 let name = ObjectName { begins_period: true, ..name };
                 let mut uploader = at(name, None);
                 uploader.upload_snapshot(name, &head, &machine)?;

@@ -236,7 +236,8 @@ fn loss_text(accepted: &AcceptedLoss, dry_run: bool) -> String {
         text.push_str(&format!("kept: entries {} to {last}\n", loss.kept.start));
     }
     if loss.parts.iter().any(|part| !part.lost.is_empty()) {
-        text.push_str("the node continues from their state with much higher entry numbers, and without their history\n");
+        text.push_str("the node continues from their state with much higher entry numbers, and without their history\n\
+             a continuous backup may still have the lost entries; otherwise repeat recent revocations and password changes\n");
     }
     if let Some(index) = snapshot {
         text.push_str(&format!("the state begins from the snapshot at entry {index}\n"));

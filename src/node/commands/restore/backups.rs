@@ -174,6 +174,11 @@ fn verify(arguments: &Verify) -> anyhow::Result<ExitCode> {
             code = ExitCode::DAMAGED;
         }
     }
+    if code == ExitCode::DAMAGED {
+        output::note(
+            "if the cluster still runs, `quorate cluster upload-snapshot` makes its present state restorable",
+        );
+    }
     warn_of_gaps(&histories, arguments.since.unwrap_or(0));
     Ok(code)
 }

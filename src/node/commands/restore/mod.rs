@@ -16,7 +16,10 @@ use crate::{Backup, BackupFileError, offline};
 use quorate_cli::failure::Failure;
 use quorate_cli::{output, runtime};
 use quorate_domain::node::name::NodeName;
+use quorate_runtime::clock::Clock;
 use quorate_runtime::supervisor::ExitCode;
+
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -61,23 +64,42 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if !dry_run {
         offline::check_empty(dir).map_err(failure)?;
     }
+    let now_ms = Clock::system().wall_ms();
+    if !quorate_replication::is_usable_clock(now_ms) {
+        let now = output::time(now_ms);
+        return Err(Failure::usage(format!(
+            "this machine's clock shows {now}; set it first, because new fencing tokens follow from it"
+        )));
+    }
     let Plan { state, original, name: history, withdrawals } =
         Plan::read(backup, store, point.point(), *old_credentials)?;
     let Backup { cluster, entry, wall_time_ms, topics, bytes, state_hash } = original;
     let (time, place) = (output::time(wall_time_ms), state::place(point.point(), entry));
     let named = history.as_ref().map(|it| format!(" named {it:?}")).unwrap_or_default();
     output::note(format!("chosen: cluster {cluster}{named}, {place}, {time}"));
+    if wall_time_ms > now_ms + CLOCK_SKEW_MS_MAX {
+        output::note(
+            "warning: that time is ahead of this machine's clock; if this clock is wrong, fencing tokens may repeat",
+        );
+    }
     withdrawals.iter().for_each(|text| output::note(output::visible(text)));
     if !dry_run {
         let _progress = output::spinner(format!("writing {}", dir.display()));
         runtime::block_on(offline::restore_state(state, dir, name))?.map_err(failure)?;
     }
     if *json {
-        output::json(&json!({
+        let mut report = json!({
             "of_cluster": cluster.to_string(), "entry": entry, "time": time, "topics": topics,
-            "bytes": bytes, "state_hash": format!("{state_hash:016x}"), "name": history,
-            "withdrawals": withdrawals, "dry_run": dry_run,
-        }));
+            "bytes": bytes, "state_hash": format!("{state_hash:016x}"),
+        });
+        // The report of a file equals the report of `quorate backup`.
+        if let (Some(name), Some(fields)) = (history, report.as_object_mut()) {
+            fields.extend([
+                ("name".to_owned(), name.into()),
+                ("withdrawals".to_owned(), withdrawals.into()),
+            ]);
+        }
+        output::json(&report);
     } else if *dry_run {
         output::line(format!("{topics} topics can be restored; nothing was written"));
     } else {

@@ -66,9 +66,22 @@ impl Plan {
                 "warning: later revocations and password changes may be missing, because {error}"
             ));
         }
+        for id in &later.ignored {
+            output::note(format!(
+                "warning: the store does not prove that {id} simply succeeds this cluster; repeat the revocations and password \
+                 changes that you have made there"
+            ));
+        }
+        let level = state.machine.configuration().feature_level();
         let original = state.describe();
         state.machine.queue_recent(messages);
         let withdrawals = later.apply(&mut state.machine);
+        let needed = state.machine.configuration().feature_level();
+        if needed > level {
+            output::note(format!(
+                "warning: the later revocations need feature level {needed}; --old-credentials keeps level {level}"
+            ));
+        }
         let now_ms = Clock::system().wall_ms();
         let used = all
             .iter()

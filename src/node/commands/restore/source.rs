@@ -1,5 +1,6 @@
 //! The arguments that name a backup and a point in it, and reading the state there.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -86,8 +87,13 @@ impl StoreArguments {
     pub(super) fn select(&self, histories: &[History]) -> anyhow::Result<Vec<History>> {
         let Some(wanted) = &self.cluster else { return Ok(histories.to_vec()) };
         // A name such as `db` could also be the beginning of an ID.
-        let is_name = histories.iter().any(|it| it.name() == wanted);
+        let named = histories.iter().filter(|it| it.name() == wanted);
+        let is_name = named.clone().next().is_some();
         let is_wanted = |it: &&History| match is_name {
+            // A history whose status is lost may have any name.
+            true if it.status.is_none() => {
+                named.clone().any(|other| other.began_ms() <= it.end().1)
+            }
             true => it.name() == wanted,
             false => {
                 it.id.to_string().starts_with(wanted)
@@ -96,8 +102,9 @@ impl StoreArguments {
         };
         let selected: Vec<_> = histories.iter().filter(is_wanted).cloned().collect();
         if selected.is_empty() {
+            let names: BTreeSet<_> = histories.iter().map(History::name).collect();
             return Err(Failure::usage(format!(
-                "the store has no cluster or lineage {wanted}; `quorate backups list` shows them"
+                "the store has no cluster or lineage {wanted}; its names are {names:?}, and `quorate backups list` shows the IDs"
             )));
         }
         Ok(selected)
@@ -230,7 +237,8 @@ pub(super) fn failure(error: &ReadError) -> anyhow::Error {
         };
         let example = first.map(|first| format!(" (--at {})", first.saturating_sub(1)));
         text.push_str(&format!(
-            "\nChoose a point before this object{}, or from the next snapshot on. `quorate backups list URL \
+            "\nChoose a point before this object{}, or from the next intact snapshot on. `quorate backups verify URL` \
+             names all damaged objects, and `quorate backups list URL \
              --snapshots` shows the periods and snapshots.",
             example.unwrap_or_default()
         ));

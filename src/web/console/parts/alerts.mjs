@@ -27,7 +27,8 @@ export function alerts(status, samples) {
   raise('critical', 'NoSpareVoter', live === needed && voters > needed && 'The cluster loses its quorum if one more voter fails.');
   raise('warning', 'StateNearLimit', !!limit && size > 0.8 * limit && `The state uses ${count(100 * size / limit)} % of its limit.`);
   const backupMs = status.backup?.age_ms ?? 0;
-  raise('warning', 'BackupBehind', backupMs > 600_000 && `The last confirmed upload to the backup store was ${span(backupMs)} ago.`);
+  raise('warning', 'BackupBehind', (backupMs > 600_000 || !!status.backup?.stopped)
+    && `The last confirmed upload to the backup store was ${span(backupMs)} ago.`);
   const newest = Math.max(...nodes.map((node) => node.committed_index ?? 0));
   for (const { name, state, last_index: last = newest } of nodes) {
     // The last figures of a member that is away may no longer hold.

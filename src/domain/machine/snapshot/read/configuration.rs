@@ -67,6 +67,7 @@ impl Reader {
             snapshot: body.u64()?,
             reported_ms: body.u64()?,
             wanted_snapshot: body.u64()?,
+            is_stopped: body.u64()? != 0,
         }));
         Ok(())
     }

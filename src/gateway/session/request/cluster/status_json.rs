@@ -48,6 +48,7 @@ fn status_value(status: &ClusterStatus) -> Value {
         "backup": status.backup.map(|backup| json!({
             "entry": backup.entry,
             "age_ms": Clock::system().wall_ms().saturating_sub(backup.reported_ms),
+            "stopped": backup.is_stopped,
             "snapshot": backup.snapshot,
             "wanted_snapshot": backup.wanted_snapshot,
         })),
