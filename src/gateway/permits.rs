@@ -80,7 +80,7 @@ impl Permits {
         share.ok_or_else(|| counted(Limit::RequestBytes.at(most)))
     }
 
-    /// Counts a read or a request as the largest message that has no charge of its own, within `bytes`.
+    /// Counts a read or a request as the largest message that has no separate charge, within `bytes`.
     pub(super) fn take_read(&self, holder: &Holder, bytes: u64) -> Result<Share, Exceeded> {
         let most = bytes / LARGE_BYTES as u64;
         let share = self.pending_reads.take(FairShare::doubled(most), holder, 1);
