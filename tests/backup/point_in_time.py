@@ -242,8 +242,9 @@ class Check(Tally):
     def restore_from_a_pipe(self) -> None:
         content = self.store.get(self.store.names(".backup")[-1])
         _, piped, _ = self.restore(stdin=content)
-        # Only the store knows the name of a history.
-        expected = {**self.restore("--at", str(piped["entry"]))[1], "name": None}
+        # Only the store knows the name of a history and the later changes of credentials.
+        expected = self.restore("--at", str(piped["entry"]))[1]
+        del expected["name"], expected["withdrawals"]
         self.equal("a snapshot on standard input", expected, piped)
         self.refused(1, "unexpected end of file", stdin=content[:-1])
         self.refused(1, "ends before its footer", stdin=gzip.decompress(content)[:-1])
