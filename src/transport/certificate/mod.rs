@@ -5,13 +5,15 @@
 //! dialling. A client's certificate is valid for dialling only and contains no node name, so that no
 //! client can pose as a peer.
 
+mod ca_key;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, date_time_ymd,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -19,6 +21,7 @@ use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::ca_key::CaKey;
 use super::error::TlsError;
 use super::tls::{ANY_NODE, node_server_name};
 use quorate_model::node::name::NodeName;
@@ -337,13 +340,13 @@ fn signed(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
-    let ca_key = KeyPair::from_pem(&ca.key).map_err(|_| TlsError::Make {
-        reason: "ca.key is not an unencrypted PKCS #8 key; `openssl pkcs8 -topk8 -nocrypt -in ca.key` converts it"
+    let ca_key = CaKey::from_pem(&ca.key).ok_or_else(|| TlsError::Make {
+        reason: "ca.key is not an unencrypted P-256, P-384, Ed25519 or RSA key in PEM format; `openssl pkey -in ca.key` decrypts a key"
             .to_owned(),
     })?;
     // While an authority is being replaced, its file has two.
     let mut authorities = CertificateDer::pem_slice_iter(ca.certificate.as_bytes()).flatten();
-    let own = authorities.find(|one| has_key(one, ca_key.public_key_raw()));
+    let own = authorities.find(|one| has_key(one, ca_key.der_bytes()));
     let own = own.ok_or_else(|| TlsError::Make {
         reason: "the key does not match the CA certificate".to_owned(),
     })?;
