@@ -121,6 +121,8 @@ async fn a_removed_node_that_returns_joins_anew() {
     cluster.stop("n3").await;
     // Removed while it is away: it has to learn it.
     remove(&cluster, "n1", "n3").await;
+    // A member that has not applied the removal would admit it, and the refusal would then end its run.
+    has_role(&cluster, "n2", "n3", None).await;
     has_role(&cluster, "n1", "n3", None).await;
     let mut writer = Writer::open(cluster.node("n1"), 7).await;
     let topic = writer.add_topic("meanwhile").await;

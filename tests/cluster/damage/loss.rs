@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quorate::replication::{AcceptLossError, StartError, accept_loss, clear_doubts};
 use quorate::supervisor::ExitCode;
+use quorate_storage::disk::{Disk, DiskOperation, FaultKind, FaultyDisk};
 
 use super::{disk, flip, in_an_entry, open_log_with_tail, segments, snapshots, tear};
-use crate::test_cluster::{TestCluster, Writer, number, until, update};
+use crate::test_cluster::{PATIENCE, TestCluster, Writer, number, until, update};
 
 /// Every file below a folder, with its content.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -106,6 +108,51 @@ async fn a_single_node_with_a_hole_names_it_and_continues_only_on_command() {
     assert_eq!(number(cluster.node("n1"), "after"), Some(1));
     assert_eq!(number(cluster.node("n1"), "kept"), Some(value));
     cluster.stop_all().await;
+}
+
+/// Each call that changes the disk fails once. The node is then either repaired or can be repaired.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_acceptance_keeps_the_remaining_data_and_raises_the_numbers() {
+    use DiskOperation::{Remove, Rename, Sync, SyncDir, Truncate, Write};
+    let mut cluster = Box::pin(single_with(120, Some(10))).await;
+    let dir = cluster.dir_of("n1");
+    flip(&segments(&dir)[2], in_an_entry);
+    let damaged = files(&dir);
+    let mut values = Vec::new();
+    for operation in [Write, Sync, SyncDir, Rename, Remove, Truncate] {
+        for nth in 1.. {
+            std::fs::remove_dir_all(&dir).unwrap();
+            for (path, content) in &damaged {
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                std::fs::write(path, content).unwrap();
+            }
+            let faulty = FaultyDisk::new(disk());
+            faulty.fail(
+                operation,
+                nth,
+                if operation == Write { FaultKind::Full } else { FaultKind::Io },
+            );
+            let first = accept_loss(&(Arc::new(faulty.clone()) as Arc<dyn Disk>), &dir, false);
+            let case = format!("{operation} {nth}: {first:?}");
+            // A service manager may try to start the node in between.
+            if let Ok(running) = cluster.try_start("n1", dir.clone()).await {
+                tokio::time::timeout(PATIENCE, running.node.started()).await.expect(&case);
+                cluster.up.insert("n1".to_owned(), running);
+            } else {
+                assert!(first.is_err(), "{case}");
+                accept_loss(&disk(), &dir, false).expect(&case);
+                cluster.start(&["n1"]).await;
+            }
+            assert!(cluster.node("n1").view().applied() > 1_000_000, "{case}");
+            values.push(number(cluster.node("n1"), "kept").expect(&case));
+            assert!(values[0] > 10 && values.last() == values.first(), "{case}: {values:?}");
+            cluster.stop_all().await;
+            if faulty.calls(operation) < nth {
+                break;
+            }
+        }
+    }
+    assert!(values.len() > 20, "{values:?}");
 }
 
 fn segments_of(files: &BTreeMap<PathBuf, Vec<u8>>) -> Vec<PathBuf> {
