@@ -88,12 +88,14 @@ impl Lineage {
         (self.0 % u64::from(Self::PARTS)) as u16
     }
 
-    /// The lineage that follows this one, from a random number. It has another part, and never the first part, with which
-    /// earlier releases began.
+    /// The lineage that follows this one, from a random number. Its part is never the first, with which earlier releases began.
+    /// It also differs from the part of this lineage, and from the parts of the first 29 `relatives`.
     #[must_use]
-    pub fn successor(self, random: u64) -> Self {
-        let mut candidates = (0..3).map(|bits| Self(random ^ bits));
-        candidates.find(|next| ![0, self.part()].contains(&next.part())).unwrap_or(Self(random))
+    pub fn successor(self, random: u64, relatives: &[Self]) -> Self {
+        let avoided = [Self(0), self].into_iter().chain(relatives.iter().copied());
+        let avoided: Vec<_> = avoided.take(usize::from(Self::PARTS) - 1).map(Self::part).collect();
+        let mut candidates = (0..u64::from(Self::PARTS)).map(|bits| Self(random ^ bits));
+        candidates.find(|next| !avoided.contains(&next.part())).unwrap_or(Self(random))
     }
 }
 

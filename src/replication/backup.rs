@@ -69,6 +69,8 @@ pub struct BackupState {
     pub bytes: u64,
     /// A restored log continues beyond this entry too, which other parts of a continuous backup may have reached.
     pub used_entry: u64,
+    /// The lineages that the same clients may have used, newest first.
+    pub relatives: Vec<Lineage>,
 }
 
 impl BackupState {
@@ -93,7 +95,7 @@ impl BackupState {
         let machine = machine.map_err(|error| {
             if is_unreadable || Outdated::is_in(&error) { error } else { damaged(error) }
         })?;
-        Ok(Self { head, machine, bytes: stream.bytes_read(), used_entry: 0 })
+        Ok(Self { head, machine, bytes: stream.bytes_read(), used_entry: 0, relatives: Vec::new() })
     }
 
     /// What it holds.
@@ -114,7 +116,7 @@ impl BackupState {
     ) -> Result<Backup, BackupError> {
         let restored = self.describe();
         let supervisor = Supervisor::new("restore");
-        let Self { mut head, mut machine, used_entry, .. } = self;
+        let Self { mut head, mut machine, used_entry, relatives, .. } = self;
         let Backup { cluster, entry, wall_time_ms, .. } = restored;
         let now_ms = Clock::system().wall_ms();
         head.index = entry_beyond(entry, wall_time_ms, now_ms).max(used_entry);
@@ -123,7 +125,9 @@ impl BackupState {
             wall_time_text(wall_time_ms)
         );
         machine.skip_to(head.index, now_ms, reason);
-        let written = Box::pin(write_directory(disk, dir, name, &head, machine, &supervisor)).await;
+        let written =
+            Box::pin(write_directory(disk, dir, name, &head, machine, &relatives, &supervisor))
+                .await;
         supervisor.stop(WRITER_PATIENCE).await;
         written.map(|()| restored)
     }
@@ -199,6 +203,7 @@ pub async fn restore(
         machine,
         bytes: reader.file_bytes(),
         used_entry: 0,
+        relatives: Vec::new(),
     };
     state.restore(disk, dir, name).await
 }
@@ -209,13 +214,14 @@ async fn write_directory(
     name: &NodeName,
     head: &SnapshotHead,
     machine: Machine,
+    relatives: &[Lineage],
     supervisor: &Supervisor,
 ) -> Result<(), BackupError> {
     let mut directory = Directory::open(Arc::clone(disk), dir.to_owned())?;
     // As drawn by the founders of a cluster: 63 bits, never zero.
     let id = || random_number().map(|number| (number >> 1).max(1));
     let (cluster, lineage, node) =
-        (ClusterId(id()?), Lineage(head.lineage).successor(id()?), NodeId(id()?));
+        (ClusterId(id()?), Lineage(head.lineage).successor(id()?, relatives), NodeId(id()?));
     let role = MemberRole::Voter;
     let member = Member { name: name.as_str().to_owned(), nonce: directory.nonce(), role };
     let machine = machine.into_new_cluster(ClusterIdentity { cluster, lineage }, node, member);

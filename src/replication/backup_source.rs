@@ -50,6 +50,7 @@ pub enum BackupExtent {
 pub struct BackupSource {
     head: SnapshotHead,
     machine: Machine,
+    lacks_messages: bool,
 }
 
 impl BackupSource {
@@ -103,13 +104,13 @@ impl BackupSource {
             entry = entry.max(Some(confirmed));
         }
         let entry = entry.ok_or_else(|| BackupError::NothingCommitted { dir: dir.to_owned() })?;
-        let machine = replica.state_with_messages(entry)?;
+        let (machine, is_complete) = replica.state_with_messages(entry)?;
         let of_snapshot = || {
             let kept = catalogue.list().into_iter().find(|kept| kept.id.index == entry);
             kept.map(|kept| (kept.id.term, kept.head.chain))
         };
         let place = term_and_chain(log, entry).or_else(of_snapshot).ok_or_else(changing)?;
-        Ok(Self::new(replica.owner, machine, place))
+        Ok(Self { lacks_messages: !is_complete, ..Self::new(replica.owner, machine, place) })
     }
 
     fn new(
@@ -121,6 +122,7 @@ impl BackupSource {
         Self {
             head: SnapshotHead { lineage, cluster_id, index, term, chain, state_hash, meta },
             machine,
+            lacks_messages: false,
         }
     }
 
@@ -128,10 +130,11 @@ impl BackupSource {
     pub async fn add_recent_messages(&mut self, replication: &Replication) {
         let Some(mut after) = self.machine.unqueued_after() else { return };
         let (mut journal, mut messages) = (replication.journal_reader(), Vec::new());
-        while after < Position::end_of_entry(self.head.index)
-            && let Read::Blocks(blocks) = journal.after(after, BLOCKS_PER_READ).await
-            && let Some(last) = blocks.last()
-        {
+        while after < Position::end_of_entry(self.head.index) {
+            let read = journal.after(after, BLOCKS_PER_READ).await;
+            self.lacks_messages = matches!(read, Read::Gone { .. });
+            let Read::Blocks(blocks) = read else { break };
+            let Some(last) = blocks.last() else { break };
             messages.extend(
                 blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message),
             );
@@ -140,6 +143,12 @@ impl BackupSource {
         }
         self.machine.queue_recent(messages);
         self.head.state_hash = self.machine.hash();
+    }
+
+    /// Whether persistent sessions may wait for messages from a part of the log that the node does not have.
+    #[must_use]
+    pub fn lacks_messages(&self) -> bool {
+        self.lacks_messages
     }
 
     /// The state.

@@ -84,6 +84,12 @@ async fn from_directory(
     })?;
     let waits_for = || format!("the replay of the log in {}", dir.display());
     let source = runtime::with_waiting_notes(waits_for, read).await??;
+    if source.lacks_messages() {
+        output::note(
+            "warning: persistent MQTT sessions may lack their newest messages, because this node's log does not reach back far \
+             enough; back up another node, or repeat the backup after this node has run for a minute",
+        );
+    }
     let summary = source.summary();
     let mut parts = source.into_parts(&supervisor)?;
     save(destination, summary, async |_| Ok(parts.recv().await.transpose()?)).await

@@ -122,7 +122,8 @@ fn renumbered_state(
 ) -> Result<(SnapshotHead, Machine), OfflineError> {
     let replica = OfflineReplica::open(disk, dir)?;
     let last = replica.newest().unwrap_or(0);
-    let mut machine = replica.state_with_messages(last)?;
+    // Messages that the log lacks are part of the accepted loss.
+    let (mut machine, _) = replica.state_with_messages(last)?;
     let now_ms = Clock::system().wall_ms();
     let index = entry_beyond(last, machine.wall_time_ms(), now_ms);
     machine.skip_to(index, now_ms, format!("accept the loss of the entries after {last}"));
@@ -174,7 +175,7 @@ fn carry_out(
     if survey(Arc::clone(disk), &log_dir, &old)? == Diagnosis::Sound {
         return Ok(None);
     }
-    let lineage = roster.lineage.successor(random_number()?);
+    let lineage = roster.lineage.successor(random_number()?, &[]);
     let kept = renew_snapshot(disk, dir, roster.cluster, lineage)?;
     // A log that has lost even the bootstrap of its cluster has to repeat it.
     if let Some((head, mut machine)) =

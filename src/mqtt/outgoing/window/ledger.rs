@@ -3,7 +3,7 @@
 //! | QoS | packet identifier | recorded |
 //! |---|---|---|
 //! | 1 | a function of the message's position, so the same on every node; a counter if that one is in flight | afterwards: the position up to which all are acknowledged, and the progress beyond it |
-//! | 2 | a counter | the identifier, before PUBLISH is sent; PUBREC, before PUBREL is sent |
+//! | 2 | the first free one in the range of the lineage | the identifier, before PUBLISH is sent; PUBREC, before PUBREL is sent |
 
 use std::sync::Arc;
 use std::time::Duration;

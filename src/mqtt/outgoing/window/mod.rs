@@ -91,7 +91,6 @@ pub(super) struct Window {
     last_id: u16,
     /// See [`Self::exchange_id`].
     pub(super) lineage: Lineage,
-    exchanges: u16,
     /// The cluster can record what is acknowledged beyond the position of the receipts.
     records_progress: bool,
     /// The cluster can record copies of retained messages, and the session may outlast the connection.
@@ -126,7 +125,6 @@ impl Window {
             in_flight: in_flight.collect(),
             last_id: 0,
             lineage: Lineage::default(),
-            exchanges: 0,
             records_progress: false,
             keeps_copies: false,
             unmet: at(Stage::Sent).count(),
@@ -263,11 +261,12 @@ impl Window {
 
     /// An identifier for QoS 2 in a persistent session, from the part of its lineage. After a restore, the client may hold
     /// identifiers of exchanges that were lost, and would drop new messages with them as duplicates.
+    /// Lineages that know nothing of each other can have the same part, so each one uses few identifiers from its own place in it.
     fn exchange_id(&mut self) -> Option<u16> {
         const PART_IDS: u16 = (u16::MAX - POSITIONAL_IDS) / Lineage::PARTS;
-        for _ in 0..PART_IDS {
-            let next = POSITIONAL_IDS + 1 + self.lineage.part() * PART_IDS + self.exchanges;
-            self.exchanges = (self.exchanges + 1) % PART_IDS;
+        let place = (self.lineage.0 / u64::from(Lineage::PARTS) % u64::from(PART_IDS)) as u16;
+        for offset in (place..PART_IDS).chain(0..place) {
+            let next = POSITIONAL_IDS + 1 + self.lineage.part() * PART_IDS + offset;
             if self.ledger.as_mut()?.open_exchange(next).is_none() && !self.is_taken(next) {
                 return Some(next);
             }

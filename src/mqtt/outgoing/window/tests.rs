@@ -272,13 +272,36 @@ fn the_recorded_position_moves_only_with_receipts() {
 }
 
 #[test]
-fn a_restored_session_uses_other_identifiers_for_qos_2() {
+fn restores_of_one_backup_use_different_identifiers_for_qos_2() {
+    for number in 0..64 {
+        let mut lineages = vec![Lineage(number)];
+        for _ in 0..29 {
+            lineages.insert(0, Lineage(number).successor(number * 997, &lineages));
+        }
+        let mut used = std::collections::BTreeSet::new();
+        for lineage in lineages {
+            let mut window = Window { lineage, ..resumed(&Receipts::default()) };
+            for entry in 101..=164 {
+                let packet_id = send(&mut window, Qos::ExactlyOnce, entry).unwrap().packet_id;
+                assert!(
+                    used.insert(packet_id) && (packet_id > 60_064 || lineage == Lineage(number))
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn unrelated_lineages_with_the_same_part_begin_at_different_identifiers() {
     let used = |lineage| {
         let mut window = Window { lineage, ..resumed(&Receipts::default()) };
-        (0..500).map(|_| window.exchange_id().unwrap()).collect::<std::collections::BTreeSet<_>>()
+        let exchange = |entry| {
+            let ticket = send(&mut window, Qos::ExactlyOnce, entry).unwrap();
+            answer(&mut window, Step::Received, ticket);
+            answer(&mut window, Step::Completed, ticket);
+            ticket.packet_id
+        };
+        (101..600).map(exchange).collect::<std::collections::BTreeSet<_>>()
     };
-    for number in 0..64 {
-        let after = used(Lineage(number).successor(number));
-        assert!(after.is_disjoint(&used(Lineage(number))) && !after.contains(&60_001));
-    }
+    assert!(used(Lineage(5)).is_disjoint(&used(Lineage(5 + u64::from(Lineage::PARTS)))));
 }

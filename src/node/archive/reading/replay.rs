@@ -31,10 +31,10 @@ pub(crate) struct Reader<'a> {
 
 /// The values of a replay that the queue of messages has not examined yet.
 #[derive(Default)]
-struct RecentMessages {
+pub(crate) struct RecentMessages {
     /// Where the replay began.
-    since: Position,
-    messages: VecDeque<QueuedMessage>,
+    pub(crate) since: Position,
+    pub(crate) messages: VecDeque<QueuedMessage>,
 }
 
 impl Reader<'_> {
@@ -58,7 +58,7 @@ impl Reader<'_> {
         &self,
         history: &History,
         point: Point,
-    ) -> Result<(BackupState, Vec<ReadError>, VecDeque<QueuedMessage>), ReadError> {
+    ) -> Result<(BackupState, Vec<ReadError>, RecentMessages), ReadError> {
         let mut recent = RecentMessages::default();
         let (mut state, mut avoided) = self.read(history, point, &mut recent)?;
         // Shortly after a snapshot, some of the messages precede that snapshot.
@@ -72,7 +72,7 @@ impl Reader<'_> {
                     .or_else(|_| self.read(history, point, &mut recent))?;
             }
         }
-        Ok((state, avoided, recent.messages))
+        Ok((state, avoided, recent))
     }
 
     fn read(

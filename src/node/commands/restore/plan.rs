@@ -59,7 +59,7 @@ impl Plan {
             .then(|| reader.later_rules(history, all, point))
             .transpose()?
             .unwrap_or_default();
-        let (mut state, avoided, messages) = reader.state_with_messages(history, point)?;
+        let (mut state, avoided, recent) = reader.state_with_messages(history, point)?;
         source::warn_of_avoided(&avoided);
         for error in &later.unread {
             output::note(format!(
@@ -74,7 +74,14 @@ impl Plan {
         }
         let level = state.machine.configuration().feature_level();
         let original = state.describe();
-        state.machine.queue_recent(messages);
+        if state.machine.unqueued_after().is_some_and(|after| after < recent.since) {
+            output::note(format!(
+                "warning: persistent MQTT sessions may lack messages from the seconds before entry {}, because the store has no \
+                 readable log for that time; if possible, restore to a point at least a minute later",
+                recent.since.index.entry()
+            ));
+        }
+        state.machine.queue_recent(recent.messages);
         let withdrawals = later.apply(&mut state.machine);
         let needed = state.machine.configuration().feature_level();
         if needed > level {
@@ -88,6 +95,9 @@ impl Plan {
             .map(History::end)
             .map(|(entry, time_ms)| entry_beyond(entry, time_ms, now_ms));
         state.used_entry = used.filter(|it| *it < ENTRY_MAX).max().unwrap_or(0);
+        let mut newest_first: Vec<_> = all.iter().collect();
+        newest_first.sort_by_key(|it| std::cmp::Reverse(it.end()));
+        state.relatives = newest_first.iter().map(|it| it.id.lineage).collect();
         Ok(Self { state, original, name: Some(history.name().to_owned()), withdrawals })
     }
 }

@@ -151,7 +151,9 @@ impl ClusterDuties {
             {
                 Some(self.roster.lineage)
             }
-            _ if is_over => Some(Lineage(random_number().map_err(io::Error::other)?)),
+            _ if is_over => {
+                Some(self.core.lineage().successor(random_number().map_err(io::Error::other)?, &[]))
+            }
             _ => None,
         };
         Ok((is_over, lineage))

@@ -15,6 +15,7 @@ use crate::log_state::replay::replayer::{ReplayError, Replayer, restore};
 use quorate_domain::command::entry::{Payload, wall_time_of};
 use quorate_domain::effect::Event;
 use quorate_domain::id::Index;
+use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
 use quorate_runtime::clock::wall_time_text;
 
@@ -123,16 +124,19 @@ impl OfflineReplica {
         self.snapshot_ahead().map(|id| id.index).or_else(|| self.log.next_index().checked_sub(1))
     }
 
-    /// As [`Self::state_after`], for use without the log.
-    pub(crate) fn state_with_messages(&self, entry: u64) -> Result<Machine, OfflineError> {
+    /// As [`Self::state_after`], for use without the log. The flag says whether the log had all messages that the queue lacked.
+    pub(crate) fn state_with_messages(&self, entry: u64) -> Result<(Machine, bool), OfflineError> {
         let machine = self.state_after(entry)?;
-        let first = machine
-            .unqueued_after()
-            .map(|after| after.index.entry().max(first_reachable(&self.log, &self.catalogue)));
-        let Some(first) = first.filter(|first| *first <= entry && entry < self.log.next_index())
+        let Some(after) = machine.unqueued_after().filter(|it| *it < Position::end_of_entry(entry))
         else {
-            return Ok(machine);
+            return Ok((machine, true));
         };
+        let first = after.index.entry().max(first_reachable(&self.log, &self.catalogue));
+        if first > entry || entry >= self.log.next_index() {
+            return Ok((machine, false));
+        }
+        let is_complete =
+            first.checked_sub(1).is_none_or(|before| Position::end_of_entry(before) <= after);
         drop(machine);
         let mut replayer = Replayer::at(&self.log, &self.catalogue, first).map_err(replay_fault)?;
         let mut messages = Vec::new();
@@ -145,7 +149,7 @@ impl OfflineReplica {
         }
         let mut machine = replayer.into_machine();
         machine.queue_recent(messages);
-        Ok(machine)
+        Ok((machine, is_complete))
     }
 
     /// The state after `entry`.

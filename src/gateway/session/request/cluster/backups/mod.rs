@@ -56,6 +56,10 @@ pub(in crate::session::request) async fn begin(
     let source = source.await.map_err(not_ready)?;
     let mut source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
     source.add_recent_messages(&context.replication).await;
+    if source.lacks_messages() {
+        let text = "this node does not have the newest messages for persistent MQTT sessions yet; retry, or use another node";
+        return Err(refused(ErrorCode::NotReady, text, Some(SLOT_RETRY_MS)));
+    }
     let (summary, state) = (source.summary(), context.hold(Log::Cluster, source.machine().clone()));
     let parts = source.into_parts(&context.supervisor).map_err(not_ready)?;
     let transfer = Transfer { session: reader.session, state, parts, requests };
