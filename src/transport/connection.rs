@@ -336,6 +336,13 @@ impl Connection {
 
 #[cfg(feature = "server")]
 impl quorate_runtime::memory::FlowControl for Connection {
+    #[cfg(feature = "websocket")]
+    fn charge_to(&self, account: &quorate_runtime::memory::BufferAccount) {
+        if let Inner::WebSocket(end) = &self.inner {
+            end.charge_to(account);
+        }
+    }
+
     fn set_receive_window(&self, bytes: usize) {
         match &self.inner {
             Inner::Quic(connection) => {

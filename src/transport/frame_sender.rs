@@ -15,7 +15,7 @@ use super::simulated;
 use super::websocket;
 use quorate_protocol::frame;
 #[cfg(feature = "server")]
-use quorate_runtime::memory::BufferAccount;
+use quorate_runtime::memory::{BufferAccount, SendWindow};
 
 /// Limit of bytes that wait for a flush; only a caller that does not flush exceeds it.
 pub const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -71,11 +71,15 @@ pub struct FrameSender {
     stream: SendHalf,
     /// Frames and pieces that the stream has not accepted yet, in order; `tail` follows `queue`.
     queue: VecDeque<Bytes>,
+    /// The pieces at the front of `queue` that have room in the send window.
+    admitted: usize,
     tail: BytesMut,
     queued_bytes: usize,
     bytes_max: usize,
     #[cfg(feature = "server")]
     account: Option<BufferAccount>,
+    #[cfg(feature = "server")]
+    window: SendWindow,
 }
 
 impl FrameSender {
@@ -83,11 +87,14 @@ impl FrameSender {
         Self {
             stream,
             queue: VecDeque::new(),
+            admitted: 0,
             tail: BytesMut::new(),
             queued_bytes: 0,
             bytes_max,
             #[cfg(feature = "server")]
             account: None,
+            #[cfg(feature = "server")]
+            window: SendWindow::default(),
         }
     }
 
@@ -178,16 +185,41 @@ impl FrameSender {
     pub async fn flush(&mut self) -> Result<(), SendError> {
         self.cut_tail();
         while !self.queue.is_empty() {
-            let pieces = self.queue.make_contiguous();
+            // Pieces that already count are written first, because only their acknowledgement makes room.
+            if self.admitted == 0 {
+                #[cfg(feature = "server")]
+                if self.window.is_due() && self.account.is_some() {
+                    Box::pin(self.count_unacknowledged()).await;
+                }
+                self.admitted = self.queue.len();
+            }
+            let (pieces, _) = self.queue.make_contiguous().split_at_mut(self.admitted);
             let (bytes, whole) = self.stream.write(pieces).await?;
             #[cfg(feature = "server")]
             if let Some(account) = &self.account {
                 account.transferred(bytes);
             }
             self.queue.drain(..whole);
+            self.admitted -= whole;
             self.queued_bytes = self.queued_bytes.saturating_sub(bytes);
         }
         Ok(())
+    }
+
+    #[cfg(feature = "server")]
+    async fn count_unacknowledged(&mut self) {
+        let (SendHalf::Quic(stream), Some(account), Some(last)) =
+            (&self.stream, &self.account, self.queue.back_mut())
+        else {
+            self.window = SendWindow::default();
+            return;
+        };
+        tokio::select! {
+            biased;
+            () = self.window.count(last, account) => {}
+            // An ended stream never releases its pieces. The next write reports the reason.
+            _ = async { stream.stopped().await } => {}
+        }
     }
 
     /// Bytes that the stream has not accepted yet.
@@ -232,6 +264,7 @@ impl FrameSender {
     /// Resets the stream: undelivered data is dropped, the other side receives `code`.
     pub fn reset(&mut self, code: CloseCode) {
         self.queue.clear();
+        self.admitted = 0;
         self.tail.clear();
         self.queued_bytes = 0;
         match &mut self.stream {
@@ -268,6 +301,8 @@ impl FrameSender {
 
     fn add(&mut self, bytes: usize) {
         self.queued_bytes += bytes;
+        #[cfg(feature = "server")]
+        self.window.add(bytes);
     }
 
     fn cut_tail(&mut self) {

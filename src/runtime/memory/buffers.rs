@@ -41,6 +41,7 @@ pub struct Buffers {
     capacity: Box<dyn Fn() -> u64 + Send + Sync>,
     is_scarce: AtomicBool,
     windows: SharedPool,
+    send_windows: SharedPool,
     clock: Clock,
 }
 
@@ -77,6 +78,7 @@ impl Buffers {
             capacity: Box::new(capacity),
             is_scarce: AtomicBool::new(false),
             windows: SharedPool::default(),
+            send_windows: SharedPool::default(),
             clock,
         })
     }
@@ -185,6 +187,11 @@ impl BufferAccount {
         let size =
             if is_busy { FairShare::above(windows) } else { FairShare::new(windows / 4 * 3, 0) };
         self.0.pool.windows.take(size, &self.holder(), 1)
+    }
+
+    pub(super) fn take_send_window(&self, bytes: usize) -> Option<Share> {
+        let size = FairShare::above(self.0.pool.capacity() / 4);
+        self.0.pool.send_windows.take(size, &self.holder(), bytes as u64)
     }
 
     pub(super) fn pace(&self) -> MutexGuard<'_, Pace> {

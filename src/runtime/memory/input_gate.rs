@@ -26,6 +26,7 @@ impl InputGate {
 
     pub fn charge_to(&mut self, account: BufferAccount) {
         if let Some(window) = &mut self.window {
+            window.control.charge_to(&account);
             window.widen(&account, false);
         }
         self.account = Some(account);

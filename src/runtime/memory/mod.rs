@@ -5,6 +5,7 @@ mod input_gate;
 mod ledger;
 mod pace;
 mod receive_window;
+mod send_window;
 mod shared_pool;
 
 use std::path::Path;
@@ -14,6 +15,7 @@ use rustix::process::{Resource, getrlimit};
 pub use self::buffers::{BufferAccount, Buffers, LARGE_BYTES, Reservation};
 pub use self::input_gate::InputGate;
 pub use self::receive_window::{FlowControl, NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES};
+pub use self::send_window::SendWindow;
 pub use self::shared_pool::{Holder, Share, SharedPool};
 use crate::config::settings::LimitSettings;
 use crate::control_group::Limit;

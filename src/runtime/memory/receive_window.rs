@@ -21,11 +21,14 @@ const BUSY_TIME: Duration = Duration::from_secs(1);
 pub trait FlowControl: Debug + Send + Sync {
     /// Sets the receive window. Credit that a larger window has given remains until the client has used it.
     fn set_receive_window(&self, bytes: usize);
+
+    /// Names the account for data that the connection has to take beyond its window.
+    fn charge_to(&self, _account: &BufferAccount) {}
 }
 
 #[derive(Debug)]
 pub(super) struct ReceiveWindow {
-    control: Box<dyn FlowControl>,
+    pub(super) control: Box<dyn FlowControl>,
     /// Credit cannot be taken back, so the share lasts as long as the connection.
     wide: Option<Share>,
     received_bytes: usize,

@@ -79,9 +79,8 @@ impl WebSocketDriver {
     {
         let mut silence = self.silence;
         loop {
-            // One message is still read now and then, so that the end of the connection is noticed.
-            let _ahead =
-                tokio::time::timeout(silence / 4, self.shared.wait(Multiplexer::may_receive)).await;
+            #[cfg(feature = "server")]
+            self.shared.wait(Multiplexer::may_receive).await;
             let Ok(received) = tokio::time::timeout(silence, stream.next()).await else {
                 return Closed::TimedOut;
             };

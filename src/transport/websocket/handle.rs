@@ -69,7 +69,12 @@ pub(crate) fn accepted(remote: SocketAddr) -> (End, WebSocketDriver) {
 impl End {
     #[cfg(feature = "server")]
     pub(crate) fn set_read_ahead(&self, bytes: usize) {
-        self.0.shared.lock().read_ahead_bytes = bytes;
+        self.0.shared.lock().read_ahead.bytes_max = Some(bytes);
+    }
+
+    #[cfg(feature = "server")]
+    pub(crate) fn charge_to(&self, account: &quorate_runtime::memory::BufferAccount) {
+        self.0.shared.lock().read_ahead.account = Some(account.clone());
     }
 
     /// The connection ends when it has received nothing for `silence`. A client's driver makes the node do the same.

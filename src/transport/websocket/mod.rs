@@ -19,6 +19,7 @@
 //! | `message.rs` | the grammar above |
 //! | `stream.rs` | one stream as one end sees it: its window, its next message |
 //! | `multiplexer.rs` | the streams of one end: their number and order; no I/O |
+//! | `read_ahead.rs` | how much unread data a node takes from the socket |
 //! | `handle.rs` | what `transport/` holds: connections and halves of streams |
 //! | `driver.rs` | the socket |
 //! | `dial.rs` | the way from an address to a connection, for clients |
@@ -28,6 +29,8 @@ mod driver;
 mod handle;
 mod message;
 mod multiplexer;
+#[cfg(feature = "server")]
+mod read_ahead;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,8 @@ use bytes::Bytes;
 
 use super::SocketMessage;
 use super::message::{CREDIT, END, Message, STOP, signal};
+#[cfg(feature = "server")]
+use super::read_ahead::ReadAhead;
 use super::stream::{Receiving, Sending, Stream, wake};
 use crate::connection::CloseCode;
 use crate::error::{Closed, ReceiveError, SendError};
@@ -76,8 +78,8 @@ pub(super) struct Multiplexer {
     waiters: Vec<Waker>,
     /// Waits for something to send.
     driver: Option<Waker>,
-    /// The unread data above which further messages stay in the socket.
-    pub(super) read_ahead_bytes: usize,
+    #[cfg(feature = "server")]
+    pub(super) read_ahead: ReadAhead,
     /// Waits until the socket may be read again.
     reader: Option<Waker>,
 }
@@ -94,7 +96,8 @@ impl Multiplexer {
             turn: 0,
             waiters: Vec::new(),
             driver: None,
-            read_ahead_bytes: usize::MAX,
+            #[cfg(feature = "server")]
+            read_ahead: ReadAhead::default(),
             reader: None,
         }
     }
@@ -135,6 +138,8 @@ impl Multiplexer {
             return;
         }
         (self.closed, self.last) = (Some(closed), last);
+        #[cfg(feature = "server")]
+        drop(std::mem::take(&mut self.read_ahead));
         for Stream { send, receive } in self.streams.values_mut() {
             send.iter_mut().for_each(|sending| wake(&mut sending.waker));
             receive.iter_mut().for_each(|receiving| wake(&mut receiving.waker));
@@ -222,17 +227,23 @@ impl Multiplexer {
         if receiving.has_signal() {
             wake(&mut self.driver);
         }
+        #[cfg(feature = "server")]
+        self.read_ahead.settle(self.unread());
         wake(&mut self.reader);
         Some(read)
     }
 
-    /// Whether the next message may be taken from the socket. A stream without credit needs it, because the credit may be
-    /// behind the unread data.
+    #[cfg(feature = "server")]
+    fn unread(&self) -> usize {
+        self.streams.values().filter_map(|it| Some(it.receive.as_ref()?.unread)).sum()
+    }
+
+    /// Whether the next message may be taken from the socket.
+    #[cfg(feature = "server")]
     pub(super) fn may_receive(&mut self, waker: &Waker) -> Option<()> {
-        let streams = || self.streams.values();
-        let unread: usize = streams().filter_map(|it| Some(it.receive.as_ref()?.unread)).sum();
-        let may = unread <= self.read_ahead_bytes
-            || streams().filter_map(|it| it.send.as_ref()).any(Sending::lacks_credit);
+        let lacks_credit =
+            self.streams.values().filter_map(|it| it.send.as_ref()).any(Sending::lacks_credit);
+        let may = self.read_ahead.admits(self.unread(), lacks_credit, waker);
         self.reader = (!may).then(|| waker.clone());
         may.then_some(())
     }

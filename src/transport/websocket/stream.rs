@@ -70,6 +70,7 @@ impl Sending {
         !self.next.is_empty() || (self.end.is_some() && !self.is_end_sent)
     }
 
+    #[cfg(feature = "server")]
     pub(super) fn lacks_credit(&self) -> bool {
         self.unread + MESSAGE_COST >= WINDOW_BYTES
     }

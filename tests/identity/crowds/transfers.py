@@ -3,6 +3,7 @@
 import asyncio
 import math
 import random
+import signal
 import subprocess
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
@@ -40,6 +41,7 @@ class Crowd:
     quic_program: str
     clients: list[Client] = field(default_factory=list)
     quic_retries: int = 0
+    quic_process: subprocess.Popen[str] | None = None
 
     async def log_in(self, protocol: type[Client], count: int, bytes_per_s: int = SLOW_BYTES_PER_S) -> None:
         self.clients = [protocol(self.cluster, name, self.node, bytes_per_s) for name in self.cluster.users(count)]
@@ -111,6 +113,7 @@ def over_quic(crowd: Crowd, action: str, count: int, bytes_per_s: float, paths: 
     with subprocess.Popen(
         command, cwd=cluster.directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
+        crowd.quic_process = process
         try:
             first = process.stdout.readline()
             assert first == "ready\n", first + process.stdout.read()
@@ -126,6 +129,19 @@ def over_quic(crowd: Crowd, action: str, count: int, bytes_per_s: float, paths: 
 async def quic_receive(crowd: Crowd) -> None:
     crowd.cluster.put("firmware", b"none", crowd.node)
     with over_quic(crowd, "receive", RECEIVERS, SLOW_BYTES_PER_S, ["firmware"]) as value:
+        crowd.cluster.put("firmware", value, crowd.node)
+
+
+async def quic_silent(crowd: Crowd) -> None:
+    """The clients acknowledge nothing for a while, as after a failure of their network, and small values pile up."""
+    crowd.cluster.put("firmware", b"none", crowd.node)
+    with over_quic(crowd, "receive", RECEIVERS, math.inf, ["firmware"]) as value:
+        assert crowd.quic_process
+        crowd.quic_process.send_signal(signal.SIGSTOP)
+        for start in range(0, 300_000, 4000):
+            crowd.cluster.put("firmware", b"tick" + NOISE[start : start + 4000], crowd.node)
+            await asyncio.sleep(0.1)
+        crowd.quic_process.send_signal(signal.SIGCONT)
         crowd.cluster.put("firmware", value, crowd.node)
 
 
@@ -151,6 +167,7 @@ PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
     "websocket_receive": partial(receive, WebSocket),
     "sse_receive": partial(receive, Http),
     "quic_receive": quic_receive,
+    "quic_silent": quic_silent,
     "mqtt_upload": partial(upload, Mqtt),
     "websocket_upload": partial(upload, WebSocket),
     "http_upload": partial(upload, Http),

@@ -84,7 +84,9 @@ fn is_node_full(error: &anyhow::Error) -> bool {
 
 async fn expect(events: &mut EventStream, expected: &str) -> Result<()> {
     loop {
-        if let Some(value) = events.next().await.context("the session has ended")?.as_value() {
+        if let Some(value) = events.next().await.context("the session has ended")?.as_value()
+            && !matches!(value, Value::String(text) if text.starts_with("tick"))
+        {
             ensure!(value == Value::String(expected), "the value differs");
             return Ok(());
         }
