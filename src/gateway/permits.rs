@@ -95,7 +95,8 @@ impl Permits {
     }
 }
 
-fn counted(exceeded: Exceeded) -> Exceeded {
+/// Counts a refusal in the metrics.
+pub(crate) fn counted(exceeded: Exceeded) -> Exceeded {
     metrics::limit_exceeded(exceeded.limit);
     exceeded
 }

@@ -56,7 +56,7 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// connection, and each of their event streams is a request that does not end.
 const STREAMS_MAX: u32 = 128;
 /// Bytes of the body of each of them that have come and are not read.
-const UNREAD_BYTES_MAX: u32 = 64 * 1024;
+pub(crate) const UNREAD_BYTES_MAX: u32 = 64 * 1024;
 /// The same of all of them. Large bodies that wait for a place fill half of it at most, as they would otherwise keep back
 /// those that have one.
 const ALL_UNREAD_BYTES_MAX: u32 = 2 * BODIES_MAX as u32 * UNREAD_BYTES_MAX;

@@ -4,6 +4,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
+use quorate_domain::limits::Limit;
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_protocol::ErrorCode;
 
@@ -42,6 +43,12 @@ struct Body<'a> {
 }
 
 impl Problem {
+    /// The refusal by a fixed limit. It is counted in the metrics.
+    pub(crate) fn by_limit(code: ErrorCode, limit: Limit) -> Self {
+        quorate_runtime::telemetry::metrics::limit_exceeded(limit);
+        Self::new(code, limit.exceeded())
+    }
+
     /// A refusal whose status and retry hint follow from its code.
     #[must_use]
     pub(super) fn new(code: ErrorCode, detail: impl ToString) -> Self {

@@ -26,8 +26,6 @@ const LIMITS: &[(&str, &[&str])] = &[
     ("memory for clients that read slowly or replay past events", &[]),
     ("backup downloads", &["BACKUPS_MAX"]),
     ("backup downloads per principal", &["PRINCIPAL_BACKUPS_MAX"]),
-    ("HTTP event streams per principal", &["STREAMS_MAX pool"]),
-    ("topics per HTTP event stream", &["TOPICS_MAX events"]),
     ("reference topics per view", &["VIEW_REFERENCES_MAX"]),
     ("reference topics of all views", &["REFERENCES_MAX"]),
     ("rows per branch mapping", &["MAPPING_ROWS_MAX"]),

@@ -12,7 +12,7 @@ use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::identity::Identity;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::config::settings::LimitSettings;
-use quorate_runtime::memory::MemoryPlan;
+use quorate_runtime::memory::{Holder, MemoryPlan};
 use quorate_runtime::telemetry::metrics;
 
 /// The estimated memory of a connection with the native protocol, and of any other connection.
@@ -170,6 +170,18 @@ impl Admission {
         {
             return Err(Limit::Connections.at(self.connections_max));
         }
+        let demand = Demand { total: all.bytes, own: own.bytes };
+        self.check_memory(class, demand, state_bytes)
+            .map_err(|capacity| Limit::ConnectionMemory.at(capacity / kind.bytes(class)))
+    }
+
+    /// The error is the memory for the connections of the class.
+    fn check_memory(
+        &self,
+        class: ClientClass,
+        demand: Demand,
+        state_bytes: u64,
+    ) -> Result<(), u64> {
         let capacity = match class {
             ClientClass::EndUser => {
                 self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes)
@@ -177,10 +189,33 @@ impl Admission {
             _ => self.plan.connection_bytes(state_bytes),
         };
         let by_memory = FairShare::new(capacity, RESERVE_BYTES).with_unit(BUSY_NATIVE_BYTES);
-        match by_memory.admits(class, Demand { total: all.bytes, own: own.bytes }) {
-            true => Ok(()),
-            false => Err(Limit::ConnectionMemory.at(capacity / kind.bytes(class))),
+        if by_memory.admits(class, demand) { Ok(()) } else { Err(capacity) }
+    }
+
+    /// Changes the size of a [`MemoryClaim`](super::memory_claim::MemoryClaim). Only growth can fail.
+    pub(super) fn resize(
+        &self,
+        holder: &Holder,
+        before: u64,
+        after: u64,
+        state_bytes: u64,
+    ) -> Result<(), Exceeded> {
+        let mut counts = self.lock();
+        let own = counts.by_principal.get(&holder.principal).map_or(0, |it| it.0.bytes);
+        let [total, own] = [counts.all.bytes, own].map(|it| it - before + after);
+        if after > before {
+            self.check_memory(holder.class, Demand { total, own }, state_bytes)
+                .map_err(|capacity| Limit::HttpBytes.at(capacity))?;
         }
+        counts.all.bytes = total;
+        self.bytes.store(total, Ordering::Relaxed);
+        match own {
+            0 => drop(counts.by_principal.remove(&holder.principal)),
+            _ => {
+                counts.by_principal.entry(Arc::clone(&holder.principal)).or_default().0.bytes = own
+            }
+        }
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Counts> {
@@ -241,5 +276,27 @@ impl GatewayContext {
                 )
             },
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::limits::GatewayLimits;
+    use crate::permits::tests::after_a_crowd;
+
+    #[test]
+    fn claims_share_the_memory_of_connections() {
+        const STEP: u64 = 64 * 1024;
+        let limits =
+            LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
+        let admission = Admission::new(&limits, MemoryPlan::of(&limits));
+        let (first, others) = after_a_crowd(|holder| admission.resize(holder, 0, STEP, 0).ok());
+        assert_eq!((first as u64 * STEP, others), (256 << 20, [true; 3]));
+        let largest = Holder { class: ClientClass::EndUser, principal: "0".into() };
+        admission.resize(&largest, 256 << 20, 0, 0).unwrap();
+        assert!(
+            admission.bytes() < RESERVE_BYTES && !admission.lock().by_principal.contains_key("0")
+        );
     }
 }

@@ -61,7 +61,7 @@ impl Default for GatewayLimits {
 }
 
 /// Reads of one session that may be unanswered.
-pub const READS_MAX: usize = 64;
+pub const READS_MAX: usize = quorate_domain::limits::Limit::SessionReads.fixed();
 /// Fetches of one session that are evaluated, or whose rows wait to be sent; further ones wait.
 pub(crate) const FETCHES_UNSENT_MAX: usize = 4;
 /// The longest that a request to another client may take.

@@ -4,6 +4,7 @@ pub mod admission;
 mod credentials;
 pub(crate) mod heartbeats;
 mod limits;
+pub mod memory_claim;
 mod shutdown;
 mod uptime;
 mod worker_load;

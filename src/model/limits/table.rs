@@ -30,6 +30,8 @@ pub enum Source {
     FourTimes(&'static str),
     /// The security rule `limit each identity`.
     Rule,
+    /// A quota in the security rules.
+    Quota,
     /// The memory that the topics leave.
     Memory,
 }
@@ -65,7 +67,7 @@ macro_rules! limits {
 
             /// The description of the limit.
             #[must_use]
-            pub fn row(self) -> Row {
+            pub const fn row(self) -> Row {
                 use Scope::*;
                 use Source::*;
                 match self {
@@ -95,6 +97,10 @@ limits! {
         "properties", "use fewer properties";
     UnreadAnswerBytes = "unread_answer_bytes", Session, Fixed(super::ANSWER_DETAILS_BYTES_MAX),
         "bytes of unread answers to removals", "wait for the answers to earlier removals";
+    SessionReads = "session_reads", Session, Fixed(64),
+        "unanswered reads (and as many requests)", "wait for the earlier answers";
+    WaitingHttpRequests = "waiting_http_requests", Session, Fixed(1_024),
+        "waiting HTTP requests", "send fewer requests at a time";
     MqttFilters = "mqtt_filters", Session, Setting("mqtt.filters_max"),
         "MQTT filters", "use wildcards";
     PrincipalNameBytes = "principal_name_bytes", Item("principal name"), Fixed(super::PRINCIPAL_BYTES_MAX),
@@ -111,6 +117,24 @@ limits! {
         "items", "send several smaller requests";
     RemoteTopics = "remote_topics", Item("remote server"), Fixed(super::REMOTE_TOPICS_MAX),
         "copied topics", "use a narrower selector";
+    BranchQuota = "branch_quota", Item("branch"), Quota,
+        "topics or bytes", "remove topics or shorten values";
+    StreamTopics = "stream_topics", Item("event stream"), Fixed(20_000),
+        "topics", "use a narrower selector";
+    LargeBodies = "large_bodies", Item("HTTP connection"), Fixed(8),
+        "large bodies at a time", "wait for the earlier responses";
+    HttpSessions = "http_sessions", Item("node"), Fixed(1_024),
+        "HTTP clients that are logging in or are busy backends", "retry later";
+    HttpRequestRate = "http_request_rate", Principal, Fixed(2_000),
+        "HTTP requests a second to one node", "send many values in one request";
+    TicketRate = "ticket_rate", Principal, Fixed(8),
+        "own tickets a second", "request tickets for named users";
+    UnusedTickets = "unused_tickets", Principal, Fixed(512),
+        "unused tickets", "request tickets for named users";
+    ConsoleLoginRate = "console_login_rate", Principal, Fixed(1),
+        "console login a minute (after the first 16)", "retry later";
+    EventStreams = "event_streams", Principal, Fixed(512),
+        "event streams from one node", "give each user an identity";
     RoleConnections = "role_connections", Principal, Rule,
         "connections to one node", "close a connection";
     RoleSessions = "role_sessions", Principal, Rule,
@@ -133,6 +157,8 @@ limits! {
         "connections", "close unused connections";
     ConnectionMemory = "connection_memory", NodePool, Memory,
         "connections", "close unused connections";
+    HttpBytes = "http_bytes", NodePool, Memory,
+        "bytes for connections with their parallel requests and streamed topics", "use fewer requests at a time or narrower selectors";
     BufferBytes = "buffer_bytes", NodePool, Memory,
         "bytes of large messages in transit", "send and read large messages faster";
     RequestBytes = "request_bytes", NodePool, Memory,
@@ -199,10 +225,16 @@ impl Limit {
         Exceeded { limit: self, value: u32::try_from(value).unwrap_or(u32::MAX) }
     }
 
+    /// The value of a [fixed](Source::Fixed) limit.
+    #[must_use]
+    pub const fn fixed(self) -> usize {
+        if let Source::Fixed(value) = self.row().source { value } else { usize::MAX }
+    }
+
     /// The refusal by a [fixed](Source::Fixed) limit.
     #[must_use]
     pub fn exceeded(self) -> Exceeded {
-        self.at(if let Source::Fixed(value) = self.row().source { value as u64 } else { u64::MAX })
+        self.at(self.fixed() as u64)
     }
 
     /// Compares an amount with a [fixed](Source::Fixed) limit.
@@ -248,6 +280,7 @@ impl fmt::Display for Exceeded {
             Source::Setting(key) => write!(to, ", or raise the setting {key} = {value}"),
             Source::FourTimes(key) => write!(to, ", or raise the setting {key} = {}", value / 4),
             Source::Rule => to.write_str(", or raise the limit of the role in the security rules"),
+            Source::Quota => to.write_str(", or raise the quota in the security rules"),
             Source::Memory => to.write_str(", or give the nodes more memory"),
         }
     }

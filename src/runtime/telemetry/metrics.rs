@@ -296,6 +296,7 @@ pub fn buffer_memory(used_bytes: u64, limit_bytes: u64, waiting: usize) {
 /// A command was refused because its branch is full.
 pub fn quota_refused() {
     counter!("quorate_quota_refusals_total").increment(1);
+    limit_exceeded(Limit::BranchQuota);
 }
 
 /// A request on the port for browsers was answered with an error; `status` is that of HTTP.

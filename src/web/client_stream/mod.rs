@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::Limit;
 use quorate_gateway::context::GatewayContext;
 use quorate_gateway::context::admission::{ConnectionKind, ConnectionSlot};
 use quorate_gateway::tcp::REFUSED_PAUSE;
@@ -25,7 +26,7 @@ use quorate_transport::ConnectionPermit;
 /// A connection on which no byte moves in either direction for so long is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Large bodies of requests that one connection of HTTP/2 has in memory.
-pub(super) const BODIES_MAX: usize = 8;
+pub(super) const BODIES_MAX: usize = Limit::LargeBodies.fixed();
 /// From so many bytes on a body is large.
 const LARGE_BODY_BYTES: u64 = 64 * 1024;
 
@@ -39,6 +40,8 @@ pub(super) struct ClientConnection {
     /// When the client last broke a limit or a rule.
     refused_at: Mutex<Option<Instant>>,
     bodies: Arc<Semaphore>,
+    /// The one request whose memory is part of the cost of the connection.
+    pub(super) free_request: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     /// Counts it for the principal of its first request.
@@ -57,6 +60,7 @@ impl ClientConnection {
             moves,
             refused_at: Mutex::default(),
             bodies,
+            free_request: Arc::new(Semaphore::new(1)),
             reads_last: AtomicBool::new(false),
             slot: OnceLock::new(),
             _placement: Placement::default(),
@@ -108,10 +112,10 @@ impl ClientConnection {
         if body.size_hint().upper().is_some_and(|most| most < LARGE_BODY_BYTES) {
             return Ok(None);
         }
-        Arc::clone(&self.bodies).try_acquire_owned().map(Some).map_err(|_| {
-            let text = format!("a connection can send at most {BODIES_MAX} large bodies at a time");
-            Problem::new(ErrorCode::TooManyRequests, text)
-        })
+        Arc::clone(&self.bodies)
+            .try_acquire_owned()
+            .map(Some)
+            .map_err(|_| Problem::by_limit(ErrorCode::TooManyRequests, Limit::LargeBodies))
     }
 
     /// The client has a session: the connection does not count towards the limits for unknown ones any more, unless it is

@@ -23,6 +23,7 @@ use crate::credentials::ticket_users::TicketUser;
 use crate::pool::Account;
 use crate::problem::Problem;
 use quorate_domain::id::NodeId;
+use quorate_domain::limits::Limit;
 use quorate_gateway::session::credentials::secret::{Secret, hexadecimal};
 use quorate_protocol::ErrorCode;
 use quorate_protocol::handshake::Credentials;
@@ -221,10 +222,7 @@ impl Tickets {
         let sealed = ticket.seal(content).ok_or_else(failed)?;
         let (name, is_for_user, now) = (ticket.name(), content.user.is_some(), self.clock.now());
         let mut table = self.lock(now);
-        let too_many = || {
-            let text = "this principal has too many unused tickets";
-            Problem::new(ErrorCode::TooManyRequests, text)
-        };
+        let too_many = || Problem::by_limit(ErrorCode::TooManyRequests, Limit::UnusedTickets);
         let permit =
             if is_for_user { None } else { Some(account.hold_ticket().ok_or_else(too_many)?) };
         let place = table.rooms.of(is_for_user).enter(principal, name, TICKET_BYTES + sealed.len());

@@ -13,13 +13,15 @@ use crate::events::record::RECORDS;
 use crate::events::text::EventText;
 use crate::events::writer::EventWriter;
 use crate::events::{RETRY_MS, last_event};
-use crate::pool::{STREAMS_MAX, Taken, TopicRoom};
+use crate::pool::Taken;
 use crate::problem::Problem;
 use crate::{WebContext, http_hello, open_in_turn, open_session};
 use quorate_domain::id::Position;
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::Limit;
 use quorate_domain::session::record::Session as Record;
 use quorate_gateway::context::admission::ConnectionKind;
+use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_gateway::session::open::{ClientAddress, Opened};
 use quorate_gateway::session::refusal::OpenRefused;
 use quorate_gateway::session::registry::Ending;
@@ -171,7 +173,7 @@ async fn serve(
     begun: Begun,
     parts: mpsc::Sender<Bytes>,
 ) -> Result<(), (Begun, Problem)> {
-    let (permit, room) = match admit(context, &session, &asked.client) {
+    let permit = match admit(context, &session, &asked.client) {
         Ok(admitted) => admitted,
         Err(problem) => {
             let _nobody_reads_it = session.end(End::Goodbye);
@@ -185,7 +187,7 @@ async fn serve(
         session,
         responses: Vec::new(),
         begun: Some(begun),
-        text: Some(EventText::new(continues, request, room).with_batches(asked.batches)),
+        text: Some(EventText::new(continues, request).with_batches(asked.batches)),
         writer: None,
         parts,
         is_inside_event: Arc::default(),
@@ -233,22 +235,20 @@ async fn superseded(context: &WebContext, ticket: Option<Redeemed>) {
     }
 }
 
-/// Whether the principal of a session may have one more stream, and the room for its topics.
+/// Whether the principal of a session may have one more stream.
 fn admit(
     context: &WebContext,
     session: &Session,
     client: &ClientAddress,
-) -> Result<(OwnedSemaphorePermit, TopicRoom), Problem> {
+) -> Result<OwnedSemaphorePermit, Problem> {
     let (gateway, now) = (&context.gateway, context.gateway.clock.now());
     let view = gateway.replication.view();
     let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
     let account = context.pool.account(principal, client, now);
     account.take(Taken::Request, now)?;
-    let permit = account.open_stream().ok_or_else(|| {
-        let text = format!("a principal can have at most {STREAMS_MAX} event streams");
-        Problem::new(ErrorCode::TooManyRequests, text)
-    })?;
-    Ok((permit, account.topic_room()))
+    account
+        .open_stream()
+        .ok_or_else(|| Problem::by_limit(ErrorCode::TooManyRequests, Limit::EventStreams))
 }
 
 /// Completes when the writer has ended by itself.
@@ -302,6 +302,10 @@ impl EventStream {
                     let (context, parts) = (Arc::clone(&self.context.gateway), self.parts.clone());
                     let session = self.session.id();
                     let writer = EventWriter {
+                        claim: MemoryClaim::new(
+                            &self.context.gateway,
+                            self.session.buffers().holder(),
+                        ),
                         context,
                         session,
                         text,

@@ -20,22 +20,19 @@ use bytes::{BufMut, BytesMut};
 
 use crate::events::NOWHERE;
 use crate::events::record::{Place, Record};
-use crate::pool::TopicRoom;
 use quorate_domain::id::{Lineage, Position, TopicId};
+use quorate_domain::limits::Limit;
 use quorate_protocol::json::put_text;
 use quorate_runtime::entropy::HashMap;
 
 /// Topics that one stream knows: the node remembers the path of each.
-pub(super) const TOPICS_MAX: usize = 20_000;
+const TOPICS_MAX: usize = Limit::StreamTopics.fixed();
+/// The memory of one place in the table of topics.
+const PLACE_BYTES: usize = 32;
 
 /// The client has selected more topics than the node remembers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TooManyTopics {
-    /// Than [`TOPICS_MAX`].
-    OfStream,
-    /// With the other streams of its principal.
-    OfPrincipal,
-}
+pub(super) struct TooManyTopics;
 
 /// One stream, as far as it has been written.
 #[derive(Debug)]
@@ -43,7 +40,7 @@ pub(super) struct EventText {
     lineage: Lineage,
     /// The paths under which the client knows its topics.
     topics: HashMap<TopicId, Box<str>>,
-    room: TopicRoom,
+    path_bytes: usize,
     /// The client has received everything up to where the stream begins.
     continues: bool,
     /// So it knows the first topics.
@@ -82,11 +79,11 @@ impl EventText {
     /// A stream that begins with initial values, or continues after a position. `selection`: the request that
     /// selects its topics.
     #[must_use]
-    pub(super) fn new(continues: bool, selection: u64, room: TopicRoom) -> Self {
+    pub(super) fn new(continues: bool, selection: u64) -> Self {
         Self {
             lineage: Lineage::default(),
             topics: HashMap::default(),
-            room,
+            path_bytes: 0,
             continues,
             knows_initial: continues,
             selection: Some(selection),
@@ -117,12 +114,16 @@ impl EventText {
     pub(super) fn introduce(&mut self, topic: TopicId, path: &str) -> Result<bool, TooManyTopics> {
         let count = self.topics.len() + 1;
         if count > TOPICS_MAX && !self.topics.contains_key(&topic) {
-            return Err(TooManyTopics::OfStream);
+            return Err(TooManyTopics);
         }
-        if !self.room.has_room_for(count.min(TOPICS_MAX)) {
-            return Err(TooManyTopics::OfPrincipal);
-        }
-        Ok(self.topics.insert(topic, path.into()).is_none())
+        let former = self.topics.insert(topic, path.into());
+        self.path_bytes = self.path_bytes + path.len() - former.as_deref().map_or(0, str::len);
+        Ok(former.is_none())
+    }
+
+    /// The estimated memory of the known topics. The allocator rounds each path up.
+    pub(super) fn bytes(&self) -> usize {
+        self.topics.capacity() * PLACE_BYTES + self.path_bytes / 4 * 5
     }
 
     /// Appends the events of a record, if the client needs any.
@@ -178,6 +179,7 @@ impl EventText {
             }
             Record::Removed { place, topic, is_too_slow, json } => {
                 if let Some(path) = self.topics.remove(&topic) {
+                    self.path_bytes -= path.len();
                     // The client would have to receive the topic again from its current value.
                     self.without_ids |= is_too_slow;
                     self.put_event(out, "removed", Some(&path), json, self.id_of(place));
@@ -213,6 +215,7 @@ impl EventText {
     fn reset(&mut self, position: Position, lineage: Lineage) {
         self.lineage = lineage;
         self.topics.clear();
+        self.path_bytes = 0;
         self.continues = false;
         self.knows_initial = false;
         self.initial = Initial::Due(position);
@@ -308,8 +311,6 @@ mod tests {
 
     use super::*;
     use crate::events::record::RECORDS;
-    use crate::pool::SessionPool;
-    use crate::pool::tests::account;
     use quorate_domain::id::Index;
     use quorate_domain::topic::headers::Headers;
     use quorate_domain::topic::info::TopicInfo;
@@ -320,10 +321,6 @@ mod tests {
     use quorate_protocol::handshake::ResetReason;
 
     const TOPIC: TopicId = TopicId(17);
-
-    fn room() -> TopicRoom {
-        account(&SessionPool::new()).topic_room()
-    }
 
     fn gold() -> TopicInfo {
         TopicInfo {
@@ -365,15 +362,15 @@ mod tests {
     }
 
     fn begun(continues: bool) -> EventText {
-        let mut text = EventText::new(continues, 1, room());
+        let mut text = EventText::new(continues, 1);
         written(&mut text, begin());
         text
     }
 
     #[test]
     fn a_page_that_has_only_a_part_does_not_continue() {
-        assert_eq!(written(&mut EventText::new(false, 1, room()), begin()), "id: 0:0\n\n");
-        assert_eq!(written(&mut EventText::new(true, 1, room()), begin()), "");
+        assert_eq!(written(&mut EventText::new(false, 1), begin()), "id: 0:0\n\n");
+        assert_eq!(written(&mut EventText::new(true, 1), begin()), "");
     }
 
     #[test]
@@ -477,6 +474,6 @@ mod tests {
             text.introduce(TopicId(number), "a").unwrap();
         }
         assert_eq!(text.introduce(TopicId(0), "a"), Ok(false));
-        assert_eq!(text.introduce(TopicId(u64::MAX), "a"), Err(TooManyTopics::OfStream));
+        assert_eq!(text.introduce(TopicId(u64::MAX), "a"), Err(TooManyTopics));
     }
 }

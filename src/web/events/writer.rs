@@ -6,11 +6,14 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::events::record::{RECORDS, Record};
-use crate::events::text::{EventText, TOPICS_MAX, TooManyTopics};
+use crate::events::text::{EventText, TooManyTopics};
 use crate::events::{FULL_RETRY_MS, LONG_RETRY_MS, last_event};
+use crate::problem::Problem;
 use quorate_domain::id::{Position, SessionId, TopicId};
+use quorate_domain::limits::{Exceeded, Limit};
 use quorate_domain::topic::info::TopicInfo;
 use quorate_gateway::context::GatewayContext;
+use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_gateway::delivery::event_source::{Delivery, EventSource};
 use quorate_gateway::delivery::subscriber::BulkOrder;
 use quorate_gateway::delivery::subscriber::initial_pages::InitialPages;
@@ -23,12 +26,14 @@ enum Stopped {
     /// Nobody reads it, or its initial values are read too slowly.
     Gone,
     /// It has more topics than the node remembers.
-    TooManyTopics(TooManyTopics),
+    TooManyTopics,
+    /// The node has no memory for its topics.
+    NoMemory(Exceeded),
 }
 
 impl From<TooManyTopics> for Stopped {
-    fn from(why: TooManyTopics) -> Self {
-        Self::TooManyTopics(why)
+    fn from(_: TooManyTopics) -> Self {
+        Self::TooManyTopics
     }
 }
 
@@ -37,6 +42,8 @@ pub(super) struct EventWriter {
     pub(super) context: Arc<GatewayContext>,
     pub(super) session: SessionId,
     pub(super) text: EventText,
+    /// Covers the topics that `text` knows.
+    pub(super) claim: MemoryClaim,
     /// Where the connection takes them.
     pub(super) parts: mpsc::Sender<Bytes>,
     /// Whether the last part has ended inside an event. Nothing else may be sent then, or while this is locked.
@@ -66,26 +73,24 @@ impl EventWriter {
                     written
                 }
             };
-            match written {
-                Ok(()) => {}
+            let refused = match written {
+                Ok(()) => continue,
                 Err(Stopped::Gone) => return,
-                Err(Stopped::TooManyTopics(why)) => {
-                    let refused = match why {
-                        TooManyTopics::OfStream => {
-                            let text =
-                                format!("an event stream can have at most {TOPICS_MAX} topics");
-                            last_event("refused", ErrorCode::TooMany, &text, LONG_RETRY_MS)
-                        }
-                        TooManyTopics::OfPrincipal => {
-                            let text = "the event streams of this principal have too many topics";
-                            last_event("parked", ErrorCode::TooManyRequests, text, FULL_RETRY_MS)
-                        }
-                    };
-                    // A client that is gone needs no reason.
-                    let _ = self.parts.send(refused).await;
-                    return;
+                Err(Stopped::TooManyTopics) => {
+                    let problem = Problem::by_limit(ErrorCode::TooMany, Limit::StreamTopics);
+                    last_event("refused", problem.code, &problem.detail, LONG_RETRY_MS)
                 }
-            }
+                Err(Stopped::NoMemory(exceeded)) => last_event(
+                    "parked",
+                    ErrorCode::TooManyRequests,
+                    &exceeded.to_string(),
+                    FULL_RETRY_MS,
+                ),
+            };
+            drop((self.text, self.claim));
+            // A client that is gone needs no reason.
+            let _ = self.parts.send(refused).await;
+            return;
         }
     }
 
@@ -108,7 +113,7 @@ impl EventWriter {
     }
 
     /// The events of whole records. Only the removal of an unknown topic waits, for the journal.
-    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<Vec<Bytes>, TooManyTopics> {
+    async fn text_of(&mut self, chunks: Vec<Bytes>) -> Result<Vec<Bytes>, Stopped> {
         let mut texts = Vec::new();
         for chunk in chunks {
             let mut out = BytesMut::new();
@@ -121,6 +126,7 @@ impl EventWriter {
                 }
                 self.text.put(&mut out, record)?;
             }
+            self.claim.resize(self.text.bytes()).map_err(Stopped::NoMemory)?;
             if !out.is_empty() {
                 texts.push(self.buffers.share(out.freeze()));
             }

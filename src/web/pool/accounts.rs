@@ -8,23 +8,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::problem::Problem;
+use quorate_domain::limits::Limit;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::rate_limit::{Quota, RateLimiter};
 
 /// Requests of one principal.
-const REQUESTS: Quota = Quota { count: 4_000, per_s: 2_000 };
+const REQUESTS: Quota = Quota { count: 4_000, per_s: Limit::HttpRequestRate.fixed() as u32 };
 /// Tickets that one principal draws.
-const TICKETS: Quota = Quota { count: 64, per_s: 8 };
+const TICKETS: Quota = Quota { count: 64, per_s: Limit::TicketRate.fixed() as u32 };
 /// Valid tickets of one principal: more than it draws in the time for which an unused one is valid.
-const PRINCIPAL_TICKETS_MAX: usize = 512;
+const PRINCIPAL_TICKETS_MAX: usize = Limit::UnusedTickets.fixed();
 /// Log-ins of one principal, each of which adds a token to the rules; the rate is per minute.
-const LOG_INS: Quota = Quota { count: 16, per_s: 1 };
+const LOG_INS: Quota = Quota { count: 16, per_s: Limit::ConsoleLoginRate.fixed() as u32 };
 /// Open event streams of one principal: an office may be behind one, with several pages at each desk.
-pub(crate) const STREAMS_MAX: usize = 512;
-/// Topics that all of them know, for each of which the node remembers the path. A stream takes room for so many at once.
-const KNOWN_TOPICS_MAX: usize = 640 * KNOWN_TOPICS_STEP;
-const KNOWN_TOPICS_STEP: usize = 512;
+const STREAMS_MAX: usize = Limit::EventStreams.fixed();
 /// Large bodies and long lines of one principal that are being received. Further ones wait, and nothing else does: a client
 /// may take a minute to send one.
 const LARGE_BODIES_MAX: usize = 16;
@@ -34,8 +32,6 @@ const SMALL_BODIES_MAX: usize = 1_024;
 const VALUES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// They are counted in units of so many bytes.
 const VALUES_UNIT_BYTES: usize = 1024;
-/// Requests of one principal of whose answers much waits to be read.
-const UNREAD_MAX: usize = 4;
 /// So many accounts are kept before idle ones are looked for.
 const SWEEP_ACCOUNTS_MIN: usize = 4_096;
 /// Accounts that a sweep keeps only for their rates. If there are more, it drops them, which gives each of their principals
@@ -57,23 +53,14 @@ pub(crate) struct Account {
     created: Instant,
     used: Mutex<Used>,
     streams: Arc<Semaphore>,
-    known_topics: Arc<Semaphore>,
     valid_tickets: Arc<Semaphore>,
     bodies: Arc<Semaphore>,
     small_bodies: Arc<Semaphore>,
     values: Arc<Semaphore>,
-    unread: Arc<Semaphore>,
 }
 
 /// Room for a value among those of its principal, until its command has been answered.
 pub(crate) type ValueRoom = Arc<OwnedSemaphorePermit>;
-
-/// Room for the topics that one event stream knows, among those of all streams of its principal.
-#[derive(Debug)]
-pub(crate) struct TopicRoom {
-    all: Arc<Semaphore>,
-    held: Vec<OwnedSemaphorePermit>,
-}
 
 #[derive(Debug, Default)]
 struct Used {
@@ -135,24 +122,12 @@ impl Table {
 impl Account {
     fn new(created: Instant) -> Self {
         let streams = Arc::new(Semaphore::new(STREAMS_MAX));
-        let known_topics = Arc::new(Semaphore::new(KNOWN_TOPICS_MAX));
         let valid_tickets = Arc::new(Semaphore::new(PRINCIPAL_TICKETS_MAX));
         let bodies = Arc::new(Semaphore::new(LARGE_BODIES_MAX));
         let small_bodies = Arc::new(Semaphore::new(SMALL_BODIES_MAX));
         let values = Arc::new(Semaphore::new(VALUES_BYTES_MAX / VALUES_UNIT_BYTES));
-        let unread = Arc::new(Semaphore::new(UNREAD_MAX));
         let used = Mutex::default();
-        Self {
-            created,
-            used,
-            streams,
-            known_topics,
-            valid_tickets,
-            bodies,
-            small_bodies,
-            values,
-            unread,
-        }
+        Self { created, used, streams, valid_tickets, bodies, small_bodies, values }
     }
 
     /// Takes one more.
@@ -171,23 +146,18 @@ impl Account {
             return Ok(());
         }
         let wait = limiter.next_at(quota).map(|at| at.saturating_duration_since(time) * unit);
-        let text = match what {
-            Taken::Request => "too many requests from this principal",
-            Taken::Ticket => "too many tickets for this principal",
-            Taken::LogIn => "too many logins for this principal",
+        let limit = match what {
+            Taken::Request => Limit::HttpRequestRate,
+            Taken::Ticket => Limit::TicketRate,
+            Taken::LogIn => Limit::ConsoleLoginRate,
         };
         let retry_ms = u32::try_from(wait.unwrap_or_default().as_millis()).ok();
-        Err(Problem { retry_ms, ..Problem::new(ErrorCode::TooManyRequests, text) })
+        Err(Problem { retry_ms, ..Problem::by_limit(ErrorCode::TooManyRequests, limit) })
     }
 
     /// The right to one more event stream; none if there are too many.
     pub(crate) fn open_stream(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.streams).try_acquire_owned().ok()
-    }
-
-    /// Room for the topics of one more event stream.
-    pub(crate) fn topic_room(&self) -> TopicRoom {
-        TopicRoom { all: Arc::clone(&self.known_topics), held: Vec::new() }
     }
 
     /// The right to one more valid ticket; none if there are too many.
@@ -214,12 +184,6 @@ impl Account {
         Arc::clone(&self.values).acquire_many_owned(units).await.ok().map(Arc::new)
     }
 
-    /// Waits until one more request may have many answers that its client has not read.
-    pub(crate) async fn unread_answers(&self) -> Option<OwnedSemaphorePermit> {
-        // It is never closed.
-        Arc::clone(&self.unread).acquire_owned().await.ok()
-    }
-
     /// A clock that advances a second each minute.
     fn in_minutes(&self, now: Instant) -> Instant {
         self.created + now.saturating_duration_since(self.created) / 60
@@ -237,19 +201,6 @@ impl Account {
         used.requests.is_idle(now)
             && used.tickets.is_idle(now)
             && used.log_ins.is_idle(self.in_minutes(now))
-    }
-}
-
-impl TopicRoom {
-    /// Whether the stream may know so many topics.
-    #[must_use]
-    pub(crate) fn has_room_for(&mut self, topics: usize) -> bool {
-        while self.held.len() * KNOWN_TOPICS_STEP < topics {
-            let more = Arc::clone(&self.all).try_acquire_many_owned(KNOWN_TOPICS_STEP as u32);
-            let Ok(more) = more else { return false };
-            self.held.push(more);
-        }
-        true
     }
 }
 
@@ -292,24 +243,6 @@ mod tests {
         let shared: Vec<_> =
             (0..99).filter_map(|_| accounts.of("", None, now).open_stream()).collect();
         assert_eq!(shared.len(), 99);
-    }
-
-    #[test]
-    fn the_topics_that_all_event_streams_of_a_principal_know_are_limited() {
-        let (accounts, now) = (Accounts::default(), Clock::system().now());
-        let ann = accounts.of("ann", None, now);
-        // Many that know little, and a few that know much.
-        let mut small: Vec<_> = (0..STREAMS_MAX).map(|_| ann.topic_room()).collect();
-        assert!(small.iter_mut().all(|room| room.has_room_for(100)));
-        let mut large = ann.topic_room();
-        assert!(large.has_room_for(20_000) && large.has_room_for(20_000));
-        assert!(!large.has_room_for(KNOWN_TOPICS_MAX));
-        assert!(!ann.topic_room().has_room_for(1), "it has taken the rest");
-        drop(large);
-        assert!(ann.topic_room().has_room_for(20_000));
-        drop(small);
-        let mut large: Vec<_> = (0..16).map(|_| ann.topic_room()).collect();
-        assert!(large.iter_mut().all(|room| room.has_room_for(20_000)));
     }
 
     #[tokio::test(start_paused = true)]

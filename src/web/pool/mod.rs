@@ -11,6 +11,7 @@ mod accounts;
 mod commands;
 mod download;
 mod driver;
+mod request_memory;
 mod requester;
 mod upload;
 
@@ -27,6 +28,7 @@ use crate::pool::accounts::Accounts;
 use crate::pool::driver::{Asked, Start};
 use crate::problem::Problem;
 use quorate_domain::id::SessionId;
+use quorate_domain::limits::{ClientClass, Limit};
 use quorate_domain::security::revisions::VersionedStore;
 use quorate_gateway::session::credentials::authenticate::check_rules;
 use quorate_gateway::session::credentials::external::is_token;
@@ -37,17 +39,17 @@ use quorate_protocol::handshake::Credentials;
 use quorate_runtime::entropy::HashMap;
 use quorate_runtime::memory::BufferAccount;
 
-pub(crate) use accounts::{Account, STREAMS_MAX, Taken, TopicRoom, ValueRoom};
+pub(crate) use accounts::{Account, Taken, ValueRoom};
 pub(crate) use driver::{CommandAnswer, Order, Page};
 pub(crate) use requester::{Requester, Submitted, in_turn};
 pub(crate) use upload::Upload;
 
 /// Sessions of the pool.
-const CALLERS_MAX: usize = 1_024;
+const CALLERS_MAX: usize = Limit::HttpSessions.fixed();
 /// Sessions of one network. While the pool is full, the ones that it has above that make room first, used or not.
 const NETWORK_CALLERS_MAX: usize = CALLERS_MAX / 8;
 /// Requests that wait for one session before it takes them.
-const WAITING_MAX: usize = 1_024;
+const WAITING_MAX: usize = Limit::WaitingHttpRequests.fixed();
 /// While the pool is full, a session that no request has used for so long makes room.
 const UNUSED_TIME: Duration = Duration::from_secs(1);
 /// For so long credentials are not checked again, if the rules have not changed. Other authentication
@@ -231,16 +233,23 @@ fn make_room(pool: &mut HashMap<[u8; 32], Pooled>, now: Instant) -> Result<(), P
         let count = pooled.network.and_then(|network| counts.get(&network));
         count.is_some_and(|count| *count > NETWORK_CALLERS_MAX)
     };
-    let may_end = |pooled: &Pooled| is_over(pooled) || now >= pooled.used_at + UNUSED_TIME;
+    // The class of the new client is unknown yet. A displaced session finishes its requests, and the next one opens another.
+    let is_end_user = |pooled: &Pooled| {
+        pooled
+            .caller
+            .admitted
+            .get()
+            .is_some_and(|it| it.buffers.holder().class == ClientClass::EndUser)
+    };
+    let may_end = |pooled: &Pooled| {
+        is_over(pooled) || now >= pooled.used_at + UNUSED_TIME || is_end_user(pooled)
+    };
     let unused = pool.iter().filter(|(_, pooled)| may_end(pooled));
     let longest = unused.min_by_key(|(_, pooled)| (!is_over(pooled), pooled.used_at));
     let longest = longest.map(|(tag, _)| *tag);
     match longest.and_then(|tag| pool.remove(&tag)) {
         Some(_ends) => Ok(()),
-        None => {
-            let text = "the node has reached its limit of HTTP clients; retry later";
-            Err(Problem::new(ErrorCode::TooManySessions, text))
-        }
+        None => Err(Problem::by_limit(ErrorCode::TooManySessions, Limit::HttpSessions)),
     }
 }
 
@@ -329,7 +338,7 @@ pub(crate) mod tests {
         let account = SessionPool::new().account("ann", &client("10.0.0.1:1"), now);
         let (open, ends) = watch::channel(());
         let pool = quorate_runtime::memory::Buffers::new(Clock::system(), || 0);
-        let buffers = pool.account("".into(), quorate_domain::limits::ClientClass::EndUser, || ());
+        let buffers = pool.account("".into(), ClientClass::EndUser, || ());
         caller.admitted.set(Admitted { session: SessionId(1), account, buffers, ends }).unwrap();
         received.close();
         let early = tokio::time::timeout(Duration::from_secs(1), caller.ended()).await;
@@ -366,5 +375,32 @@ pub(crate) mod tests {
         make_room(&mut pool, now).unwrap();
         let left = pool.values().filter(|pooled| pooled.network.is_some()).count();
         assert_eq!(left, NETWORK_CALLERS_MAX);
+    }
+
+    #[test]
+    fn busy_end_users_keep_nobody_out_of_the_pool() {
+        let now = Clock::system().now();
+        let memory = quorate_runtime::memory::Buffers::new(Clock::system(), || 0);
+        let account = account(&SessionPool::new());
+        let mut receivers = Vec::new();
+        let mut pool = HashMap::default();
+        for number in 0..CALLERS_MAX + 100 {
+            make_room(&mut pool, now).unwrap();
+            let (pooled, received) = session_of_ann(now + Duration::from_millis(number as u64));
+            let class = if number == 0 { ClientClass::Backend } else { ClientClass::EndUser };
+            let buffers = memory.account("".into(), class, || ());
+            let admitted = Admitted {
+                session: SessionId(1),
+                account: Arc::clone(&account),
+                buffers,
+                ends: watch::channel(()).1,
+            };
+            pooled.caller.admitted.set(admitted).unwrap();
+            receivers.push(received);
+            let mut tag = [0; 32];
+            tag[..8].copy_from_slice(&number.to_le_bytes());
+            pool.insert(tag, pooled);
+        }
+        assert!(pool.len() == CALLERS_MAX && pool.contains_key(&[0; 32]));
     }
 }

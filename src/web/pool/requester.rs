@@ -18,13 +18,16 @@ use crate::credentials::credentials_of;
 use crate::pool::PooledSession;
 use crate::pool::accounts::{Account, Taken, ValueRoom};
 use crate::pool::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
+use crate::pool::request_memory::RequestMemory;
 use crate::problem::Problem;
 use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{Command, OpenTopic};
+use quorate_domain::limits::Limit;
 use quorate_domain::security::permission::PathPermission;
 use quorate_domain::topic::path::TopicPath;
 use quorate_domain::topic::record::Topic;
 use quorate_domain::topic::specification::TopicType;
+use quorate_gateway::context::memory_claim::MemoryClaim;
 use quorate_gateway::session::open::ClientAddress;
 use quorate_gateway::session::refusal;
 use quorate_protocol::ErrorCode;
@@ -46,6 +49,7 @@ pub(crate) struct Requester {
     caller: PooledSession,
     /// Version of the rules by which the credentials were valid last.
     rules: u64,
+    memory: Option<Arc<RequestMemory>>,
 }
 
 /// A change that a session has been given.
@@ -71,7 +75,7 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
         let rules = version_of_rules(context);
         let caller = context.pool.find(context, &client, &credentials)?;
         let mut requester =
-            Self { context: Arc::clone(context), client, credentials, caller, rules };
+            Self { context: Arc::clone(context), client, credentials, caller, rules, memory: None };
         // Before that nothing is read of the body, and the answer says nothing about topics.
         requester.open().await?;
         if let Some(account) = requester.account() {
@@ -82,6 +86,10 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
                 connection.count_for(&context.gateway, admitted.session)?;
             }
             connection.authenticated();
+            if parts.version == axum::http::Version::HTTP_2 {
+                requester.memory =
+                    Some(Arc::new(RequestMemory::take(connection, parts, requester.claim()?)?));
+            }
         }
         Ok(requester)
     }
@@ -98,6 +106,21 @@ impl Requester {
     #[must_use]
     pub(crate) fn account(&self) -> Option<Arc<Account>> {
         self.caller.admitted.get().map(|admitted| Arc::clone(&admitted.account))
+    }
+
+    /// An empty claim of the requester's principal.
+    pub(crate) fn claim(&self) -> Result<MemoryClaim, Problem> {
+        let admitted =
+            self.caller.admitted.get().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
+        Ok(MemoryClaim::new(&self.context.gateway, admitted.buffers.holder()))
+    }
+
+    /// A small answer to the requester, which counts until it has been sent.
+    pub(crate) fn counted(&self, body: Bytes) -> Bytes {
+        match &self.memory {
+            Some(memory) => memory.attach(body),
+            None => body,
+        }
     }
 
     /// A large answer to the requester, in parts.
@@ -251,8 +274,10 @@ impl Requester {
                 Ok(()) => {}
                 Err(TrySendError::Closed(_)) => continue,
                 Err(TrySendError::Full(_)) => {
-                    let text = "too many requests with these credentials are waiting";
-                    return Err(Problem::new(ErrorCode::TooManyRequests, text));
+                    return Err(Problem::by_limit(
+                        ErrorCode::TooManyRequests,
+                        Limit::WaitingHttpRequests,
+                    ));
                 }
             }
             match outcome(received).await {

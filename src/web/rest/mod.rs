@@ -140,8 +140,8 @@ async fn whole(
 /// The body of an answer. `held`: the permit of many rows; it is released when the connection has taken the
 /// last part of the body, or has ended.
 fn paced(requester: &Requester, body: Bytes, held: Option<Share>) -> Body {
-    if held.is_none() {
-        return body.into();
+    if held.is_none() && body.len() < LARGE_BYTES {
+        return requester.counted(body).into();
     }
     let begin = (requester.download(body), held);
     let parts = futures::stream::unfold(begin, |(mut rest, held)| async move {

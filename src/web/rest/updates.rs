@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::client_stream::ClientConnection;
-use crate::pool::{Account, Order, Requester, Submitted};
+use crate::pool::{Order, Requester, Submitted};
 use crate::problem::Problem;
 use crate::rest::answers::{ANSWERS_BYTES_MAX, Answers, DETAIL_MAX};
 use crate::rest::body_encoding::check_charset;
@@ -44,7 +44,7 @@ const UNANSWERED_MAX: usize = 256;
 /// Added topics whose types a request remembers: those of all unanswered lines, with the one that is being sent on and the one
 /// whose answer is awaited.
 const ADDED_MAX: usize = UNANSWERED_MAX + 2;
-/// With more answers that wait the request needs a permit of its principal, which has few: a connection has many requests.
+/// With more answers that wait the request claims memory for them.
 const ANSWERS_BYTES_FREE: usize = 16 * 1024;
 /// How long a request waits for a client that reads none of so many answers, before it says that no more lines are carried out.
 const UNREAD_TIME: Duration = Duration::from_secs(20);
@@ -121,9 +121,10 @@ pub(super) async fn apply(
     let in_memory = connection.take_body(&body)?;
     connection.begin_request(true);
     let account = requester.account().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
+    let mut claim = requester.claim()?;
     let timeout = requester.context().gateway.limits.body_timeout;
-    let mut lines = Lines::of(unread::request_body(body), Arc::clone(&account), timeout)
-        .counted_as(requester.upload());
+    let mut lines =
+        Lines::of(unread::request_body(body), account, timeout).counted_as(requester.upload());
     // Read before the answer begins: a client may wait for "100 Continue".
     let first = lines.next().await;
     let (answers, parts) = mpsc::channel(PARTS_MAX);
@@ -131,7 +132,7 @@ pub(super) async fn apply(
     supervisor.spawn("web updates", async move {
         let (submitted, unanswered) = mpsc::channel(UNANSWERED_MAX);
         let submit = submit_all(&mut requester, first, lines, submitted);
-        let answer = answer_all(unanswered, answers.clone(), &account);
+        let answer = answer_all(unanswered, answers.clone(), |bytes| claim.resize(bytes).is_ok());
         while_read(answers, async { tokio::join!(submit, answer) }).await;
         drop(in_memory);
     });
@@ -212,13 +213,17 @@ async fn submit_all(
 async fn answer_all(
     mut unanswered: mpsc::Receiver<SentLine>,
     parts: mpsc::Sender<Bytes>,
-    account: &Account,
+    mut claim: impl FnMut(usize) -> bool,
 ) {
-    let (mut answers, mut permit, mut is_over) = (Answers::default(), None, false);
+    let (mut answers, mut is_over) = (Answers::default(), false);
+    let mut most = ANSWERS_BYTES_FREE;
     // When there was no more room, if the client has read nothing since.
     let mut full_at = None;
     while !(is_over && answers.is_empty()) {
-        let most = if permit.is_some() { ANSWERS_BYTES_MAX } else { ANSWERS_BYTES_FREE };
+        if answers.bytes() >= most && most < ANSWERS_BYTES_MAX && claim(2 * most) {
+            most *= 2;
+            continue;
+        }
         let (has_room, now) = (answers.bytes() < most, Clock::system().now());
         full_at = if has_room { None } else { full_at.or(Some(now)) };
         let unread_until = full_at.unwrap_or(now) + UNREAD_TIME;
@@ -228,12 +233,11 @@ async fn answer_all(
                 let Ok(place) = place else { return };
                 place.send(answers.take(PART_BYTES));
                 full_at = None;
-                if answers.bytes() < ANSWERS_BYTES_FREE && permit.take().is_some() {
+                if answers.bytes() < ANSWERS_BYTES_FREE && most > ANSWERS_BYTES_FREE {
                     answers.shrink();
+                    most = ANSWERS_BYTES_FREE;
+                    claim(0);
                 }
-            }
-            Some(taken) = account.unread_answers(), if !has_room && permit.is_none() => {
-                permit = Some(taken);
             }
             next = unanswered.recv(), if has_room && !is_over => match next {
                 Some(submitted) => put_answer(&mut answers, submitted).await,
@@ -361,8 +365,6 @@ fn refused(error: TopicLineError) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pool::SessionPool;
-    use crate::pool::tests::account;
     use quorate_runtime::supervisor::Supervisor;
 
     /// Refusals whose answers fit, at the least.
@@ -372,11 +374,11 @@ mod tests {
     type Unread = (mpsc::Sender<SentLine>, mpsc::Receiver<Bytes>);
 
     /// Has the answers to as many refused lines as possible wait for a client that reads nothing. Gives their number.
-    async fn unread(supervisor: &Supervisor, account: Arc<Account>) -> (usize, Unread) {
+    async fn unread(supervisor: &Supervisor, has_memory: bool) -> (usize, Unread) {
         let (submitted, unanswered) = mpsc::channel(1);
         let (answers, parts) = mpsc::channel(PARTS_MAX);
         supervisor.spawn("answers", async move {
-            answer_all(unanswered, answers, &account).await;
+            answer_all(unanswered, answers, |_| has_memory).await;
         });
         let mut waiting = 0;
         loop {
@@ -392,27 +394,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn answers_that_nobody_reads_are_bounded_for_each_principal() {
-        let (supervisor, pool) = (Supervisor::new("test"), SessionPool::new());
-        let ann = || account(&pool);
-        let mut open = Vec::new();
-        for _ in 0..4 {
-            let (waiting, request) = unread(&supervisor, ann()).await;
-            assert!((MANY..20 * MANY).contains(&waiting), "{waiting}");
-            open.push(request);
-        }
-        let (waiting, further) = unread(&supervisor, ann()).await;
+    async fn answers_that_nobody_reads_are_bounded_and_need_memory() {
+        let supervisor = Supervisor::new("test");
+        let (waiting, _open) = unread(&supervisor, true).await;
+        assert!((MANY..20 * MANY).contains(&waiting), "{waiting}");
+        let (waiting, _open) = unread(&supervisor, false).await;
         assert!(waiting < 4 * ANSWERS_BYTES_FREE / DETAIL_MAX + 2, "{waiting}");
-        // Their clients leave.
-        drop((further, open.pop()));
-        let (waiting, _open) = unread(&supervisor, ann()).await;
-        assert!(waiting > MANY, "{waiting}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_client_that_reads_nothing_for_too_long_reads_in_the_end_which_lines_were_left_out() {
-        let (supervisor, pool) = (Supervisor::new("test"), SessionPool::new());
-        let (waiting, (submitted, mut parts)) = unread(&supervisor, account(&pool)).await;
+        let supervisor = Supervisor::new("test");
+        let (waiting, (submitted, mut parts)) = unread(&supervisor, true).await;
         tokio::time::timeout(2 * UNREAD_TIME, submitted.closed()).await.unwrap();
         let mut text = Vec::new();
         while let Some(part) = parts.recv().await {

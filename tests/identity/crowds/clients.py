@@ -221,6 +221,7 @@ class Http(WebClient):
             chunks.append((await self.link.take(length + 2))[:-2])
         event, _, self.unfinished = b"".join(chunks).partition(b"\n\n")
         fields = dict(line.partition(b": ")[::2] for line in event.split(b"\n"))
-        assert fields.get(b"event") not in (b"parked", b"refused"), fields[b"data"]
+        if fields.get(b"event") in (b"parked", b"refused"):
+            raise Refused(**json.loads(fields[b"data"]))
         if fields.get(b"event") == b"value":
             self.values.append(json.loads(fields[b"data"])["value"].encode())

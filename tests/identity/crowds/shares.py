@@ -1,6 +1,7 @@
 """One end user and then a hundred take all that they can of each resource that a node shares."""
 
 import asyncio
+import json
 import re
 import time
 from functools import partial
@@ -8,7 +9,7 @@ from pathlib import Path
 
 import mqtt_packets as p
 
-from crowds.clients import QUOTA_EXCEEDED, Mqtt, Refused, WebSocket
+from crowds.clients import QUOTA_EXCEEDED, Http, Mqtt, Refused, WebSocket
 from crowds.nodes import MIB, Checks, Cluster
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -18,6 +19,7 @@ CONNECTIONS = 2000
 # Both limits on connections must refuse before this number.
 CONNECTIONS_MAX = 3500
 ANSWER_TIMEOUT_S = 20
+WIDE_TOPICS, WIDE_STREAMS_MAX = 1000, 80
 
 
 def assert_table_is_covered() -> None:
@@ -96,10 +98,46 @@ async def buffers(cluster: Cluster) -> None:
         cluster.until(lambda: cluster.metric("buffer_bytes") == cluster.metric("transfers_waiting") == 0)
 
 
+async def streamed_topics(cluster: Cluster) -> None:
+    """Each event stream makes the node remember a thousand long paths."""
+    lines = (json.dumps({"path": f"wide/{number:01000}", "value": "v"}) for number in range(WIDE_TOPICS))
+    cluster.request("backend", "POST", "/v1/updates", "\n".join(lines).encode(), content_type="application/x-ndjson")
+    cluster.put("narrow", b"small", 0)
+    held: list[Http] = []
+
+    async def take_all(name: str) -> None:
+        while len(held) < WIDE_STREAMS_MAX:
+            client = Http(cluster, name)
+            try:
+                await client.subscribe("wide")
+                for _ in range(WIDE_TOPICS):
+                    await client.receive()
+            except Refused as refusal:
+                assert "limit http_bytes" in refusal.text or "limit connection_memory" in refusal.text, refusal
+                return client.close()
+            held.append(client)
+        raise AssertionError(f"nothing was refused at {len(held)} streams")
+
+    for newcomer, crowd in (("ann", ["greedy"]), ("bob", cluster.users(100))):
+        before = cluster.refusals("http_bytes")
+        for name in crowd:
+            await take_all(name)
+        assert len(held) >= WIDE_STREAMS_MAX / 2 and cluster.refusals("http_bytes") > before, len(held)
+        await others_work(cluster, newcomer)
+        for name in (f"{newcomer}2", "backend", "admin"):
+            reader = Http(cluster, name)
+            await reader.subscribe("narrow")
+            assert await reader.receive() == b"small"
+            reader.close()
+    for client in held:
+        client.close()
+
+
 # This leaves the least memory for connections and buffers, but enough for their sessions.
 SMALL_NODE = {"limits_memory_bytes": "160MiB", "limits_state_bytes": "64MiB"}
 CHECKS: Checks = {
     "connections": (partial(connections, "connections"), {"limits_connections": str(CONNECTIONS)}),
     "connection_memory": (partial(connections, "connection_memory"), SMALL_NODE),
     "buffer_bytes": (buffers, SMALL_NODE),
+    "http_bytes": (streamed_topics, SMALL_NODE),
 }

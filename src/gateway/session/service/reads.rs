@@ -8,10 +8,12 @@ use tokio::time::Instant;
 use super::{INVALID_OR_EXPENSIVE, Response, Session};
 use crate::context::{READS_MAX, REQUEST_TIMEOUT_MAX};
 use crate::permits::ReadPermit;
+use crate::permits::counted;
 use crate::session::refusal::RETRY_MS;
 use crate::session::request::reads::freshness::Freshness;
 use crate::session::request::reads::rules::QueryRules;
 use crate::session::request::reads::{ReadDone, ReadJob, Reader, refused};
+use quorate_domain::limits::Limit;
 use quorate_protocol::read::{Answer as ReadAnswer, Query, Read, ReadReply};
 use quorate_protocol::{DecodeError, ErrorCode};
 use quorate_runtime::memory::LARGE_BYTES;
@@ -75,7 +77,7 @@ impl Session {
             if matches!(query, Query::Request(_)) { &self.reads.requests } else { &self.reads.all };
         let of_session = Arc::clone(own)
             .try_acquire_owned()
-            .map_err(|_| format!("{READS_MAX} reads are already pending"))?;
+            .map_err(|_| counted(Limit::SessionReads.exceeded()).to_string())?;
         let (permits, pool_bytes) = (&self.context.permits, || self.context.buffers.capacity() / 2);
         let of_node = match query.bytes() {
             bytes if bytes > LARGE_BYTES => {

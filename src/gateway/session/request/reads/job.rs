@@ -50,6 +50,7 @@ impl ReadJob {
         };
         let mut abandoned = std::pin::pin!(abandoned);
         let mut memory = None;
+        let mut reserved_bytes = 0;
         let Found { mut reply, fetch_permit, node_permit } = loop {
             let found = tokio::select! {
                 found = answer(&context, &reader, &read) => found,
@@ -60,10 +61,13 @@ impl ReadJob {
                 Answer::Rows { rows, .. } if inline_bytes_max == usize::MAX => json_bytes(rows),
                 other => counted_bytes(other),
             };
-            if bytes < LARGE_BYTES || memory.is_some() {
+            if bytes < LARGE_BYTES || bytes <= reserved_bytes {
                 break found;
             }
-            let mut reservation = buffers.request(bytes);
+            // A result that keeps growing would otherwise be read for ever.
+            reserved_bytes = bytes.max(reserved_bytes / 2 * 3);
+            drop(memory.take());
+            let mut reservation = buffers.request(reserved_bytes);
             // A result that waits would take the memory that it waits for, so it is read again afterwards.
             let is_repeatable = !matches!(found.reply.answer, Answer::BackupPart { .. });
             let kept = (reservation.is_granted() || !is_repeatable).then_some(found);
