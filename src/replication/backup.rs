@@ -30,11 +30,13 @@ use crate::log_state::replay::offline::OfflineError;
 use crate::log_state::replay::replayer;
 use crate::log_state::storage::{ReplicaStorage, StorageOptions, durably, restart_after};
 use crate::log_state::{Outdated, Retention};
+use crate::recent_messages;
 use quorate_domain::configuration::ClusterIdentity;
 use quorate_domain::id::{ClusterId, Lineage, NodeId};
 use quorate_domain::machine::Machine;
 use quorate_domain::node::members::{Member, MemberRole};
 use quorate_domain::node::name::NodeName;
+use quorate_domain::session::messaging::queue::QueuedMessage;
 use quorate_runtime::clock::{Clock, wall_time_text};
 use quorate_runtime::supervisor::Supervisor;
 
@@ -71,6 +73,8 @@ pub struct BackupState {
     pub used_entry: u64,
     /// The lineages that the same clients may have used, newest first.
     pub relatives: Vec<Lineage>,
+    /// All messages that the queue of the state lacks, if the snapshot has carried them.
+    pub messages: Option<Vec<QueuedMessage>>,
 }
 
 impl BackupState {
@@ -91,11 +95,11 @@ impl BackupState {
             is_unreadable = matches!(record, Err(SnapshotFault::Disk(_)));
             record.map_err(io::Error::other)
         });
-        let machine = replayer::restore_records(&head, &mut records);
-        let machine = machine.map_err(|error| {
+        let read = recent_messages::take(&head, &mut records).and_then(|messages| Ok((messages, replayer::restore_records(&head, &mut records)?)));
+        let (messages, machine) = read.map_err(|error| {
             if is_unreadable || Outdated::is_in(&error) { error } else { damaged(error) }
         })?;
-        Ok(Self { head, machine, bytes: stream.bytes_read(), used_entry: 0, relatives: Vec::new() })
+        Ok(Self { head, machine, messages, bytes: stream.bytes_read(), used_entry: 0, relatives: Vec::new() })
     }
 
     /// What it holds.
@@ -116,7 +120,8 @@ impl BackupState {
     ) -> Result<Backup, BackupError> {
         let restored = self.describe();
         let supervisor = Supervisor::new("restore");
-        let Self { mut head, mut machine, used_entry, relatives, .. } = self;
+        let Self { mut head, mut machine, used_entry, relatives, messages, .. } = self;
+ machine.queue_recent(messages.unwrap_or_default());
         let Backup { cluster, entry, wall_time_ms, .. } = restored;
         let now_ms = Clock::system().wall_ms();
         head.index = entry_beyond(entry, wall_time_ms, now_ms).max(used_entry);
@@ -201,7 +206,7 @@ pub async fn restore(
     let state = BackupState {
         head: reader.head().clone(),
         machine,
-        bytes: reader.file_bytes(),
+        messages: None, bytes: reader.file_bytes(),
         used_entry: 0,
         relatives: Vec::new(),
     };

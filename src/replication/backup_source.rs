@@ -13,12 +13,9 @@ use tokio::sync::mpsc;
 use crate::backup::BackupError;
 use crate::directory::marker::QUARANTINED;
 use crate::handle::Replication;
-use crate::log_state::journal::Read;
 use crate::log_state::replay::offline::OfflineReplica;
 use crate::members::committed::CommittedFile;
 use crate::repair::accept_loss::members;
-use quorate_domain::effect::Event;
-use quorate_domain::id::Position;
 use quorate_domain::machine::Machine;
 use quorate_protocol::read::snapshots::{BACKUP_PART_BYTES_MAX, BackupSummary};
 use quorate_runtime::supervisor::{SpawnError, Supervisor};
@@ -27,7 +24,6 @@ use quorate_runtime::supervisor::{SpawnError, Supervisor};
 const ATTEMPTS_MAX: usize = 8;
 /// Parts that are encoded before they are asked for.
 const PARTS_AHEAD: usize = 2;
-const BLOCKS_PER_READ: usize = 16;
 /// The pause between two looks at the flushed end of the log.
 const DURABLE_POLL: Duration = Duration::from_millis(5);
 
@@ -128,20 +124,7 @@ impl BackupSource {
 
     /// Adds the messages for persistent sessions that only the log has yet.
     pub async fn add_recent_messages(&mut self, replication: &Replication) {
-        let Some(mut after) = self.machine.unqueued_after() else { return };
-        let (mut journal, mut messages) = (replication.journal_reader(), Vec::new());
-        while after < Position::end_of_entry(self.head.index) {
-            let read = journal.after(after, BLOCKS_PER_READ).await;
-            self.lacks_messages = matches!(read, Read::Gone { .. });
-            let Read::Blocks(blocks) = read else { break };
-            let Some(last) = blocks.last() else { break };
-            messages.extend(
-                blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message),
-            );
-            after = Position::end_of_entry(last.entry);
-            tokio::task::yield_now().await;
-        }
-        self.machine.queue_recent(messages);
+self.lacks_messages = !replication.queue_recent(&mut self.machine).await;
         self.head.state_hash = self.machine.hash();
     }
 

@@ -29,6 +29,7 @@ mod member_events;
 mod members;
 pub mod peer;
 mod proposing;
+mod recent_messages;
 mod renumbering;
 mod repair;
 mod settings;

@@ -7,7 +7,9 @@ import http.client
 import itertools
 import json
 import re
+import shutil
 import signal
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -233,6 +235,36 @@ def idle_cluster(scene: Scene) -> None:
     scene.equal("a time without proof writes nothing", False, (scene.directory / "restored").exists())
 
 
+def lone_snapshot(scene: Scene) -> None:
+    """A snapshot needs no earlier object for the messages that were published just before it."""
+    store = scene.use_directory()
+    cluster = scene.start()
+    scene.await_record()
+
+    def mosquitto(program: str, options: str, lines: str = "") -> str:
+        address = ["-h", "127.0.0.1", "-p", str(cluster.mqtt("n1")), "-u", "admin", "-P", cluster.admin()]
+        command = [program, *address, "-q", "2", "-t", "door/orders", *options.split()]
+        return subprocess.run(command, input=lines, capture_output=True, text=True, timeout=PATIENCE).stdout
+
+    orders = "".join(f"{number}\n" for number in range(10))
+    mosquitto("mosquitto_sub", "-i door -c -E")
+    mosquitto("mosquitto_pub", "-l", orders)
+    cluster.run("cluster", "upload-snapshot")
+    cluster.stop(how=signal.SIGKILL)
+    newest = max(store.glob("*/*.backup"))
+    for path in set(store.glob("*/*")) - {newest}:
+        path.unlink()
+    scene.restore()
+    home = Path(cluster.directory) / "n1"
+    for name in ("node.toml", "node.pem", "node.key"):
+        shutil.copy(home / name, scene.directory / "restored")
+    shutil.rmtree(home)
+    (scene.directory / "restored").rename(home)
+    cluster.start()
+    cluster.ready()
+    scene.equal("the messages of the absent device", orders, mosquitto("mosquitto_sub", "-i door -c -C 10 -W 15"))
+
+
 CHECKS = [
     leader_without_url,
     unmounted_share,
@@ -242,4 +274,5 @@ CHECKS = [
     stop_with_dead_store,
     verify_during_expiry,
     idle_cluster,
+    lone_snapshot,
 ]

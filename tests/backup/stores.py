@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The continuous backup with strict, failing and wrong stores.
 
-Moto serves S3 on loopback. A proxy in front of it adds the faults, and the rules of other stores. The checks need `age`,
-and `--full` also needs the Python package `xxhash`.
+Moto serves S3 on loopback. A proxy in front of it adds the faults, and the rules of other stores. The checks need `age`
+and Mosquitto's clients, and `--full` also needs the Python package `xxhash`.
 """
 
 from __future__ import annotations

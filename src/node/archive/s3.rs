@@ -55,6 +55,8 @@ pub(crate) enum SetupError {
         "the S3 endpoint is not valid; write it as in https://s3.example:9000, without credentials"
     )]
     Endpoint,
+    #[error("AWS_SERVER_SIDE_ENCRYPTION must be AES256, aws:kms, aws:kms:dsse or sse-c")]
+    Encryption,
     #[error("the value for {0} contains a space or another character that is not allowed")]
     Characters(&'static str),
     #[error("the S3 client cannot be set up: {}", super::error::with_root_cause(.0))]
@@ -69,6 +71,11 @@ pub(super) fn open(bucket: &str, access: &Access) -> Result<[AmazonS3; 2], Setup
         Some((name.into_string().ok()?, value.to_str()?.trim().to_owned()))
     });
     let variables = resolve(environment.filter(|(_, value)| !value.is_empty()).collect(), access)?;
+    // The library's own message recommends values that it rejects.
+    let is_known = |kind: &str| matches!(kind, "AES256" | "aws:kms" | "aws:kms:dsse" | "sse-c");
+    if variables.get("AWS_SERVER_SIDE_ENCRYPTION").is_some_and(|it| !is_known(it)) {
+        return Err(SetupError::Encryption);
+    }
     // The HTTP client uses the process's provider. An error means that there is one already.
     let _installed = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig { max_retries: RETRIES_MAX, ..RetryConfig::default() };

@@ -12,6 +12,7 @@ use super::name::HistoryId;
 use quorate_domain::id::{Index, LOCAL};
 
 pub(super) const STATUS_FILE: &str = "status.json";
+const CHECKSUM_KEY: &str = ",\"crc32\":";
 pub(super) const DEFAULT_NAME: &str = "default";
 /// In the data directory that a restore creates. Its node is the first leader, and copies the content into the status.
 const ORIGIN_FILE: &str = "origin.json";
@@ -43,7 +44,17 @@ pub(crate) struct Origin {
 }
 
 impl Status {
+    pub(super) fn encode(&self) -> serde_json::Result<String> {
+        let mut fields = serde_json::to_string(self)?;
+        fields.pop();
+        Ok(sealed(&fields))
+    }
+
     pub(super) fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
+        let text = String::from_utf8_lossy(bytes.trim_ascii_end());
+        if text.rsplit_once(CHECKSUM_KEY).is_none_or(|(fields, _)| sealed(fields) != text) {
+            return Err(serde::de::Error::custom("its checksum is wrong"));
+        }
         let status: Self = serde_json::from_slice(bytes)?;
         let is_legal = status.entry.max(status.oldest) < Index(LOCAL).entry()
             && !status.name.contains(char::is_control);
@@ -51,6 +62,13 @@ impl Status {
             .then_some(status)
             .ok_or_else(|| serde::de::Error::custom("no node writes such a status"))
     }
+}
+
+/// Ends a JSON object with the checksum of its text so far. One wrong digit could otherwise vouch for entries that are missing.
+fn sealed(fields: &str) -> String {
+    let mut checksum = flate2::Crc::new();
+    checksum.update(fields.as_bytes());
+    format!("{fields}{CHECKSUM_KEY}{}}}", checksum.sum())
 }
 
 impl Origin {
@@ -66,5 +84,22 @@ impl Origin {
 
     pub(super) fn read(dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(dir.join(ORIGIN_FILE)).ok()?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flipped_bit_is_noticed() {
+        let status = Status { name: CHECKSUM_KEY.to_owned(), entry: 1_234, ..Status::default() };
+        let intact = status.encode().unwrap().into_bytes();
+        assert_eq!(Status::decode(&intact).unwrap(), status);
+        for bit in 0..8 * intact.len() {
+            let mut damaged = intact.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(Status::decode(&damaged).is_err(), "{bit}");
+        }
     }
 }

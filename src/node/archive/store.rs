@@ -158,7 +158,7 @@ impl Store {
         self.put_file(
             id,
             STATUS_FILE,
-            serde_json::to_vec(status).map_err(failed(&self.url))?.into(),
+            status.encode().map_err(failed(&self.url))?.into(),
         )
     }
 

@@ -341,7 +341,7 @@ fn signed(
     params.extended_key_usages = usages;
     params.use_authority_key_identifier_extension = true;
     let ca_key = CaKey::from_pem(&ca.key).ok_or_else(|| TlsError::Make {
-        reason: "ca.key is not an unencrypted P-256, P-384, Ed25519 or RSA key in PEM format; `openssl pkey -in ca.key` decrypts a key"
+        reason: "ca.key is not an unencrypted P-256, P-384, Ed25519 or RSA key in PEM format; if it is encrypted, run `openssl pkey -in ca.key`"
             .to_owned(),
     })?;
     // While an authority is being replaced, its file has two.

@@ -71,7 +71,9 @@ impl QueuedMessage {
         (MESSAGE_BYTES + texts + value + size_of_val(self.dealt.as_slice())) as u64
     }
 
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+    /// The encoding that the head of this module describes.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_position(&mut bytes, self.position);
         bytes.put_u8(self.topic_type.code());
@@ -87,7 +89,7 @@ impl QueuedMessage {
     }
 
     /// `None` if the bytes do not begin with a legal message.
-    pub(crate) fn take(bytes: &mut &[u8]) -> Option<Self> {
+    pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let position = take_position(bytes)?;
         let topic_type = TopicType::from_code(bytes.try_get_u8().ok()?)?;
         let flags = bytes.try_get_u8().ok().filter(|flags| *flags < 4)?;

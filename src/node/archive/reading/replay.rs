@@ -32,7 +32,7 @@ pub(crate) struct Reader<'a> {
 /// The values of a replay that the queue of messages has not examined yet.
 #[derive(Default)]
 pub(crate) struct RecentMessages {
-    /// Where the replay began.
+    /// No message after this position is missing.
     pub(crate) since: Position,
     pub(crate) messages: VecDeque<QueuedMessage>,
 }
@@ -61,7 +61,7 @@ impl Reader<'_> {
     ) -> Result<(BackupState, Vec<ReadError>, RecentMessages), ReadError> {
         let mut recent = RecentMessages::default();
         let (mut state, mut avoided) = self.read(history, point, &mut recent)?;
-        // Shortly after a snapshot, some of the messages precede that snapshot.
+        // Snapshots below feature level 8 do not carry the messages that precede them.
         if let Some(after) = state.machine.unqueued_after().filter(|it| *it < recent.since) {
             let mut earlier = history.clone();
             earlier.snapshots.retain(|it| Position::end_of_entry(it.name.last) <= after);
@@ -116,10 +116,10 @@ impl Reader<'_> {
         recent: &mut RecentMessages,
     ) -> Result<BackupState, ReadError> {
         let mut state = self.begin(history, snapshot, last)?;
-        *recent = RecentMessages {
-            since: Position::end_of_entry(snapshot.name.last),
-            messages: VecDeque::new(),
-        };
+*recent = match state.messages.take() {
+ Some(messages) => RecentMessages { since: Position::START, messages: messages.into() },
+ None => RecentMessages { since: Position::end_of_entry(snapshot.name.last), messages: VecDeque::new() },
+};
         for (object, entries) in self.entries(history, snapshot.name.last, last) {
             state.bytes += object.bytes;
             let mut events = Vec::new();

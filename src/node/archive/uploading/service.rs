@@ -359,5 +359,5 @@ fn access(backup: &BackupSettings) -> Access {
 }
 
 fn log_failure(error: &UploadError) {
-    tracing::warn!(event = event::BACKUP_FAILS, %error, "the continuous backup cannot upload to its store");
+    tracing::warn!(event = event::BACKUP_FAILS, %error, "the continuous backup does not reach the cluster's store");
 }

@@ -1,0 +1,64 @@
+//! The messages for persistent sessions that the log has and the queue of a state does not have yet.
+//!
+//! A backup file has them in its queue. A snapshot in a store must keep the cluster's state hash, because entries are applied to it,
+//! so it carries them as records in front of the state. Its head then has the meta bytes `"MESSAGES" · count u64`.
+
+use std::io;
+
+use bytes::Bytes;
+use quorate_storage::snapshot::SnapshotHead;
+
+use crate::handle::Replication;
+use crate::log_state::journal::Read;
+use quorate_domain::effect::Event;
+use quorate_domain::id::Position;
+use quorate_domain::machine::Machine;
+use quorate_domain::session::messaging::queue::QueuedMessage;
+
+const MAGIC: &[u8] = b"MESSAGES";
+const BLOCKS_PER_READ: usize = 16;
+
+impl Replication {
+    /// Adds the recent messages to the queue of a state. Returns false if this node's log lacks some of them.
+    pub(crate) async fn queue_recent(&self, machine: &mut Machine) -> bool {
+        let Some(mut after) = machine.unqueued_after() else { return true };
+        let mut journal = self.journal_reader();
+        let mut messages = Vec::new();
+        while after < Position::end_of_entry(machine.applied()) {
+            let blocks = match journal.after(after, BLOCKS_PER_READ).await {
+                Read::Blocks(blocks) => blocks,
+                Read::CaughtUp => break,
+                Read::Gone { .. } => return false,
+            };
+            let Some(last) = blocks.last() else { break };
+            messages.extend(blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message));
+            after = Position::end_of_entry(last.entry);
+            tokio::task::yield_now().await;
+        }
+        machine.queue_recent(messages);
+        true
+    }
+
+    /// The messages that precede a state in its snapshot, as `head` then announces. It announces nothing if no session waits,
+    /// or if this node's log lacks some of the messages.
+    pub async fn messages_for_snapshot(&self, machine: &Machine, head: &mut SnapshotHead) -> Vec<QueuedMessage> {
+        let Some(after) = machine.unqueued_after() else { return Vec::new() };
+        let mut queued = Box::new(machine.clone());
+        if !self.queue_recent(&mut queued).await {
+            return Vec::new();
+        }
+        let messages: Vec<_> = queued.sessions().queue().messages_after(after).cloned().collect();
+        head.meta = [MAGIC, &(messages.len() as u64).to_le_bytes()].concat().into();
+        messages
+    }
+}
+
+/// Takes the messages that a head announces from the beginning of its records.
+pub(crate) fn take(head: &SnapshotHead, records: &mut impl Iterator<Item = io::Result<Bytes>>) -> io::Result<Option<Vec<QueuedMessage>>> {
+    let Some(count) = head.meta.strip_prefix(MAGIC).and_then(|it| it.try_into().ok()) else { return Ok(None) };
+    let message = |_| {
+        let record = records.next().transpose()?.unwrap_or_default();
+        QueuedMessage::take(&mut &record[..]).ok_or_else(|| io::Error::other("a queued message cannot be read"))
+    };
+    (0..u64::from_le_bytes(count)).map(message).collect::<io::Result<_>>().map(Some)
+}
