@@ -95,11 +95,19 @@ impl BackupState {
             is_unreadable = matches!(record, Err(SnapshotFault::Disk(_)));
             record.map_err(io::Error::other)
         });
-        let read = recent_messages::take(&head, &mut records).and_then(|messages| Ok((messages, replayer::restore_records(&head, &mut records)?)));
+        let read = recent_messages::take(&head, &mut records)
+            .and_then(|messages| Ok((messages, replayer::restore_records(&head, &mut records)?)));
         let (messages, machine) = read.map_err(|error| {
             if is_unreadable || Outdated::is_in(&error) { error } else { damaged(error) }
         })?;
-        Ok(Self { head, machine, messages, bytes: stream.bytes_read(), used_entry: 0, relatives: Vec::new() })
+        Ok(Self {
+            head,
+            machine,
+            messages,
+            bytes: stream.bytes_read(),
+            used_entry: 0,
+            relatives: Vec::new(),
+        })
     }
 
     /// What it holds.
@@ -121,7 +129,7 @@ impl BackupState {
         let restored = self.describe();
         let supervisor = Supervisor::new("restore");
         let Self { mut head, mut machine, used_entry, relatives, messages, .. } = self;
- machine.queue_recent(messages.unwrap_or_default());
+        machine.queue_recent(messages.unwrap_or_default());
         let Backup { cluster, entry, wall_time_ms, .. } = restored;
         let now_ms = Clock::system().wall_ms();
         head.index = entry_beyond(entry, wall_time_ms, now_ms).max(used_entry);
@@ -206,7 +214,8 @@ pub async fn restore(
     let state = BackupState {
         head: reader.head().clone(),
         machine,
-        messages: None, bytes: reader.file_bytes(),
+        messages: None,
+        bytes: reader.file_bytes(),
         used_entry: 0,
         relatives: Vec::new(),
     };

@@ -124,7 +124,7 @@ impl BackupSource {
 
     /// Adds the messages for persistent sessions that only the log has yet.
     pub async fn add_recent_messages(&mut self, replication: &Replication) {
-self.lacks_messages = !replication.queue_recent(&mut self.machine).await;
+        self.lacks_messages = !replication.queue_recent(&mut self.machine).await;
         self.head.state_hash = self.machine.hash();
     }
 

@@ -31,7 +31,9 @@ impl Replication {
                 Read::Gone { .. } => return false,
             };
             let Some(last) = blocks.last() else { break };
-            messages.extend(blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message));
+            messages.extend(
+                blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message),
+            );
             after = Position::end_of_entry(last.entry);
             tokio::task::yield_now().await;
         }
@@ -41,7 +43,11 @@ impl Replication {
 
     /// The messages that precede a state in its snapshot, as `head` then announces. It announces nothing if no session waits,
     /// or if this node's log lacks some of the messages.
-    pub async fn messages_for_snapshot(&self, machine: &Machine, head: &mut SnapshotHead) -> Vec<QueuedMessage> {
+    pub async fn messages_for_snapshot(
+        &self,
+        machine: &Machine,
+        head: &mut SnapshotHead,
+    ) -> Vec<QueuedMessage> {
         let Some(after) = machine.unqueued_after() else { return Vec::new() };
         let mut queued = Box::new(machine.clone());
         if !self.queue_recent(&mut queued).await {
@@ -54,11 +60,17 @@ impl Replication {
 }
 
 /// Takes the messages that a head announces from the beginning of its records.
-pub(crate) fn take(head: &SnapshotHead, records: &mut impl Iterator<Item = io::Result<Bytes>>) -> io::Result<Option<Vec<QueuedMessage>>> {
-    let Some(count) = head.meta.strip_prefix(MAGIC).and_then(|it| it.try_into().ok()) else { return Ok(None) };
+pub(crate) fn take(
+    head: &SnapshotHead,
+    records: &mut impl Iterator<Item = io::Result<Bytes>>,
+) -> io::Result<Option<Vec<QueuedMessage>>> {
+    let Some(count) = head.meta.strip_prefix(MAGIC).and_then(|it| it.try_into().ok()) else {
+        return Ok(None);
+    };
     let message = |_| {
         let record = records.next().transpose()?.unwrap_or_default();
-        QueuedMessage::take(&mut &record[..]).ok_or_else(|| io::Error::other("a queued message cannot be read"))
+        QueuedMessage::take(&mut &record[..])
+            .ok_or_else(|| io::Error::other("a queued message cannot be read"))
     };
     (0..u64::from_le_bytes(count)).map(message).collect::<io::Result<_>>().map(Some)
 }

@@ -23,7 +23,7 @@ use axum::extract::ConnectInfo;
 use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse as _, Response};
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::rt::Executor;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -33,6 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 
 use crate::WebContext;
+use crate::client_stream::request_memory::RequestMemory;
 use crate::client_stream::{BODIES_MAX, ClientConnection, ClientWatcher};
 use crate::origin::Encryption;
 use crate::problem::Problem;
@@ -56,7 +57,7 @@ const BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// connection, and each of their event streams is a request that does not end.
 const STREAMS_MAX: u32 = 128;
 /// Bytes of the body of each of them that have come and are not read.
-pub(crate) const UNREAD_BYTES_MAX: u32 = 64 * 1024;
+const UNREAD_BYTES_MAX: u32 = 64 * 1024;
 /// The same of all of them. Large bodies that wait for a place fill half of it at most, as they would otherwise keep back
 /// those that have one.
 const ALL_UNREAD_BYTES_MAX: u32 = 2 * BODIES_MAX as u32 * UNREAD_BYTES_MAX;
@@ -228,18 +229,28 @@ impl Server {
             let upgrade = request.headers().get(header::UPGRADE);
             let is_websocket =
                 upgrade.is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"));
+            let memory = (version == Version::HTTP_2).then(|| {
+                let body_bytes = request.body().size_hint().upper().unwrap_or(u64::MAX);
+                let memory = RequestMemory::new(
+                    &connection,
+                    body_bytes.min(UNREAD_BYTES_MAX.into()) as usize,
+                );
+                request.extensions_mut().insert(Arc::clone(&memory));
+                memory
+            });
             let answering = has_host.then(|| router.call(request));
             async move {
                 // Over HTTP/2 a client could begin again at once on the same connection.
                 if let Some(left) = connection.request_pause() {
                     gateway.shutdown.pause(left).await;
                 }
-                let Some(answering) = answering else {
+                let mut response = if let Some(answering) = answering {
+                    answering.await?
+                } else {
                     metrics::web_request_failed(StatusCode::BAD_REQUEST.as_u16());
                     let text = "a request must have exactly one Host header";
-                    return Ok(Problem::new(ErrorCode::InvalidFetch, text).into_response());
+                    Problem::new(ErrorCode::InvalidFetch, text).into_response()
                 };
-                let mut response = answering.await?;
                 if is_websocket && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     let (network, status) =
                         (connection.permit().network_of(remote), response.status().as_u16());
@@ -252,6 +263,9 @@ impl Server {
                         let last = HeaderValue::from_static("close");
                         response.headers_mut().insert(header::CONNECTION, last);
                     }
+                }
+                if let Some(memory) = memory {
+                    response = memory.attach(response, &connection, &gateway, remote.ip());
                 }
                 Ok::<_, Infallible>(response)
             }

@@ -27,6 +27,9 @@ pub(crate) struct Problem {
     pub(super) step: Option<u16>,
 }
 
+/// An explanation can quote the request, and waits in memory until the client reads it.
+const DETAIL_BYTES_MAX: usize = 4 * 1024;
+
 /// Among the extensions of an answer: it is sent after a delay.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delayed;
@@ -73,7 +76,10 @@ impl Problem {
             title: self.status.canonical_reason().unwrap_or_default(),
             status: self.status.as_u16(),
             code: self.code.number(),
-            detail: &self.detail,
+            detail: self
+                .detail
+                .get(..self.detail.floor_char_boundary(DETAIL_BYTES_MAX))
+                .unwrap_or_default(),
             step: self.step,
         };
         serde_json::to_string(&body).unwrap_or_default()

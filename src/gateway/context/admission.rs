@@ -18,6 +18,7 @@ use quorate_runtime::telemetry::metrics;
 /// The estimated memory of a connection with the native protocol, and of any other connection.
 const NATIVE_BYTES: u64 = 48 * 1024;
 const OTHER_BYTES: u64 = 24 * 1024;
+const POOLED_BYTES: u64 = 40 * 1024;
 /// An end user's native connection also counts its narrow receive window and the beginning of a message that waits.
 const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
 /// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
@@ -32,7 +33,7 @@ pub enum ConnectionKind {
     Requests,
     /// A session on an HTTP connection.
     EventStream,
-    /// A session that carries out HTTP requests. Their pool has a separate limit.
+    /// A session that carries out HTTP requests. Only its memory counts here.
     PooledSession,
 }
 
@@ -76,6 +77,7 @@ impl ConnectionKind {
         match self {
             Self::NativeSession if class == ClientClass::EndUser => BUSY_NATIVE_BYTES,
             Self::NativeSession => NATIVE_BYTES,
+            Self::PooledSession => POOLED_BYTES,
             _ => OTHER_BYTES,
         }
     }
@@ -132,7 +134,7 @@ impl Admission {
         let own = counts.by_principal.get(principal).map(|it| it.0).unwrap_or_default();
         let [all, own] =
             [counts.all, own].map(|it| it.changed(kind, entitlement.class, u64::saturating_add));
-        if !replaces && kind != ConnectionKind::PooledSession {
+        if !replaces {
             self.check(entitlement, kind, all, own, state_bytes)?;
         }
         counts.all = all;

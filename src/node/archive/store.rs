@@ -155,11 +155,7 @@ impl Store {
     }
 
     pub(super) fn put_status(&self, id: HistoryId, status: &Status) -> Result<(), StoreError> {
-        self.put_file(
-            id,
-            STATUS_FILE,
-            status.encode().map_err(failed(&self.url))?.into(),
-        )
+        self.put_file(id, STATUS_FILE, status.encode().map_err(failed(&self.url))?.into())
     }
 
     /// The path, if the store is a directory.

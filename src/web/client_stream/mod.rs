@@ -1,6 +1,7 @@
 //! The TCP stream of one client, which ends when nothing moves on it.
 
 pub(crate) mod idle;
+pub(crate) mod request_memory;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -41,7 +42,8 @@ pub(super) struct ClientConnection {
     refused_at: Mutex<Option<Instant>>,
     bodies: Arc<Semaphore>,
     /// The one request whose memory is part of the cost of the connection.
-    pub(super) free_request: Arc<Semaphore>,
+    free_request: Arc<Semaphore>,
+    free_responses: Arc<Semaphore>,
     /// The client may read nothing of the answer before it has sent everything, however long that takes.
     reads_last: AtomicBool,
     /// Counts it for the principal of its first request.
@@ -61,6 +63,7 @@ impl ClientConnection {
             refused_at: Mutex::default(),
             bodies,
             free_request: Arc::new(Semaphore::new(1)),
+            free_responses: Arc::new(Semaphore::new(request_memory::FREE_RESPONSES)),
             reads_last: AtomicBool::new(false),
             slot: OnceLock::new(),
             _placement: Placement::default(),

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::client_stream::ClientConnection;
+use crate::client_stream::request_memory::RequestMemory;
 use crate::credentials::tickets::Content;
 use crate::credentials::{credentials_of, ticket_calls};
 use crate::events::stream::Asked;
@@ -59,6 +60,7 @@ async fn listen(
     State(context): State<Arc<WebContext>>,
     ConnectInfo(remote): ConnectInfo<SocketAddr>,
     Extension(connection): Extension<Arc<ClientConnection>>,
+    memory: Option<Extension<Arc<RequestMemory>>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -86,7 +88,8 @@ async fn listen(
     };
     let user = user.map(Box::new);
     let client = context.client(remote);
-    let asked = Asked { client, credentials, user, ticket, selector, from, batches };
+    let memory = memory.map(|it| it.0);
+    let asked = Asked { memory, client, credentials, user, ticket, selector, from, batches };
     let (begun, begins) = oneshot::channel();
     let (sender, parts) = mpsc::channel(PARTS_MAX);
     let run = stream::run(Arc::clone(&context), asked, begun, sender);

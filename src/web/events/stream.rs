@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
+use crate::client_stream::request_memory::RequestMemory;
 use crate::credentials::ticket_calls::Redeemed;
 use crate::credentials::ticket_users::TicketUser;
 use crate::events::record::RECORDS;
@@ -47,6 +48,7 @@ const READS_OTHERS: &[u8] = b"id: 0:0\nevent: reset\ndata: {\"reason\":\"selecti
 
 /// What a client asks for.
 pub(super) struct Asked {
+    pub(super) memory: Option<Arc<RequestMemory>>,
     pub(super) client: ClientAddress,
     pub(super) credentials: Credentials,
     /// The user whose session it is, if the credentials are those of a backend.
@@ -173,7 +175,7 @@ async fn serve(
     begun: Begun,
     parts: mpsc::Sender<Bytes>,
 ) -> Result<(), (Begun, Problem)> {
-    let permit = match admit(context, &session, &asked.client) {
+    let permit = match admit(context, &session, &asked) {
         Ok(admitted) => admitted,
         Err(problem) => {
             let _nobody_reads_it = session.end(End::Goodbye);
@@ -239,13 +241,16 @@ async fn superseded(context: &WebContext, ticket: Option<Redeemed>) {
 fn admit(
     context: &WebContext,
     session: &Session,
-    client: &ClientAddress,
+    asked: &Asked,
 ) -> Result<OwnedSemaphorePermit, Problem> {
     let (gateway, now) = (&context.gateway, context.gateway.clock.now());
     let view = gateway.replication.view();
     let principal = view.session(session.id()).map(Record::principal).unwrap_or_default();
-    let account = context.pool.account(principal, client, now);
+    let account = context.pool.account(principal, &asked.client, now);
     account.take(Taken::Request, now)?;
+    if let Some(memory) = &asked.memory {
+        memory.charge(MemoryClaim::new(gateway, session.buffers().holder()))?;
+    }
     account
         .open_stream()
         .ok_or_else(|| Problem::by_limit(ErrorCode::TooManyRequests, Limit::EventStreams))

@@ -57,6 +57,7 @@ pub(crate) struct Account {
     bodies: Arc<Semaphore>,
     small_bodies: Arc<Semaphore>,
     values: Arc<Semaphore>,
+    turn: Semaphore,
 }
 
 /// Room for a value among those of its principal, until its command has been answered.
@@ -127,7 +128,16 @@ impl Account {
         let small_bodies = Arc::new(Semaphore::new(SMALL_BODIES_MAX));
         let values = Arc::new(Semaphore::new(VALUES_BYTES_MAX / VALUES_UNIT_BYTES));
         let used = Mutex::default();
-        Self { created, used, streams, valid_tickets, bodies, small_bodies, values }
+        Self {
+            turn: Semaphore::new(1),
+            created,
+            used,
+            streams,
+            valid_tickets,
+            bodies,
+            small_bodies,
+            values,
+        }
     }
 
     /// Takes one more.
@@ -182,6 +192,12 @@ impl Account {
         let units = u32::try_from(bytes.min(VALUES_BYTES_MAX).div_ceil(VALUES_UNIT_BYTES)).ok()?;
         // It is never closed.
         Arc::clone(&self.values).acquire_many_owned(units).await.ok().map(Arc::new)
+    }
+
+    /// Lets other tasks run. The requests of a principal continue one at a time, so that many get no more CPU time than one.
+    pub(crate) async fn yield_turn(&self) {
+        let _turn = self.turn.acquire().await;
+        tokio::task::yield_now().await;
     }
 
     /// A clock that advances a second each minute.

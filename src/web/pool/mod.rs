@@ -11,7 +11,6 @@ mod accounts;
 mod commands;
 mod download;
 mod driver;
-mod request_memory;
 mod requester;
 mod upload;
 

@@ -14,11 +14,11 @@ use super::Upload;
 use super::download::Download;
 use crate::WebContext;
 use crate::client_stream::ClientConnection;
+use crate::client_stream::request_memory::RequestMemory;
 use crate::credentials::credentials_of;
 use crate::pool::PooledSession;
 use crate::pool::accounts::{Account, Taken, ValueRoom};
 use crate::pool::driver::{Answer, Asked, CommandAnswer, Failure, Order, Page, outcome_unknown};
-use crate::pool::request_memory::RequestMemory;
 use crate::problem::Problem;
 use quorate_domain::command::authorize::authorize;
 use quorate_domain::command::{Command, OpenTopic};
@@ -49,7 +49,6 @@ pub(crate) struct Requester {
     caller: PooledSession,
     /// Version of the rules by which the credentials were valid last.
     rules: u64,
-    memory: Option<Arc<RequestMemory>>,
 }
 
 /// A change that a session has been given.
@@ -75,7 +74,7 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
         let rules = version_of_rules(context);
         let caller = context.pool.find(context, &client, &credentials)?;
         let mut requester =
-            Self { context: Arc::clone(context), client, credentials, caller, rules, memory: None };
+            Self { context: Arc::clone(context), client, credentials, caller, rules };
         // Before that nothing is read of the body, and the answer says nothing about topics.
         requester.open().await?;
         if let Some(account) = requester.account() {
@@ -86,10 +85,9 @@ impl FromRequestParts<Arc<WebContext>> for Requester {
                 connection.count_for(&context.gateway, admitted.session)?;
             }
             connection.authenticated();
-            if parts.version == axum::http::Version::HTTP_2 {
-                requester.memory =
-                    Some(Arc::new(RequestMemory::take(connection, parts, requester.claim()?)?));
-            }
+        }
+        if let Some(memory) = parts.extensions.get::<Arc<RequestMemory>>() {
+            memory.charge(requester.claim()?)?;
         }
         Ok(requester)
     }
@@ -113,14 +111,6 @@ impl Requester {
         let admitted =
             self.caller.admitted.get().ok_or_else(|| Problem::of(ErrorCode::Internal))?;
         Ok(MemoryClaim::new(&self.context.gateway, admitted.buffers.holder()))
-    }
-
-    /// A small answer to the requester, which counts until it has been sent.
-    pub(crate) fn counted(&self, body: Bytes) -> Bytes {
-        match &self.memory {
-            Some(memory) => memory.attach(body),
-            None => body,
-        }
     }
 
     /// A large answer to the requester, in parts.

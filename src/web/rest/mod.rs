@@ -141,7 +141,7 @@ async fn whole(
 /// last part of the body, or has ended.
 fn paced(requester: &Requester, body: Bytes, held: Option<Share>) -> Body {
     if held.is_none() && body.len() < LARGE_BYTES {
-        return requester.counted(body).into();
+        return body.into();
     }
     let begin = (requester.download(body), held);
     let parts = futures::stream::unfold(begin, |(mut rest, held)| async move {

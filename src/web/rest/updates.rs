@@ -48,6 +48,8 @@ const ADDED_MAX: usize = UNANSWERED_MAX + 2;
 const ANSWERS_BYTES_FREE: usize = 16 * 1024;
 /// How long a request waits for a client that reads none of so many answers, before it says that no more lines are carried out.
 const UNREAD_TIME: Duration = Duration::from_secs(20);
+/// Refused lines never wait for the log, so a request yields after so many of them.
+const REFUSALS_PER_TURN: u64 = 16;
 /// Parts of the answer that the connection has not taken.
 const PARTS_MAX: usize = 1;
 
@@ -174,6 +176,7 @@ async fn submit_all(
     }
     let (mut next, mut added) = (first, Added::default());
     let mut order = HistoryOrder::default();
+    let mut refusals = 0_u64;
     while let Some(line) = next {
         // Before the line is carried out: its answer must not be lost.
         let Ok(place) = submitted.reserve().await else {
@@ -193,6 +196,13 @@ async fn submit_all(
         // Each further line would show the refused credentials again, as somebody does who guesses.
         let is_refused = |problem: &Problem| problem.status == StatusCode::UNAUTHORIZED;
         let is_last = is_unread || sent.as_ref().is_err_and(is_refused);
+        refusals += u64::from(sent.is_err());
+        if sent.is_err()
+            && refusals.is_multiple_of(REFUSALS_PER_TURN)
+            && let Some(account) = requester.account()
+        {
+            account.yield_turn().await;
+        }
         let outcome = sent.map_err(|problem| {
             let detail = problem.detail.chars().take(DETAIL_MAX).collect();
             Problem { detail, ..problem }

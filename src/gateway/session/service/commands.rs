@@ -318,7 +318,8 @@ impl Session {
         };
         let view = self.context.replication.view();
         let text = view.configuration().security().store().describe_quotas(&path);
-        (!text.is_empty()).then(|| format!("free some room or raise the limit branch_quota, by which {text}"))
+        (!text.is_empty())
+            .then(|| format!("free some room or raise the limit branch_quota, by which {text}"))
     }
 }
 

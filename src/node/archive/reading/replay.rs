@@ -116,10 +116,13 @@ impl Reader<'_> {
         recent: &mut RecentMessages,
     ) -> Result<BackupState, ReadError> {
         let mut state = self.begin(history, snapshot, last)?;
-*recent = match state.messages.take() {
- Some(messages) => RecentMessages { since: Position::START, messages: messages.into() },
- None => RecentMessages { since: Position::end_of_entry(snapshot.name.last), messages: VecDeque::new() },
-};
+        *recent = match state.messages.take() {
+            Some(messages) => RecentMessages { since: Position::START, messages: messages.into() },
+            None => RecentMessages {
+                since: Position::end_of_entry(snapshot.name.last),
+                messages: VecDeque::new(),
+            },
+        };
         for (object, entries) in self.entries(history, snapshot.name.last, last) {
             state.bytes += object.bytes;
             let mut events = Vec::new();

@@ -292,12 +292,15 @@ impl<'a> Uploader<'a> {
     ) -> Result<(), UploadError> {
         let part_bytes = PART_BYTES_MIN.max(machine.state_bytes() / PARTS_PLANNED_MAX) as usize;
         let mut head = head.clone();
-let messages = match self.context.has_recovery() {
-  true => self.store.block_on(self.context.replication.messages_for_snapshot(machine, &mut head))?,
-  false => Vec::new(),
-};
-let records = messages.into_iter().map(|it| it.to_bytes().into()).chain(machine.to_records());
-let plain = snapshot::encode(&head, records).map(|it| it.map_err(io::Error::other));
+        let messages = match self.context.has_recovery() {
+            true => self
+                .store
+                .block_on(self.context.replication.messages_for_snapshot(machine, &mut head))?,
+            false => Vec::new(),
+        };
+        let records =
+            messages.into_iter().map(|it| it.to_bytes().into()).chain(machine.to_records());
+        let plain = snapshot::encode(&head, records).map(|it| it.map_err(io::Error::other));
         let mut pieces: Box<dyn Iterator<Item = _>> = match self.context.has_recovery() {
             true => Box::new(compress_snapshot(plain)),
             false => Box::new(plain),

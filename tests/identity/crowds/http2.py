@@ -1,0 +1,73 @@
+"""One end user hoards memory with parallel requests over HTTP/2, and with many HTTP sessions."""
+
+import asyncio
+import base64
+import ssl
+from collections import Counter
+
+from crowds.clients import Mqtt
+from crowds.nodes import Checks, Cluster
+from crowds.shares import SMALL_NODE
+
+HEADERS, SETTINGS = 1, 4
+END_OF_REQUEST = 5
+STREAMS, CONNECTIONS, SESSIONS = 120, 30, 600
+# The node has 64 MiB for connections. Without a limit, these responses take three times as much.
+GROWTH_MIB_MAX = 110
+
+
+def frame(kind: int, flags: int, stream: int, data: bytes) -> bytes:
+    return len(data).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + data
+
+
+def literal(text: str) -> bytes:
+    """Encodes an HPACK string of up to 16 kB."""
+    if (rest := len(text) - 0x7F) < 0:
+        return bytes([len(text)]) + text.encode()
+    return bytes([0x7F, 0x80 | rest % 0x80, rest // 0x80]) + text.encode()
+
+
+async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
+    """Sends GET requests with a window of zero, and waits for the heads of the responses."""
+    tls = ssl.create_default_context(cafile=cluster.directory / "pki/ca.pem")
+    tls.set_alpn_protocols(["h2"])
+    tls.check_hostname = False
+    reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web_listen", 0), ssl=tls)
+    writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"\0\4" + bytes(4)))
+    for number, authorization in enumerate(authorizations):
+        fields = {":method": "GET", ":scheme": "https", ":authority": "127.0.0.1", ":path": path}
+        fields["authorization"] = authorization
+        block = b"".join(b"\0" + literal(name) + literal(value) for name, value in fields.items())
+        writer.write(frame(HEADERS, END_OF_REQUEST, 2 * number + 1, block))
+    received: Counter[int] = Counter()
+    while received[HEADERS] < len(authorizations):
+        head = await reader.readexactly(9)
+        await reader.readexactly(int.from_bytes(head[:3]))
+        received[head[3]] += 1
+    return writer
+
+
+async def unread_responses(cluster: Cluster) -> None:
+    cluster.put("medium", b"v" * 30_000, 0)
+    cluster.kill(0)
+    cluster.variables[0]["QUORATE_WEB_PLAIN"] = "false"
+    cluster.start(0)
+    cluster.until(lambda: cluster.is_ready(0) and cluster.log().count("Q-411") == 4)
+    before = cluster.take_peak_mib(0)
+    token = [cluster.authorization("greedy")] * STREAMS
+    held = [await leave_unread(cluster, "/v1/topics/medium", token) for _ in range(CONNECTIONS)]
+    # Each user name gets a session of its own, although the token decides the principal.
+    logins = (f"{number}:{cluster.secret('greedy')}".encode() for number in range(SESSIONS))
+    names = [f"Basic {base64.b64encode(login).decode()}" for login in logins]
+    held += [await leave_unread(cluster, "/v1/topics/none", names[at : at + 30]) for at in range(0, SESSIONS, 30)]
+    growth = cluster.take_peak_mib(0) - before
+    assert growth < GROWTH_MIB_MAX and cluster.refusals("http_bytes") > 0, f"the node has grown by {growth:.0f} MiB"
+    for name in ("ann", "backend", "admin"):
+        client = await Mqtt(cluster, name).log_in()
+        await client.publish(name, b"served")
+        client.close()
+    for writer in held:
+        writer.close()
+
+
+CHECKS: Checks = {"unread_responses": (unread_responses, SMALL_NODE)}
