@@ -19,8 +19,9 @@ use quorate_runtime::clock::Clock;
 
 use super::mark_of;
 
-/// Sessions that connect from one loopback address, which has about 28,000 ports.
-const SESSIONS_PER_SOURCE: u32 = 10_000;
+/// Sessions that connect from one loopback address. Sockets to a frozen node keep their ports, and once half of an address's 28,000
+/// ports are taken, Linux needs milliseconds to find a free one.
+const SESSIONS_PER_SOURCE: u32 = 1_000;
 /// Bytes that are read at once.
 const READ_BYTES: usize = 16 * 1024;
 /// The node is sent the position of the newest event after so many bytes, or so much time.
@@ -288,8 +289,8 @@ mod tests {
 
     #[test]
     fn many_sessions_connect_from_several_addresses() {
-        let sources = [0, 9_999, 10_000, 99_999].map(|number| source_of(number).octets());
-        assert_eq!(sources, [1, 1, 2, 10].map(|last| [127, 0, 0, last]));
+        let sources = [0, 999, 1_000, 99_999].map(|number| source_of(number).octets());
+        assert_eq!(sources, [1, 1, 2, 100].map(|last| [127, 0, 0, last]));
     }
 
     #[test]
