@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_storage::snapshot::{
-    Owner, SnapshotError, SnapshotFault, SnapshotHead, SnapshotReader, SnapshotStream,
+    Owner, SnapshotError, SnapshotFault, SnapshotHead, SnapshotStream,
 };
 use quorate_storage::{Disk, layout};
 
@@ -116,7 +116,8 @@ impl BackupState {
         describe(&self.machine, self.head.cluster_id, self.bytes)
     }
 
-    /// As [`restore`], with this state.
+    /// Creates the directory of a node called `name`, the only member of a new cluster with this state. `dir` must not exist;
+    /// after an error it is incomplete.
     ///
     /// # Errors
     /// [`BackupError`].
@@ -195,31 +196,6 @@ pub enum BackupError {
         /// The operating system's error.
         source: io::Error,
     },
-}
-
-/// Creates the directory of a node called `name`, the only member of a new cluster with the state of a
-/// backup. `dir` must not exist; after an error it is incomplete.
-///
-/// # Errors
-/// [`BackupError`].
-pub async fn restore(
-    disk: &Arc<dyn Disk>,
-    file: &Path,
-    dir: &Path,
-    name: &NodeName,
-) -> Result<Backup, BackupError> {
-    let reader = SnapshotReader::open(&**disk, file)?;
-    let machine = replayer::restore(&reader);
-    let machine = machine.map_err(|source| BackupError::State { file: file.to_owned(), source })?;
-    let state = BackupState {
-        head: reader.head().clone(),
-        machine,
-        messages: None,
-        bytes: reader.file_bytes(),
-        used_entry: 0,
-        relatives: Vec::new(),
-    };
-    state.restore(disk, dir, name).await
 }
 
 async fn write_directory(

@@ -43,7 +43,7 @@ pub use crate::log_state::DiskTrouble;
 pub use background::remote_links::RemoteLinks;
 pub use background::waiting::Waiting;
 pub use backlog::{Backlog, Wait, WaitingClients};
-pub use backup::{Backup, BackupError, BackupState, restore};
+pub use backup::{Backup, BackupError, BackupState};
 pub use backup_source::{BackupExtent, BackupParts, BackupSource};
 pub use bootstrap::password_hash::hash_password;
 pub use bootstrap::rules::{BootstrapFault, FOUNDERS_MAX};

@@ -19,11 +19,12 @@ const MAGIC: &[u8] = b"MESSAGES";
 const BLOCKS_PER_READ: usize = 16;
 
 impl Replication {
-    /// Adds the recent messages to the queue of a state. Returns false if this node's log lacks some of them.
+    /// Adds the recent messages to the queue of a state. Returns false if no reachable member has all of them.
     pub(crate) async fn queue_recent(&self, machine: &mut Machine) -> bool {
         let Some(mut after) = machine.unqueued_after() else { return true };
-        let mut journal = self.journal_reader();
+        let mut journal = self.cluster_journal_reader();
         let mut messages = Vec::new();
+        let is_wanted = machine.recent_filter();
         while after < Position::end_of_entry(machine.applied()) {
             let blocks = match journal.after(after, BLOCKS_PER_READ).await {
                 Read::Blocks(blocks) => blocks,
@@ -32,7 +33,11 @@ impl Replication {
             };
             let Some(last) = blocks.last() else { break };
             messages.extend(
-                blocks.iter().flat_map(|block| block.after(after)).filter_map(Event::message),
+                blocks
+                    .iter()
+                    .flat_map(|block| block.after(after))
+                    .filter_map(Event::message)
+                    .filter(&is_wanted),
             );
             after = Position::end_of_entry(last.entry);
             tokio::task::yield_now().await;
@@ -42,7 +47,7 @@ impl Replication {
     }
 
     /// The messages that precede a state in its snapshot, as `head` then announces. It announces nothing if no session waits,
-    /// or if this node's log lacks some of the messages.
+    /// or if no reachable member has all of the messages.
     pub async fn messages_for_snapshot(
         &self,
         machine: &Machine,

@@ -80,27 +80,31 @@ impl Machine {
         self.sessions.unqueued_after().filter(|_| self.has_queue())
     }
 
-    /// Queues the recent messages that sessions may wait for, because the queue follows the log at a distance of some seconds.
-    /// The choice is rough, and the next leader removes what nobody wants.
-    pub fn queue_recent(&mut self, messages: impl IntoIterator<Item = QueuedMessage>) {
-        let Some(after) = self.unqueued_after() else { return };
+    /// Selects the recent messages that sessions may wait for. The choice is rough, and the next leader removes what nobody wants.
+    pub fn recent_filter(&self) -> impl Fn(&QueuedMessage) -> bool + use<> {
+        let until = Position::end_of_entry(self.applied());
+        let after = self.unqueued_after().unwrap_or(until);
         let waiting = self.sessions.waiting().filter_map(|(id, _)| self.sessions.messaging(id));
         let subscriptions =
             waiting.flat_map(|it| it.subscriptions()).filter(|(_, it)| it.options.is_queued);
         let branches: BTreeSet<String> =
             subscriptions.flat_map(|(_, it)| it.selector.prefixes()).collect();
         let wants_all = branches.contains("") || !self.configuration.trees().is_empty();
-        let until = Position::end_of_entry(self.applied());
-        for message in messages.into_iter().filter(|it| after < it.position && it.position <= until)
-        {
-            if wants_all
+        move |message| {
+            let is_wanted = wants_all
                 || !message.dealt.is_empty()
-                || message.path.prefixes().any(|it| branches.contains(it))
-            {
-                let queue = self.sessions.queue_mut();
-                queue.advance(Position::START, until);
-                queue.add(message);
-            }
+                || message.path.prefixes().any(|it| branches.contains(it));
+            is_wanted && after < message.position && message.position <= until
+        }
+    }
+
+    /// Queues the recent messages that sessions may wait for, because the queue follows the log at a distance of some seconds.
+    pub fn queue_recent(&mut self, messages: impl IntoIterator<Item = QueuedMessage>) {
+        let until = Position::end_of_entry(self.applied());
+        for message in messages.into_iter().filter(self.recent_filter()) {
+            let queue = self.sessions.queue_mut();
+            queue.advance(Position::START, until);
+            queue.add(message);
         }
     }
 

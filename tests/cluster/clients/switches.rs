@@ -14,7 +14,7 @@ use quorate::config::{NodeSettings, RunFlags};
 use quorate::domain::topic::replicated::ReplicatedTopics;
 use quorate::domain::topic::specification::{Specification, TopicType};
 use quorate::protocol::read::Fetch;
-use quorate::replication::{BackupExtent, BackupSource, restore};
+use quorate::replication::{BackupExtent, BackupSource, BackupState};
 use quorate::supervisor::ExitCode;
 use quorate_storage::Disk;
 use quorate_storage::disk::RealDisk;
@@ -213,9 +213,9 @@ async fn a_restored_node_does_not_start_with_settings_that_hide_topics() {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let (dir, restored) = (cluster.dir_of("n1"), cluster.dir_of("restored"));
     let source = BackupSource::read(&disk, &dir, BackupExtent::WholeLog).unwrap();
-    let file = dir.with_file_name("backup");
-    std::fs::write(&file, source.pieces().flat_map(Result::unwrap).collect::<Vec<u8>>()).unwrap();
-    restore(&disk, &file, &restored, &name("n1")).await.unwrap();
+    let backup: Vec<u8> = source.pieces().flat_map(Result::unwrap).collect();
+    let state = BackupState::read(&mut &backup[..]).unwrap();
+    state.restore(&disk, &restored, &name("n1")).await.unwrap();
     for (topics, branches) in [
         (all_but("weather"), "weather"),
         (ReplicatedTopics::only(vec![path("news")]), "stock, weather"),

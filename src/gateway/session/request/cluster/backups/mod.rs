@@ -57,7 +57,7 @@ pub(in crate::session::request) async fn begin(
     let mut source = source.ok_or_else(|| not_ready("the node is installing a snapshot"))?;
     source.add_recent_messages(&context.replication).await;
     if source.lacks_messages() {
-        let text = "this node does not have the newest messages for persistent MQTT sessions yet; retry, or use another node";
+        let text = "no reachable node has the newest messages for persistent MQTT sessions; retry, or back up a data directory";
         return Err(refused(ErrorCode::NotReady, text, Some(SLOT_RETRY_MS)));
     }
     let (summary, state) = (source.summary(), context.hold(Log::Cluster, source.machine().clone()));
