@@ -265,7 +265,7 @@ impl Server {
                     }
                 }
                 if let Some(memory) = memory {
-                    response = memory.attach(response, &connection, &gateway, remote.ip());
+                    response = memory.attach(response, &connection, &gateway, remote.ip()).await;
                 }
                 Ok::<_, Infallible>(response)
             }

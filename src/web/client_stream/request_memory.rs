@@ -1,12 +1,14 @@
 //! Counts the parallel requests of an HTTP/2 connection until their responses have been sent.
 //!
 //! A route that serves topics charges its principal before it acts. All other responses are small or static, and are charged to
-//! the client's address. Only a response without a body cannot be left unread, so that is the last resort.
+//! the client's address. If somebody else at that address has used its share, a client that reads its responses gets them in turn.
+//! Only a response without a body cannot be left unread, so that is the last resort.
 
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::http::header;
@@ -14,6 +16,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
 use super::ClientConnection;
 use crate::problem::Problem;
@@ -28,6 +31,8 @@ const REQUEST_BYTES: usize = 64 * 1024;
 const SMALL_RESPONSE_BYTES: usize = 8 * 1024;
 /// The small responses that are part of the cost of a connection, so that a refused client learns the reason.
 pub(super) const FREE_RESPONSES: usize = 4;
+/// How long a further response waits for one of these places. It is not counted meanwhile, so the time has to be short.
+const TURN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Handlers find it among the extensions of a request over HTTP/2.
 #[derive(Debug)]
@@ -73,7 +78,7 @@ impl RequestMemory {
     }
 
     /// Keeps the request counted for as long as any part of its response exists.
-    pub(crate) fn attach(
+    pub(crate) async fn attach(
         self: Arc<Self>,
         response: Response,
         connection: &ClientConnection,
@@ -87,15 +92,22 @@ impl RequestMemory {
             // No principal has a name that begins with a zero byte.
             let holder =
                 Holder { class: ClientClass::EndUser, principal: format!("\0{client}").into() };
-            if let Ok(permit) = Arc::clone(&connection.free_responses).try_acquire_owned() {
+            let free = || Arc::clone(&connection.free_responses);
+            if let Ok(permit) = free().try_acquire_owned() {
                 self.free.get_or_init(|| permit);
             } else if let Err(problem) =
                 self.cover(MemoryClaim::new(gateway, holder), SMALL_RESPONSE_BYTES)
             {
-                let mut refusal =
-                    if response.status().is_success() { problem.into_response() } else { response };
-                refusal.headers_mut().remove(header::CONTENT_LENGTH);
-                return refusal.map(|_| Body::empty());
+                let Ok(Ok(permit)) = timeout(TURN_TIMEOUT, free().acquire_owned()).await else {
+                    let mut refusal = if response.status().is_success() {
+                        problem.into_response()
+                    } else {
+                        response
+                    };
+                    refusal.headers_mut().remove(header::CONTENT_LENGTH);
+                    return refusal.map(|_| Body::empty());
+                };
+                self.free.get_or_init(|| permit);
             }
         }
         response.map(|content| Body::new(Counted { content, memory: self }))

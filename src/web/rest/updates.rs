@@ -48,6 +48,8 @@ const ADDED_MAX: usize = UNANSWERED_MAX + 2;
 const ANSWERS_BYTES_FREE: usize = 16 * 1024;
 /// How long a request waits for a client that reads none of so many answers, before it says that no more lines are carried out.
 const UNREAD_TIME: Duration = Duration::from_secs(20);
+/// How often a request that was denied memory asks again.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Refused lines never wait for the log, so a request yields after so many of them.
 const REFUSALS_PER_TURN: u64 = 16;
 /// Parts of the answer that the connection has not taken.
@@ -253,6 +255,7 @@ async fn answer_all(
                 Some(submitted) => put_answer(&mut answers, submitted).await,
                 None => is_over = true,
             },
+            () = tokio::time::sleep(CLAIM_INTERVAL), if !has_room && !is_over && most < ANSWERS_BYTES_MAX => {}
             () = tokio::time::sleep_until(unread_until), if !has_room && !is_over => {
                 end_unread(&mut answers, &mut unanswered).await;
                 is_over = true;
@@ -438,5 +441,25 @@ mod tests {
         };
         let both = async { tokio::join!(waiting, leaving) };
         assert!(tokio::time::timeout(Duration::from_secs(9), both).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_continues_when_memory_becomes_free() {
+        let (submitted, unanswered) = mpsc::channel(1);
+        let (answers, _unread) = mpsc::channel(PARTS_MAX);
+        let free_at = Clock::system().now() + UNREAD_TIME / 2;
+        let sending = async {
+            for number in 0..MANY {
+                let code = [ErrorCode::Malformed, ErrorCode::InvalidPath][number % 2];
+                let outcome = Err(Problem::new(code, "x".repeat(DETAIL_MAX)));
+                assert!(
+                    submitted.send(SentLine { number: number as u64 + 1, outcome }).await.is_ok()
+                );
+            }
+        };
+        tokio::select! {
+            () = sending => {}
+            () = answer_all(unanswered, answers, |_| Clock::system().now() >= free_at) => panic!("it has ended"),
+        }
     }
 }

@@ -3,14 +3,16 @@
 import asyncio
 import base64
 import ssl
-from collections import Counter
+from collections import Counter, defaultdict
 
 from crowds.clients import Mqtt
 from crowds.nodes import Checks, Cluster
 from crowds.shares import SMALL_NODE
 
-HEADERS, SETTINGS = 1, 4
-END_OF_REQUEST = 5
+DATA, HEADERS, SETTINGS, WINDOW_UPDATE = 0, 1, 4, 8
+END_STREAM, END_OF_REQUEST = 1, 5
+WIDE_WINDOW = 1 << 24
+CONSOLE_FILES = 30
 STREAMS, CONNECTIONS, SESSIONS = 120, 30, 600
 # The node has 64 MiB for connections. Without a limit, these responses take three times as much.
 GROWTH_MIB_MAX = 110
@@ -27,18 +29,43 @@ def literal(text: str) -> bytes:
     return bytes([0x7F, 0x80 | rest % 0x80, rest // 0x80]) + text.encode()
 
 
-async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
-    """Sends GET requests with a window of zero, and waits for the heads of the responses."""
+async def send_requests(
+    cluster: Cluster, path: str, authorizations: list[str], window: int
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     tls = ssl.create_default_context(cafile=cluster.directory / "pki/ca.pem")
     tls.set_alpn_protocols(["h2"])
     tls.check_hostname = False
     reader, writer = await asyncio.open_connection("127.0.0.1", cluster.port("web_listen", 0), ssl=tls)
-    writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"\0\4" + bytes(4)))
+    writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0, b"\0\4" + window.to_bytes(4)))
+    writer.write(frame(WINDOW_UPDATE, 0, 0, WIDE_WINDOW.to_bytes(4)))
     for number, authorization in enumerate(authorizations):
         fields = {":method": "GET", ":scheme": "https", ":authority": "127.0.0.1", ":path": path}
         fields["authorization"] = authorization
         block = b"".join(b"\0" + literal(name) + literal(value) for name, value in fields.items())
         writer.write(frame(HEADERS, END_OF_REQUEST, 2 * number + 1, block))
+    return reader, writer
+
+
+async def console_loads(cluster: Cluster) -> None:
+    """A browser at the address of the greedy user asks for many files at once."""
+    reader, writer = await send_requests(cluster, "/console/app.mjs", ["none"] * CONSOLE_FILES, WIDE_WINDOW)
+    bodies: defaultdict[bytes, bytes] = defaultdict(bytes)
+    ended = 0
+    while ended < CONSOLE_FILES:
+        head = await reader.readexactly(9)
+        data = await reader.readexactly(int.from_bytes(head[:3]))
+        if head[3] == DATA:
+            bodies[head[5:]] += data
+        if head[3] in (DATA, HEADERS):
+            ended += head[4] & END_STREAM
+    writer.close()
+    loaded = sum(b"import " in body for body in bodies.values())
+    assert loaded == CONSOLE_FILES, f"only {loaded} files have arrived"
+
+
+async def leave_unread(cluster: Cluster, path: str, authorizations: list[str]) -> asyncio.StreamWriter:
+    """Sends GET requests with a window of zero, and waits for the heads of the responses."""
+    reader, writer = await send_requests(cluster, path, authorizations, 0)
     received: Counter[int] = Counter()
     while received[HEADERS] < len(authorizations):
         head = await reader.readexactly(9)
@@ -62,6 +89,7 @@ async def unread_responses(cluster: Cluster) -> None:
     held += [await leave_unread(cluster, "/v1/topics/none", names[at : at + 30]) for at in range(0, SESSIONS, 30)]
     growth = cluster.take_peak_mib(0) - before
     assert growth < GROWTH_MIB_MAX and cluster.refusals("http_bytes") > 0, f"the node has grown by {growth:.0f} MiB"
+    await console_loads(cluster)
     for name in ("ann", "backend", "admin"):
         client = await Mqtt(cluster, name).log_in()
         await client.publish(name, b"served")
