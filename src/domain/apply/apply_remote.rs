@@ -38,7 +38,7 @@ pub struct ApplyRemote {
     pub step: u64,
     /// How far its topics are copied after this step; none: its present topics have not all been copied.
     pub position: Option<SourcePosition>,
-    /// In order, at most [`PAGE_ITEMS_MAX`]. Each topic is set once: clients distinguish the values of a topic by their
+    /// In order, at most `PAGE_ITEMS_MAX`. Each topic is set once: clients distinguish the values of a topic by their
     /// commands.
     pub changes: Vec<RemoteChange>,
 }

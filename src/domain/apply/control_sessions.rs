@@ -37,7 +37,7 @@ use crate::topic::tree::TopicTree;
 /// sessions that have ended before, or are as the change wants them, do not count.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ControlSessions {
-    /// At most [`PAGE_ITEMS_MAX`].
+    /// At most `PAGE_ITEMS_MAX`.
     pub sessions: BTreeSet<SessionId>,
     /// What to do with them.
     pub control: SessionControl,
