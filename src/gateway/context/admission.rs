@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
+use super::shedding::Borrowers;
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 use quorate_domain::machine::Machine;
@@ -12,7 +13,7 @@ use quorate_domain::security::entitlement::Entitlement;
 use quorate_domain::security::identity::Identity;
 use quorate_protocol::ErrorCode;
 use quorate_runtime::config::settings::LimitSettings;
-use quorate_runtime::memory::{Holder, MemoryPlan};
+use quorate_runtime::memory::{BufferAccount, Holder, MemoryPlan};
 use quorate_runtime::telemetry::metrics;
 
 /// The estimated memory of a connection with the native protocol, and of any other connection.
@@ -51,6 +52,8 @@ pub(crate) struct Admission {
 #[derive(Debug, Default)]
 struct Counts {
     all: Count,
+    admitted: u64,
+    borrowers: Borrowers<(ConnectionKind, BufferAccount)>,
     by_principal: HashMap<Arc<str>, (Count, Arc<AtomicUsize>)>,
 }
 
@@ -66,6 +69,7 @@ struct Count {
 pub struct ConnectionSlot {
     admission: Arc<Admission>,
     principal: Arc<str>,
+    number: u64,
     pub(crate) kind: ConnectionKind,
     class: ClientClass,
     /// The estimated work of the principal's unanswered commands on this node.
@@ -106,6 +110,10 @@ impl Count {
     }
 }
 
+fn memory_pool(capacity: u64) -> FairShare {
+    FairShare::new(capacity, RESERVE_BYTES).with_unit(BUSY_NATIVE_BYTES)
+}
+
 impl Admission {
     pub(super) fn new(limits: &LimitSettings, plan: MemoryPlan) -> Arc<Self> {
         Arc::new(Self {
@@ -138,6 +146,8 @@ impl Admission {
             self.check(entitlement, kind, all, own, state_bytes)?;
         }
         counts.all = all;
+        counts.admitted += 1;
+        let number = counts.admitted;
         self.bytes.store(all.bytes, Ordering::Relaxed);
         let entry = counts.by_principal.entry(principal.into());
         let principal = Arc::clone(entry.key());
@@ -146,6 +156,7 @@ impl Admission {
         Ok(ConnectionSlot {
             admission: Arc::clone(self),
             principal,
+            number,
             kind,
             class: entitlement.class,
             work: Arc::clone(work),
@@ -190,8 +201,7 @@ impl Admission {
             }
             _ => self.plan.connection_bytes(state_bytes),
         };
-        let by_memory = FairShare::new(capacity, RESERVE_BYTES).with_unit(BUSY_NATIVE_BYTES);
-        if by_memory.admits(class, demand) { Ok(()) } else { Err(capacity) }
+        if memory_pool(capacity).admits(class, demand) { Ok(()) } else { Err(capacity) }
     }
 
     /// Changes the size of a [`MemoryClaim`](super::memory_claim::MemoryClaim). Only growth can fail.
@@ -220,14 +230,46 @@ impl Admission {
         Ok(())
     }
 
+    /// Disconnects the end users that no longer fit beside the state.
+    pub(super) fn shed(&self, state_bytes: u64) {
+        let capacity = self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes);
+        if self.bytes() <= capacity {
+            return;
+        }
+        let counts = self.lock();
+        let bytes_of =
+            |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
+        let beyond = counts.borrowers.beyond(memory_pool(capacity), bytes_of);
+        drop(counts);
+        for (kind, account) in beyond {
+            account.disconnect(
+                Limit::ConnectionMemory.at(capacity / kind.bytes(ClientClass::EndUser)),
+            );
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Counts> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ConnectionSlot {
+    /// Records how the connection is ended if it has to give way, which only an end user's connection does.
+    pub(crate) fn ends_through(&self, account: &BufferAccount) {
+        let is_end_user = account.holder().class == ClientClass::EndUser;
+        let borrowers = &mut self.admission.lock().borrowers;
+        if is_end_user {
+            borrowers.insert(&self.principal, self.number, (self.kind, account.clone()));
+        } else {
+            borrowers.remove(&self.principal, self.number);
+        }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.lock();
+        counts.borrowers.remove(&self.principal, self.number);
         counts.all = counts.all.changed(self.kind, self.class, u64::saturating_sub);
         self.admission.bytes.store(counts.all.bytes, Ordering::Relaxed);
         if let Some((own, _)) = counts.by_principal.get_mut(&self.principal) {

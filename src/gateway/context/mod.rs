@@ -1,10 +1,12 @@
 //! The limits and parts that all connections of this node share.
 
 pub mod admission;
+mod balance;
 mod credentials;
 pub(crate) mod heartbeats;
 mod limits;
 pub mod memory_claim;
+mod shedding;
 mod shutdown;
 mod uptime;
 mod worker_load;
@@ -15,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 use self::admission::Admission;
+use self::balance::Balance;
 pub use self::credentials::Credentials;
 pub(crate) use self::limits::{
     FETCHES_UNSENT_MAX, HEARTBEAT, HEARTBEAT_MIN, READ_TIMEOUT, REQUEST_TIMEOUT_MAX,
@@ -142,18 +145,16 @@ impl GatewayContext {
         let plan = MemoryPlan::of(&limits.configured);
         let budget = ReaderBudget::new(plan.reader_bytes, plan.state_bytes);
         let admission = Admission::new(&limits.configured, plan);
-        let buffers = {
-            let budget = budget.clone();
-            let admission = Arc::clone(&admission);
-            let journal_bytes = limits.configured.journal_bytes;
-            Buffers::new(clock, move || {
-                plan.buffer_bytes(
-                    journal_bytes + budget.state_bytes() + budget.used() + admission.bytes(),
-                )
-            })
-        };
+        let logs: Vec<_> = [&cluster].into_iter().chain(&node).cloned().collect();
+        let balance = Arc::new(Balance {
+            plan,
+            limits: limits.configured.clone(),
+            budget: budget.clone(),
+            admission: Arc::clone(&admission),
+        });
+        supervisor.spawn_until_stop("memory balance", Arc::clone(&balance).keep(logs.clone()));
+        let buffers = Buffers::new(clock, move || balance.division().buffer_bytes);
         supervisor.spawn_until_stop("buffers", Arc::clone(&buffers).review());
-        let logs = [&cluster].into_iter().chain(&node).cloned().collect();
         let deliveries = Deliveries {
             cluster,
             node,

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::ledger::{Key, Ledger};
 use super::pace::Pace;
-use super::{Holder, Share, SharedPool, WIDE_WINDOW_BYTES};
+use super::{BUFFER_BYTES_LOW, Holder, Share, SharedPool, WIDE_WINDOW_BYTES};
 use crate::clock::Clock;
 use crate::telemetry::metrics;
-use quorate_model::limits::{ClientClass, Demand, FairShare, Limit};
+use quorate_model::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 
 /// The size from which a message counts. Smaller ones are part of the cost of a connection.
 pub const LARGE_BYTES: usize = 16 * 1024;
@@ -28,6 +28,8 @@ pub const LARGE_BYTES: usize = 16 * 1024;
 pub(super) const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest reservation: a value whose bytes all need an escape in JSON.
 const RESERVATION_BYTES_MAX: usize = 4 * MESSAGE_BYTES_MAX;
+/// The reserve has room for one message of each class of clients.
+const RESERVE_BYTES_MIN: u64 = 4 * MESSAGE_BYTES_MAX as u64;
 /// Less is no progress of a large message, and is not worth a lock.
 const PROGRESS_BYTES_MIN: usize = 256;
 /// The bytes at each end of encoded events by which equal ones are found. They include a position in the log.
@@ -53,7 +55,7 @@ struct Account {
     pool: Arc<Buffers>,
     holder: Mutex<Holder>,
     disconnect: Box<dyn Fn() + Send + Sync>,
-    is_disconnected: AtomicBool,
+    disconnected_for: OnceLock<Exceeded>,
     pace: Mutex<Pace>,
 }
 
@@ -94,14 +96,14 @@ impl Buffers {
             pool: Arc::clone(self),
             holder: Mutex::new(Holder { class, principal }),
             disconnect: Box::new(disconnect),
-            is_disconnected: AtomicBool::new(false),
+            disconnected_for: OnceLock::new(),
             pace: Mutex::default(),
         }))
     }
 
-    /// The present size of the pool in bytes.
+    /// The size in bytes from which the smaller pools follow. They cannot shrink as far as this pool.
     pub fn capacity(&self) -> u64 {
-        (self.capacity)()
+        (self.capacity)().max(BUFFER_BYTES_LOW)
     }
 
     /// The bytes that are counted for a principal.
@@ -117,24 +119,24 @@ impl Buffers {
                 let ledger = self.lock();
                 let waiting = ledger.waiting();
                 metrics::buffer_memory(ledger.used(), (self.capacity)(), waiting);
-                if waiting > 0 || ledger.used() > self.capacity() {
+                if waiting > 0 || ledger.used() > (self.capacity)() {
                     ledger.overdue(self.clock.now())
                 } else {
                     Vec::new()
                 }
             };
-            for BufferAccount(account) in overdue {
-                if !account.is_disconnected.swap(true, Ordering::Relaxed) {
-                    metrics::limit_exceeded(Limit::BufferBytes);
-                    (account.disconnect)();
-                }
+            for account in overdue {
+                account.disconnect(Limit::BufferBytes.at((self.capacity)()));
             }
             tokio::time::sleep(REVIEW_INTERVAL).await;
         }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
-        let pool = FairShare::within((self.capacity)()).with_unit(MESSAGE_BYTES_MAX as u64);
+        let capacity = (self.capacity)();
+        let reserve = (capacity / 4).max(RESERVE_BYTES_MIN);
+        let pool = FairShare::new(capacity.saturating_sub(reserve), reserve)
+            .with_unit(MESSAGE_BYTES_MAX as u64);
         let mut ledger = self.lock();
         let result = change(&mut ledger);
         let wakers =
@@ -182,7 +184,7 @@ impl BufferAccount {
     /// quarter is for busy senders.
     pub(super) fn take_window(&self, is_busy: bool) -> Option<Share> {
         // The least capacity is not backed by free memory.
-        let bytes = self.0.pool.capacity().saturating_sub(super::BUFFER_BYTES_MIN / 4 * 3);
+        let bytes = self.0.pool.capacity().saturating_sub(BUFFER_BYTES_LOW / 4 * 3);
         let windows = bytes / WIDE_WINDOW_BYTES as u64;
         let size =
             if is_busy { FairShare::above(windows) } else { FairShare::new(windows / 4 * 3, 0) };
@@ -212,11 +214,18 @@ impl BufferAccount {
         self.0.pool.account(principal, class, end)
     }
 
-    /// The explanation for a client that has held memory for too long; `None` for any other client.
+    /// Makes the client drop what it holds. Only the first call has an effect.
+    pub fn disconnect(&self, exceeded: Exceeded) {
+        if self.0.disconnected_for.set(exceeded).is_ok() {
+            metrics::limit_exceeded(exceeded.limit);
+            (self.0.disconnect)();
+        }
+    }
+
+    /// The explanation for a client that had to give up its memory; `None` for any other client.
     #[must_use]
     pub fn reason_for_disconnection(&self) -> Option<String> {
-        let reason = || Limit::BufferBytes.at((self.0.pool.capacity)()).to_string();
-        self.0.is_disconnected.load(Ordering::Relaxed).then(reason)
+        self.0.disconnected_for.get().map(ToString::to_string)
     }
 
     /// Whether large output needs a reservation before it is encoded.

@@ -1,6 +1,7 @@
 //! How much memory the process may use, and how a node divides it.
 
 mod buffers;
+mod division;
 mod input_gate;
 mod ledger;
 mod pace;
@@ -13,6 +14,7 @@ use std::path::Path;
 use rustix::process::{Resource, getrlimit};
 
 pub use self::buffers::{BufferAccount, Buffers, LARGE_BYTES, Reservation};
+pub use self::division::{Division, Usage};
 pub use self::input_gate::InputGate;
 pub use self::receive_window::{FlowControl, NARROW_WINDOW_BYTES, WIDE_WINDOW_BYTES};
 pub use self::send_window::SendWindow;
@@ -25,8 +27,8 @@ const MIB: u64 = 1 << 20;
 const BASE_BYTES: u64 = 192 * MIB;
 /// The least that the state and the readers get, however little memory there is.
 const SHARE_BYTES_MIN: u64 = 16 * MIB;
-/// The least memory for large messages. Its reserve has room for one message of each class of clients.
-const BUFFER_BYTES_MIN: u64 = 32 * MIB;
+/// The memory for large messages that takes precedence over the journal.
+const BUFFER_BYTES_LOW: u64 = 32 * MIB;
 /// The least memory for connections.
 const CONNECTION_BYTES_MIN: u64 = 64 * MIB;
 /// Address space that `ulimit -d` and `ulimit -v` count beside the base, although it is not resident: the stacks of threads,
@@ -58,21 +60,14 @@ impl MemoryPlan {
         parts.into_iter().fold(BASE_BYTES, u64::saturating_add)
     }
 
-    /// The memory for large messages in transit, while the journal, the state, the readers and the connections use
-    /// `used_bytes`. It is a third of what is free, because a message that has arrived is copied twice on its way to the log.
-    #[must_use]
-    pub fn buffer_bytes(&self, used_bytes: u64) -> u64 {
-        (self.total_bytes.saturating_sub(BASE_BYTES + used_bytes) / 3).max(BUFFER_BYTES_MIN)
-    }
-
     /// The memory for connections beside a state of this size. They may use half of the base, which covers short peaks.
     #[must_use]
     pub fn connection_bytes(&self, state_bytes: u64) -> u64 {
         self.total_bytes.saturating_sub(BASE_BYTES / 2 + state_bytes).max(CONNECTION_BYTES_MIN)
     }
 
-    /// The part of that memory which end users may fill. It is free even if all caches are full, because a crowd can make all
-    /// its connections busy at once.
+    /// The part of that memory which end users may fill. It leaves the base and the least [`Division`] free, because a crowd
+    /// can make all its connections busy at once.
     #[must_use]
     pub fn end_user_connection_bytes(&self, state_bytes: u64, journal_bytes: u64) -> u64 {
         self.connection_bytes(state_bytes + journal_bytes + BASE_BYTES / 2)

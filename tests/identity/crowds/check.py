@@ -15,12 +15,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "edge"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "mqtt" / "standard"))
 
-from crowds import continuity, http2, memory, rules, shares, turns
+from crowds import continuity, growth, http2, memory, rules, shares, turns
 from crowds.nodes import started
 from crowds.transfers import PHASES
 
 QUICK_CHECKS = shares.CHECKS | rules.CHECKS | continuity.CHECKS | http2.CHECKS
-CHECKS = QUICK_CHECKS | turns.CHECKS
+CHECKS = QUICK_CHECKS | growth.CHECKS | turns.CHECKS
 CHECK_TIMEOUT_S = 120
 
 

@@ -5,10 +5,11 @@ import math
 import random
 import signal
 import subprocess
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from crowds.clients import Client, Http, Mqtt, WebSocket
@@ -17,6 +18,8 @@ from crowds.nodes import MIB, Cluster
 RECEIVERS, UPLOADERS, BROWSERS, BURST_UPLOADERS = 1000, 500, 320, 3000
 SLOW_BYTES_PER_S = 128 * 1024
 TRANSFER_TIMEOUT_S = 180
+# A node closes a QUIC connection that is silent for much longer.
+SILENCE_S_MAX = 20
 FOLDERS = [f"documents/{number}" for number in range(64)]
 # Uploads replace values, because the state has no room for new ones.
 UPLOADS = [f"uploads/{number}" for number in range(4)]
@@ -132,17 +135,42 @@ async def quic_receive(crowd: Crowd) -> None:
         crowd.cluster.put("firmware", value, crowd.node)
 
 
+async def pile_up(crowd: Crowd) -> None:
+    """The QUIC clients acknowledge nothing for a while, as after a failure of their network, and small values wait."""
+    assert crowd.quic_process
+    crowd.quic_process.send_signal(signal.SIGSTOP)
+    ends = time.monotonic() + SILENCE_S_MAX
+    for start in range(0, 300_000, 4000):
+        if time.monotonic() > ends:
+            break
+        await asyncio.to_thread(crowd.cluster.put, "firmware", b"tick" + NOISE[start : start + 4000], crowd.node)
+        await asyncio.sleep(0.1)
+    crowd.quic_process.send_signal(signal.SIGCONT)
+
+
 async def quic_silent(crowd: Crowd) -> None:
-    """The clients acknowledge nothing for a while, as after a failure of their network, and small values pile up."""
     crowd.cluster.put("firmware", b"none", crowd.node)
     with over_quic(crowd, "receive", RECEIVERS, math.inf, ["firmware"]) as value:
-        assert crowd.quic_process
-        crowd.quic_process.send_signal(signal.SIGSTOP)
-        for start in range(0, 300_000, 4000):
-            crowd.cluster.put("firmware", b"tick" + NOISE[start : start + 4000], crowd.node)
-            await asyncio.sleep(0.1)
-        crowd.quic_process.send_signal(signal.SIGCONT)
+        await pile_up(crowd)
         crowd.cluster.put("firmware", value, crowd.node)
+
+
+async def together(crowd: Crowd) -> None:
+    """Fills the memory for connections, windows, uploads and downloads at once."""
+    crowd.cluster.put("firmware", b"none", crowd.node)
+    starts = [asyncio.Event(), asyncio.Event()]
+    uploaders, browsers = (replace(crowd, on_start=start.set) for start in starts)
+
+    async def fall_silent(value: bytes) -> None:
+        await complete(start.wait() for start in starts)
+        await pile_up(crowd)
+        await asyncio.to_thread(crowd.cluster.put, "firmware", value, crowd.node)
+
+    with over_quic(crowd, "receive", RECEIVERS - 100, math.inf, ["firmware"]) as value:
+        try:
+            await asyncio.gather(upload(Mqtt, uploaders), initial(Http, browsers), fall_silent(value))
+        finally:
+            crowd.clients = uploaders.clients + browsers.clients
 
 
 async def quic_upload(count: int, bytes_per_s: float, crowd: Crowd) -> None:
@@ -177,4 +205,5 @@ PHASES: dict[str, Callable[[Crowd], Coroutine[None, None, None]]] = {
     "sse_initial": partial(initial, Http),
     "quic_requests": quic_requests,
     "quic_burst": partial(quic_upload, BURST_UPLOADERS, math.inf),
+    "together": together,
 }

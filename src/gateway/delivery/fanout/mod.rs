@@ -51,6 +51,8 @@ pub struct Fanout {
     /// Bytes of all blocks fanned out, with their notifications.
     mark: u64,
     swept_mark: u64,
+    /// The size of the ring while it gives memory up, which waiting sessions must not keep alive.
+    reduced_ring_bytes: Option<usize>,
     subscriber_index: SubscriberIndex,
     groups: HashMap<GroupId, Vec<Member>>,
     by_interest: HashMap<Arc<Interest>, GroupId>,
@@ -317,7 +319,8 @@ impl Fanout {
     fn sweep(&mut self) {
         self.swept_mark = self.mark;
         let members = self.groups.values().flatten();
-        let stale = members.filter(|member| member.outbox.lock().is_stale(self.mark));
+        let stale = members
+            .filter(|member| member.outbox.lock().is_stale(self.mark, self.reduced_ring_bytes));
         let stale: Vec<_> = stale.map(|member| Arc::clone(&member.outbox)).collect();
         for outbox in stale {
             report_behind(&outbox);

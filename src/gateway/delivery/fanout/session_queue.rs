@@ -251,11 +251,13 @@ impl SessionQueue {
     /// The oldest waiting reference would outlive the ring, now that blocks up to `mark` have been
     /// fanned out.
     #[must_use]
-    pub fn is_stale(&self, mark: u64) -> bool {
+    pub fn is_stale(&self, mark: u64, reduced_ring_bytes: Option<usize>) -> bool {
+        let bytes_max =
+            reduced_ring_bytes.map_or(u64::MAX, |it| it as u64).min(QUEUE_MARK_BYTES_MAX);
         match &self.mode {
-            Mode::Live { batches, .. } => batches
-                .front()
-                .is_some_and(|oldest| mark.saturating_sub(oldest.mark()) > QUEUE_MARK_BYTES_MAX),
+            Mode::Live { batches, .. } => {
+                batches.front().is_some_and(|oldest| mark.saturating_sub(oldest.mark()) > bytes_max)
+            }
             Mode::CatchUp { .. } => false,
         }
     }

@@ -36,7 +36,11 @@ pub(crate) async fn run(
         }
         milestones.mark_unchanged();
         let newest = *applied.borrow_and_update();
-        let fanned = fanout.lock().fanned();
+        let fanned = {
+            let mut fanout = fanout.lock();
+            fanout.reduced_ring_bytes = journal.reduced_capacity();
+            fanout.fanned()
+        };
         match journal.after(Position::end_of_entry(fanned), BLOCKS_PER_TURN) {
             Read::Blocks(blocks) => {
                 for block in blocks {

@@ -100,6 +100,8 @@ struct Reader {
     need: Need,
     /// `None` while it has the whole state.
     left: Option<Left>,
+    /// When its few topics were last compared with the state, and how many of their bytes had been replaced.
+    compared: (Mark, u64),
     /// Its progress when that last changed, and the time.
     moved: (u64, Instant),
     /// Its progress when that had last risen by [`STEADY_BYTES`], and the time.
@@ -120,7 +122,17 @@ enum Rank {
 impl Reader {
     fn new(state: &HeldState, log: Log, mark: Mark, need: Need, now: Instant) -> Self {
         let (hold, entry) = (Arc::downgrade(&state.0), state.applied());
-        Self { hold, log, entry, mark, need, left: None, moved: (0, now), kept_up: (0, now) }
+        Self {
+            hold,
+            log,
+            entry,
+            mark,
+            need,
+            left: None,
+            compared: (mark, 0),
+            moved: (0, now),
+            kept_up: (0, now),
+        }
     }
 
     /// Looks at the reader's progress. False: it holds nothing any more.
@@ -152,7 +164,17 @@ impl Reader {
     fn part_bytes(&self, present: Mark) -> u64 {
         let Some(Left::Part { topics, bytes }) = self.left else { return 0 };
         let own = topics * size_of::<Topic>() as u64;
-        bytes.min(own.saturating_add(self.mark.replaced_until(present)))
+        let (mark, replaced) = self.compared;
+        bytes.min((own + replaced).saturating_add(mark.replaced_until(present)))
+    }
+
+    /// Corrects the estimate of its topics, which takes every write in the cluster for a write to them.
+    fn compare(&mut self, present: Mark, view: Option<&Machine>, visits: &mut usize) {
+        if let (Some(Left::Part { .. }), Some(hold), Some(view)) =
+            (self.left, self.hold.upgrade(), view)
+        {
+            self.compared = (present, hold.replaced_bytes(view, visits));
+        }
     }
 }
 
@@ -193,10 +215,12 @@ impl Keeper {
         loop {
             self.readers.append(&mut states.new.lock().unwrap_or_else(PoisonError::into_inner));
             let mut present = PerLog::<Mark>::default();
+            let mut views = PerLog::<Option<Arc<Machine>>>::default();
             for log in &logs {
-                *present.of(log.log()) = mark_of(log, &log.view());
+                *present.of(log.log()) =
+                    mark_of(log, views.of(log.log()).insert(Arc::new(log.view())));
             }
-            if !self.review(present, clock.now()) {
+            if !self.review(present, views, clock.now()) {
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -219,14 +243,19 @@ impl Keeper {
     }
 
     /// Counts the held states, and takes away what is too much. False: it has to be called again to finish.
-    fn review(&mut self, mut present: PerLog<Mark>, now: Instant) -> bool {
+    fn review(
+        &mut self,
+        mut present: PerLog<Mark>,
+        mut views: PerLog<Option<Arc<Machine>>>,
+        now: Instant,
+    ) -> bool {
         self.readers.retain_mut(|reader| reader.observe(now));
         let budget = self.charge.budget();
         let state_bytes = present.cluster.state_bytes + present.node.state_bytes;
         budget.set_state_bytes(state_bytes);
         let past = budget.used_for_past();
-        let (limit, ceiling) =
-            (budget.limit().saturating_sub(past), budget.ceiling().saturating_sub(past));
+        let [limit, ceiling] =
+            [budget.limit(), budget.ceiling()].map(|it| it.min(budget.room()).saturating_sub(past));
         let slow_max = SLOW_BYTES_MIN.max(state_bytes + state_bytes / 2);
 
         let ledger = |log: Log, present: Mark| {
@@ -238,6 +267,19 @@ impl Keeper {
             node: ledger(Log::Node, present.node),
         };
         let mut parts: u64 = self.readers.iter().map(|it| it.part_bytes(*present.of(it.log))).sum();
+
+        if ledgers.cluster.bytes() + ledgers.node.bytes() + parts > limit {
+            self.readers.sort_by_key(|reader| reader.compared.0.written);
+            let mut visits = 0;
+            for reader in &mut self.readers {
+                let present = *present.of(reader.log);
+                if visits < VISITS_PER_REVIEW {
+                    parts -= reader.part_bytes(present);
+                    reader.compare(present, views.of(reader.log).as_deref(), &mut visits);
+                    parts += reader.part_bytes(present);
+                }
+            }
+        }
 
         self.readers.sort_by_key(|reader| (reader.rank(now), reader.entry));
         let mut visits = 0;
@@ -264,6 +306,7 @@ impl Keeper {
             reader.left = Some(
                 reader.hold.upgrade().map_or(Left::Nothing, |hold| hold.give_way(&mut visits)),
             );
+            reader.compare(present, views.of(reader.log).as_deref(), &mut visits);
             parts += reader.part_bytes(present);
         }
         self.charge.set(ledgers.cluster.bytes() + ledgers.node.bytes() + parts);
@@ -327,7 +370,8 @@ mod tests {
                 state.add_progress(STEADY_BYTES as usize);
             }
             let present = PerLog { cluster: self.mark(), node: Mark::default() };
-            assert!(self.keeper.review(present, self.now));
+            let views = PerLog { cluster: Some(Arc::new(self.machine.clone())), node: None };
+            assert!(self.keeper.review(present, views, self.now));
         }
     }
 
@@ -384,9 +428,11 @@ mod tests {
         assert!(second.is_released(), "a slow reader borrows nothing");
     }
 
-    #[test]
-    fn a_reader_of_few_topics_keeps_them() {
-        let path = |text: &str| TopicPath::parse(text).unwrap();
+    fn path(text: &str) -> TopicPath {
+        TopicPath::parse(text).unwrap()
+    }
+
+    fn with_topics(limit: u64) -> Scenario {
         let session = SessionId(1);
         let open = Command::OpenSession(OpenSession::plain(session, NodeId(1), 1));
         let mut proposals = vec![Proposal { origin: Origin::default(), command: open.encode() }];
@@ -396,8 +442,39 @@ mod tests {
             let command = Command::AddTopic(AddTopic { path: path(at), specification }).encode();
             proposals.push(Proposal { origin, command });
         }
-        let mut scenario = Scenario::new(16 * MIB, 0);
+        let mut scenario = Scenario::new(limit, 0);
         scenario.machine.apply(1, &Payload { proposals, ..Payload::default() });
+        scenario
+    }
+
+    #[test]
+    fn readers_of_few_topics_pay_only_when_these_are_replaced() {
+        let mut scenario = with_topics(200 * size_of::<Topic>() as u64);
+        let readers: Vec<_> = (0..100).map(|_| scenario.hold(Need::Exact)).collect();
+        for reader in &readers {
+            reader.will_visit(|| vec![PathRange::branch(&path("b"))]);
+        }
+        (0..3).for_each(|_| scenario.rewrite(60, &[]));
+        assert!(!readers.iter().any(HeldState::is_released));
+        scenario.machine = with_topics(0).machine;
+        scenario.rewrite(60, &[]);
+        assert!(readers.iter().any(HeldState::is_released));
+    }
+
+    #[test]
+    fn held_states_give_way_to_connections() {
+        let mut scenario = Scenario::new(3 * STATE, 0);
+        let reader = scenario.hold(Need::Exact);
+        scenario.rewrite(3, &[&reader]);
+        assert!(!reader.is_released());
+        scenario.budget.set_room(STATE / 2);
+        scenario.rewrite(3, &[&reader]);
+        assert!(reader.is_released());
+    }
+
+    #[test]
+    fn a_reader_of_few_topics_keeps_them() {
+        let mut scenario = with_topics(16 * MIB);
         let ranges = move || vec![PathRange::branch(&path("b"))];
         let (small, unknown) = (scenario.hold(Need::Exact), scenario.hold(Need::Exact));
         small.will_visit(ranges);

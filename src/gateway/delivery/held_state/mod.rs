@@ -174,6 +174,17 @@ impl Hold {
         }
         left
     }
+
+    /// The memory of the kept topics that `present` does not share.
+    fn replaced_bytes(&self, present: &Machine, visits: &mut usize) -> u64 {
+        let Content::Part(part) = &*self.content() else { return 0 };
+        *visits += part.len();
+        let identity = |topic: &Topic| (Arc::as_ptr(topic.info()), topic.version());
+        let is_replaced = |topic: &&Topic| {
+            present.topics().get(topic.info().id).map(identity) != Some(identity(topic))
+        };
+        part.iter().filter(is_replaced).map(Topic::bytes).sum::<usize>() as u64
+    }
 }
 
 impl Whole {

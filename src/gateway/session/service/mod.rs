@@ -301,6 +301,7 @@ impl Session {
             self.rights.entitlement(view.configuration().security().store(), &self.principal);
         let class = self.entitlement.class;
         self.buffers.set_holder(Holder { class, principal: Arc::clone(&self.principal) });
+        self.slot.ends_through(&self.buffers);
         self.commands.proposer.set_class(class);
         self.commands.proposer.set_principal(record.principal());
         self.commands.proposer.set_role_version(view.authority(record));

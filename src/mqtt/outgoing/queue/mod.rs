@@ -95,7 +95,7 @@ impl Keeper {
                 continue;
             };
             let until = context.clock.now() + INTERVAL;
-            let written_max = journal.written() + context.limits.configured.journal_bytes / 4;
+            let written_max = journal.written() + journal.capacity() as u64 / 4;
             let pause = PAUSE_PER_WORK.saturating_mul(u32::try_from(work).unwrap_or(u32::MAX));
             sleep(pause.min(PAUSE_MAX)).await;
             loop {

@@ -13,7 +13,7 @@ mod ring_pages;
 pub(super) mod tests;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::{Notify, watch};
@@ -135,6 +135,8 @@ pub struct Journal {
     milestones: Arc<watch::Sender<u64>>,
     quarter_filled: Arc<Notify>,
     bytes_max: usize,
+    /// The part of `bytes_max` that the node can spare at present.
+    capacity: Arc<AtomicUsize>,
     written: Arc<AtomicU64>,
     outline: Outline,
     /// The state whose events these are, from the opening of the outline on.
@@ -180,6 +182,7 @@ impl Journal {
             milestones: Arc::new(watch::Sender::new(applied)),
             quarter_filled: Arc::default(),
             bytes_max,
+            capacity: Arc::new(bytes_max.into()),
             written: Arc::default(),
             outline: Outline::default(),
             state: Arc::default(),
@@ -189,6 +192,23 @@ impl Journal {
     /// Puts all that is needed to read past events under this budget. Before, there is no limit.
     pub fn limit_readers(&self, budget: &ReaderBudget) {
         self.outline.set_budget(budget);
+    }
+
+    /// The present bound of the ring in bytes.
+    #[must_use]
+    pub fn capacity(&self) -> usize {
+        self.capacity.load(Ordering::Relaxed)
+    }
+
+    /// The present bound, if it is lower than the configured one.
+    #[must_use]
+    pub fn reduced_capacity(&self) -> Option<usize> {
+        Some(self.capacity()).filter(|bytes| *bytes < self.bytes_max)
+    }
+
+    /// Lowers the bound of the ring from the next entry on, or raises it again up to the configured one.
+    pub fn set_capacity(&self, bytes: usize) {
+        self.capacity.store(bytes.min(self.bytes_max), Ordering::Relaxed);
     }
 
     /// Drops the outline, so that readers have to apply the log again. Tests compare the two ways.
@@ -294,7 +314,7 @@ impl Journal {
                 ring.blocks.push_back(block);
             }
             // The newest block stays even if it alone exceeds the bound: its readers are waiting.
-            while ring.bytes > self.bytes_max && ring.blocks.len() > 1 {
+            while ring.bytes > self.capacity() && ring.blocks.len() > 1 {
                 if let Some(old) = ring.blocks.pop_front() {
                     ring.bytes -= old.bytes;
                     ring.gone = old.entry;
@@ -324,7 +344,7 @@ impl Journal {
 
     /// Whether the next block completes a quarter of the ring.
     fn fills_quarter(&self, block: &Block) -> bool {
-        let (written, quarter) = (self.written(), (self.bytes_max as u64 / 4).max(1));
+        let (written, quarter) = (self.written(), (self.capacity() as u64 / 4).max(1));
         written % quarter + block.bytes as u64 >= quarter
     }
 

@@ -328,3 +328,15 @@ fn indexes_count_in_the_budget_until_they_are_unused() {
     journal.free_unused_indexes();
     assert_eq!(budget.used(), 0);
 }
+
+#[test]
+fn a_ring_gives_memory_up_and_takes_no_more_back_than_it_had() {
+    let bytes = block(1, &[0]).bytes;
+    let journal = Journal::new(0, 4 * bytes);
+    let mut next = 1..;
+    for (capacity, pushed, kept) in [(4, 5, 4), (2, 1, 2), (9, 9, 4)] {
+        journal.set_capacity(capacity * bytes);
+        next.by_ref().take(pushed).for_each(|entry| journal.push(entry, Some(block(entry, &[0]))));
+        assert_eq!(journal.bytes(), kept * bytes);
+    }
+}

@@ -32,6 +32,7 @@ struct Accounts {
     /// The memory that the node has planned for its state.
     state_share: u64,
     state: AtomicU64,
+    room: AtomicU64,
     held_states: AtomicU64,
     indexes: AtomicU64,
     outline: AtomicU64,
@@ -44,7 +45,12 @@ impl ReaderBudget {
     /// For a node that has planned `limit` bytes for its readers, and `state_share` bytes for its state.
     #[must_use]
     pub fn new(limit: u64, state_share: u64) -> Self {
-        Self(Arc::new(Accounts { limit, state_share, ..Accounts::default() }))
+        Self(Arc::new(Accounts {
+            limit,
+            state_share,
+            room: u64::MAX.into(),
+            ..Accounts::default()
+        }))
     }
 
     /// The memory that is planned for readers, in bytes.
@@ -75,6 +81,17 @@ impl ReaderBudget {
     /// Records the present size of the states of all logs.
     pub fn set_state_bytes(&self, bytes: u64) {
         self.0.state.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The memory that the connections leave to readers. Only held states give way to it, because their readers lose no events.
+    #[must_use]
+    pub fn room(&self) -> u64 {
+        self.0.room.load(Ordering::Relaxed)
+    }
+
+    /// Records the present [room](Self::room).
+    pub fn set_room(&self, bytes: u64) {
+        self.0.room.store(bytes, Ordering::Relaxed);
     }
 
     /// All memory that is counted, in bytes.

@@ -1,0 +1,43 @@
+//! Adapts the parts of a node's memory as its state and its connections grow and shrink.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::admission::Admission;
+use crate::delivery::log_delivery::LogDelivery;
+use quorate_replication::ReaderBudget;
+use quorate_runtime::config::settings::LimitSettings;
+use quorate_runtime::memory::{Division, MemoryPlan, Usage};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Balance {
+    pub(super) plan: MemoryPlan,
+    pub(super) limits: LimitSettings,
+    pub(super) budget: ReaderBudget,
+    pub(super) admission: Arc<Admission>,
+}
+
+impl Balance {
+    /// The pool of buffers calls this while it is locked, so it takes no lock.
+    pub(super) fn division(&self) -> Division {
+        let usage = Usage {
+            state_bytes: self.budget.state_bytes(),
+            connection_bytes: self.admission.bytes(),
+            reader_bytes: self.budget.used(),
+        };
+        self.plan.divide(&self.limits, usage)
+    }
+
+    pub(super) async fn keep(self: Arc<Self>, logs: Vec<Arc<LogDelivery>>) {
+        loop {
+            let division = self.division();
+            self.budget.set_room(division.reader_bytes);
+            for log in &logs {
+                log.journal().set_capacity(division.journal_bytes as usize);
+            }
+            self.admission.shed(self.budget.state_bytes());
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,42 @@
+"""An end user's connections have borrowed the memory of an empty state, and then the state grows."""
+
+import asyncio
+from contextlib import suppress
+
+from crowds.clients import Mqtt, Refused
+from crowds.nodes import MIB, Checks, Cluster
+from crowds.shares import others_work
+
+# End users may take 90 MiB beside an empty state, and keep at most 72 MiB beside this one.
+SETTINGS = {"limits_memory_bytes": "346MiB"}
+STATE_MIB = 30
+KEPT_MIB = 72
+CONNECTION_BYTES = 24 * 1024
+
+
+async def growing_state(cluster: Cluster) -> None:
+    held: list[Mqtt] = []
+
+    async def take_all() -> None:
+        with suppress(Refused):
+            while True:
+                held.append(await Mqtt(cluster, "greedy").log_in())
+
+    await asyncio.gather(*(take_all() for _ in range(32)))
+    small = [await Mqtt(cluster, name).log_in() for name in [*cluster.users(20), "backend"]]
+    refusals = cluster.refusals("connection_memory")
+    excess = len(held) + len(small) - 1 - KEPT_MIB * MIB // CONNECTION_BYTES
+    assert excess > 50, f"only {len(held)} connections were admitted"
+    for number in range(STATE_MIB):
+        cluster.put(f"filler/{number}", b"v" * MIB, 0)
+    cluster.until(lambda: cluster.refusals("connection_memory") >= refusals + excess)
+    (ending,) = await asyncio.gather(held[-1].receive(), return_exceptions=True)
+    assert isinstance(ending, Refused) and "limit connection_memory" in ending.text, ending
+    for client in [held[0], *small]:
+        await client.publish(client.name, b"still connected")
+    await others_work(cluster, "ann")
+    for client in held + small:
+        client.close()
+
+
+CHECKS: Checks = {"growing_state": (growing_state, SETTINGS)}
