@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use quorate_domain::security::script::{Script, Statement};
 
-/// Roles that a script assigns or includes, and to which neither it nor the rules give anything.
+/// Roles that a script assigns, includes or limits, and to which neither it nor the rules give anything.
 pub(super) fn unknown_roles(script: &str, rules: &str) -> BTreeSet<String> {
     let (script, rules) = (Roles::of(script), Roles::of(rules));
-    &(&script.assigned - &script.defined) - &rules.defined
+    let mentioned = &script.assigned | &(&script.limited - &rules.assigned);
+    &(&mentioned - &script.defined) - &rules.defined
 }
 
 /// Roles for which a script has rules but that nobody has, each with a role whose name differs only in case.
@@ -26,11 +27,12 @@ pub(super) fn similar_roles(script: &str, rules: &str) -> Vec<(String, String)> 
 struct Roles {
     assigned: BTreeSet<String>,
     defined: BTreeSet<String>,
+    limited: BTreeSet<String>,
 }
 
 impl Roles {
     fn of(script: &str) -> Self {
-        let Self { mut assigned, mut defined } = Self::default();
+        let Self { mut assigned, mut defined, mut limited } = Self::default();
         for line in Script::parse(script).unwrap_or_default().statements {
             if let Statement::AddPrincipal { roles, .. }
             | Statement::AssignRoles { roles, .. }
@@ -58,11 +60,14 @@ impl Roles {
             {
                 defined.insert(role.clone());
             }
+            if let Statement::LimitIdentities { role, .. } = &line.statement {
+                limited.insert(role.clone());
+            }
             if let Statement::ReserveGroup { roles, .. } = &line.statement {
                 defined.extend(roles.iter().cloned());
             }
         }
-        Self { assigned, defined }
+        Self { assigned, defined, limited }
     }
 }
 
@@ -76,6 +81,11 @@ mod tests {
         let script = "add principal \"a\" \"p\" [\"OPERATER\" \"OPERATOR\" \"NEW\"]\n\
             set \"NEW\" path \"x\" permissions [READ_TOPIC]";
         assert_eq!(unknown_roles(script, rules), ["OPERATER".to_owned()].into());
+        let limit = |role| format!("limit each identity with role \"{role}\" to 1 connections");
+        assert_eq!(
+            ["OPERATER", "OPERATOR"].map(|role| unknown_roles(&limit(role), rules).len()),
+            [1, 0]
+        );
     }
 
     #[test]
