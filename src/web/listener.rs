@@ -49,6 +49,8 @@ use quorate_transport::tls::Identity;
 /// The names of HTTP/2 and HTTP/1.1 in the TLS handshake.
 const H2: &[u8] = b"h2";
 const HTTP_1_1: &[u8] = b"http/1.1";
+/// The time for the open requests of a connection whose memory the node needs.
+const GIVING_WAY_TIME: Duration = Duration::from_secs(2);
 /// The longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// What a connection reads ahead, and gathers before it writes, in bytes.
@@ -327,7 +329,7 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
 ) {
     let mut stop = gateway.supervisor.stop_signal();
     let mut connection = pin!(connection);
-    tokio::select! {
+    let deadline = tokio::select! {
         ended = connection.as_mut() => {
             // A request that could not be read. Other errors are the network's.
             if let Err(error) = ended
@@ -343,9 +345,11 @@ async fn run_connection<C: Future<Output = hyper::Result<()>>>(
             return;
         }
         () = client.stalled() => return,
-        () = stop.stopped() => shut_down(connection.as_mut()),
-    }
-    let _ended = tokio::time::timeout_at(gateway.shutdown.stops_by(), connection).await;
+        () = client.gives_way() => gateway.clock.now() + GIVING_WAY_TIME,
+        () = stop.stopped() => gateway.shutdown.stops_by(),
+    };
+    shut_down(connection.as_mut());
+    let _ended = tokio::time::timeout_at(deadline, connection).await;
 }
 
 #[cfg(test)]

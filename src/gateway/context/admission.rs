@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
-use super::shedding::Borrowers;
+use super::shedding::{self, Borrowers};
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 use quorate_domain::machine::Machine;
@@ -24,6 +24,9 @@ const POOLED_BYTES: u64 = 40 * 1024;
 const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
 /// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
 const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// How far the state may grow into the memory of connections before any is closed. The sessions in the reserve are state too.
+const TOLERATED_BYTES: u64 = RESERVE_BYTES / 4;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -233,13 +236,14 @@ impl Admission {
     /// Disconnects the end users that no longer fit beside the state.
     pub(super) fn shed(&self, state_bytes: u64) {
         let capacity = self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes);
-        if self.bytes() <= capacity {
+        let tolerated = capacity.saturating_add(TOLERATED_BYTES);
+        if self.bytes() <= tolerated {
             return;
         }
         let counts = self.lock();
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
-        let beyond = counts.borrowers.beyond(memory_pool(capacity), bytes_of);
+        let beyond = shedding::beyond(&counts.borrowers, memory_pool(tolerated), bytes_of);
         drop(counts);
         for (kind, account) in beyond {
             account.disconnect(
@@ -254,14 +258,20 @@ impl Admission {
 }
 
 impl ConnectionSlot {
+    /// Records how a connection without a session is ended if it has to give way.
+    pub fn ends_by(&self, context: &GatewayContext, end: impl Fn() + Send + Sync + 'static) {
+        self.ends_through(&context.buffers.account(Arc::clone(&self.principal), self.class, end));
+    }
+
     /// Records how the connection is ended if it has to give way, which only an end user's connection does.
     pub(crate) fn ends_through(&self, account: &BufferAccount) {
         let is_end_user = account.holder().class == ClientClass::EndUser;
         let borrowers = &mut self.admission.lock().borrowers;
         if is_end_user {
-            borrowers.insert(&self.principal, self.number, (self.kind, account.clone()));
+            borrowers
+                .insert(self.number, (Arc::clone(&self.principal), (self.kind, account.clone())));
         } else {
-            borrowers.remove(&self.principal, self.number);
+            borrowers.remove(&self.number);
         }
     }
 }
@@ -269,7 +279,7 @@ impl ConnectionSlot {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.lock();
-        counts.borrowers.remove(&self.principal, self.number);
+        counts.borrowers.remove(&self.number);
         counts.all = counts.all.changed(self.kind, self.class, u64::saturating_sub);
         self.admission.bytes.store(counts.all.bytes, Ordering::Relaxed);
         if let Some((own, _)) = counts.by_principal.get_mut(&self.principal) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::client_stream::idle::{IdleStream, Outcome, Watcher};
@@ -48,6 +48,7 @@ pub(super) struct ClientConnection {
     reads_last: AtomicBool,
     /// Counts it for the principal of its first request.
     slot: OnceLock<ConnectionSlot>,
+    gives_way: Arc<Notify>,
     _placement: Placement,
 }
 
@@ -66,6 +67,7 @@ impl ClientConnection {
             free_responses: Arc::new(Semaphore::new(request_memory::FREE_RESPONSES)),
             reads_last: AtomicBool::new(false),
             slot: OnceLock::new(),
+            gives_way: Arc::default(),
             _placement: Placement::default(),
         }
     }
@@ -101,9 +103,16 @@ impl ClientConnection {
             let (principal, roles) =
                 view.session(session).map(|it| (it.principal(), it.roles())).unwrap_or_default();
             let slot = gateway.take_slot(principal, roles, ConnectionKind::Requests, false);
-            let _was_first = self.slot.set(slot.inspect_err(|_| self.refuse())?);
+            let slot = slot.inspect_err(|_| self.refuse())?;
+            let gives_way = Arc::clone(&self.gives_way);
+            self.slot.get_or_init(|| slot).ends_by(gateway, move || gives_way.notify_one());
         }
         Ok(())
+    }
+
+    /// Completes when the node needs the memory of the connection.
+    pub(super) async fn gives_way(&self) {
+        self.gives_way.notified().await;
     }
 
     /// The right to have a body in memory; none is needed for a small one. It is not waited for: what is not read

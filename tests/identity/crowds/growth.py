@@ -3,15 +3,42 @@
 import asyncio
 from contextlib import suppress
 
-from crowds.clients import Mqtt, Refused
+from crowds.clients import Http, Mqtt, Refused
 from crowds.nodes import MIB, Checks, Cluster
 from crowds.shares import others_work
 
-# End users may take 90 MiB beside an empty state, and keep at most 72 MiB beside this one.
+# End users may take 90 MiB beside an empty state, and keep at most 69 MiB beside this one.
 SETTINGS = {"limits_memory_bytes": "346MiB"}
 STATE_MIB = 30
-KEPT_MIB = 72
+KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
+
+
+def grow(cluster: Cluster) -> None:
+    for number in range(STATE_MIB):
+        cluster.put(f"filler/{number}", b"v" * MIB, 0)
+
+
+async def idle_http(cluster: Cluster) -> None:
+    held: list[Http] = []
+
+    async def take_all() -> None:
+        while True:
+            held.append(client := Http(cluster, "greedy"))
+            status, _ = await client.request("GET /v1/topics/none")
+            if status != 404:
+                return
+
+    await asyncio.gather(*(take_all() for _ in range(32)))
+    excess = len(held) - KEPT_MIB * MIB // CONNECTION_BYTES
+    assert excess > 50, f"only {len(held)} connections were admitted"
+    refusals = cluster.refusals("connection_memory")
+    grow(cluster)
+    cluster.until(lambda: cluster.refusals("connection_memory") >= refusals + excess)
+    await asyncio.sleep(2)
+    await others_work(cluster, "ann")
+    for client in held:
+        client.close()
 
 
 async def growing_state(cluster: Cluster) -> None:
@@ -27,9 +54,9 @@ async def growing_state(cluster: Cluster) -> None:
     refusals = cluster.refusals("connection_memory")
     excess = len(held) + len(small) - 1 - KEPT_MIB * MIB // CONNECTION_BYTES
     assert excess > 50, f"only {len(held)} connections were admitted"
-    for number in range(STATE_MIB):
-        cluster.put(f"filler/{number}", b"v" * MIB, 0)
+    grow(cluster)
     cluster.until(lambda: cluster.refusals("connection_memory") >= refusals + excess)
+    cluster.until(lambda: cluster.metric("sessions_hosted") <= len(held) + len(small) - excess)
     (ending,) = await asyncio.gather(held[-1].receive(), return_exceptions=True)
     assert isinstance(ending, Refused) and "limit connection_memory" in ending.text, ending
     for client in [held[0], *small]:
@@ -39,4 +66,4 @@ async def growing_state(cluster: Cluster) -> None:
         client.close()
 
 
-CHECKS: Checks = {"growing_state": (growing_state, SETTINGS)}
+CHECKS: Checks = {"growing_state": (growing_state, SETTINGS), "idle_http": (idle_http, SETTINGS)}
