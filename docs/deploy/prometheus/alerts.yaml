@@ -136,6 +136,15 @@ groups:
           summary: 'Many sessions of {{ $labels.instance }} do not catch up.'
           runbook_url: docs/monitoring.md#quoratesessionsbehind
 
+      # The memory for large messages falls below 32 MiB only after the journal has given way.
+      - alert: QuorateMemoryFull
+        expr: quorate_buffer_limit_bytes > 0 and quorate_buffer_limit_bytes < 32 * 1024 * 1024
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The state and the clients of {{ $labels.instance }} fill its memory.'
+          runbook_url: docs/monitoring.md#quoratememoryfull
+
       - alert: QuorateLoginsWaiting
         expr: quorate_logins_waiting_oldest_seconds > 2
         for: 2m

@@ -405,6 +405,20 @@ tests:
               summary: 'Clients wait seconds for their logins on n1.'
               runbook_url: docs/monitoring.md#quorateloginswaiting
 
+  - name: the memory of n1 stays full, and the memory of n2 is full for a moment
+    interval: 1m
+    input_series:
+      - {series: 'quorate_buffer_limit_bytes{cluster="prod", instance="n1"}', values: '33554432 20971520x9'}
+      - {series: 'quorate_buffer_limit_bytes{cluster="prod", instance="n2"}', values: '33554432x4 20971520 33554432x4'}
+    alert_rule_test:
+      - alertname: QuorateMemoryFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: prod, instance: n1, severity: warning}
+            exp_annotations:
+              summary: 'The state and the clients of n1 fill its memory.'
+              runbook_url: docs/monitoring.md#quoratememoryfull
+
   - name: sessions fall behind again and again
     interval: 1m
     input_series:
