@@ -1,6 +1,7 @@
 """An end user's connections have borrowed the memory of an empty state, and then the state grows."""
 
 import asyncio
+import os
 from contextlib import suppress
 
 from crowds.clients import Http, Mqtt, Refused
@@ -9,14 +10,22 @@ from crowds.shares import others_work
 
 # End users may take 90 MiB beside an empty state, and keep at most 69 MiB beside this one.
 SETTINGS = {"limits_memory_bytes": "346MiB"}
+LOGINS = 32
 STATE_MIB = 30
 KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
 
 
-def grow(cluster: Cluster) -> None:
+def grow(cluster: Cluster, connections: int) -> None:
+    """Fills the state, and waits until the node has closed the sockets that no longer fit."""
+    excess = connections - KEPT_MIB * MIB // CONNECTION_BYTES
+    assert excess > 50, f"only {connections} connections were admitted"
+    files = f"/proc/{cluster.processes[0].pid}/fd"
+    before, refusals = len(os.listdir(files)), cluster.refusals("connection_memory")
     for number in range(STATE_MIB):
         cluster.put(f"filler/{number}", b"v" * MIB, 0)
+    cluster.until(lambda: len(os.listdir(files)) <= before - excess)
+    assert cluster.refusals("connection_memory") >= refusals + excess, "the closed connections were not counted"
 
 
 async def idle_http(cluster: Cluster) -> None:
@@ -29,13 +38,8 @@ async def idle_http(cluster: Cluster) -> None:
             if status != 404:
                 return
 
-    await asyncio.gather(*(take_all() for _ in range(32)))
-    excess = len(held) - KEPT_MIB * MIB // CONNECTION_BYTES
-    assert excess > 50, f"only {len(held)} connections were admitted"
-    refusals = cluster.refusals("connection_memory")
-    grow(cluster)
-    cluster.until(lambda: cluster.refusals("connection_memory") >= refusals + excess)
-    await asyncio.sleep(2)
+    await asyncio.gather(*(take_all() for _ in range(LOGINS)))
+    grow(cluster, len(held) - LOGINS)
     await others_work(cluster, "ann")
     for client in held:
         client.close()
@@ -49,14 +53,9 @@ async def growing_state(cluster: Cluster) -> None:
             while True:
                 held.append(await Mqtt(cluster, "greedy").log_in())
 
-    await asyncio.gather(*(take_all() for _ in range(32)))
+    await asyncio.gather(*(take_all() for _ in range(LOGINS)))
     small = [await Mqtt(cluster, name).log_in() for name in [*cluster.users(20), "backend"]]
-    refusals = cluster.refusals("connection_memory")
-    excess = len(held) + len(small) - 1 - KEPT_MIB * MIB // CONNECTION_BYTES
-    assert excess > 50, f"only {len(held)} connections were admitted"
-    grow(cluster)
-    cluster.until(lambda: cluster.refusals("connection_memory") >= refusals + excess)
-    cluster.until(lambda: cluster.metric("sessions_hosted") <= len(held) + len(small) - excess)
+    grow(cluster, len(held))
     (ending,) = await asyncio.gather(held[-1].receive(), return_exceptions=True)
     assert isinstance(ending, Refused) and "limit connection_memory" in ending.text, ending
     for client in [held[0], *small]:
