@@ -955,3 +955,31 @@ function selectorCases() {
   }
   return cases.filter(({ yes, no }) => yes.length + no.length > 0);
 }
+
+// The stall would disturb the concurrent tests.
+test('a stall of the program makes a resume open no further socket', async () => {
+  const sockets = [];
+  class WebSocket {
+    constructor() {
+      if (sockets.push(this) === 1) queueMicrotask(() => this.onopen());
+    }
+
+    send(text) {
+      const line = JSON.parse(text.split('\n')[0]);
+      const answer = line.hello ? { welcome: WELCOME } : line.goodbye && { close: { code: 0 } };
+      if (answer) queueMicrotask(() => this.onmessage({ data: JSON.stringify(answer) }));
+    }
+
+    close() {}
+  }
+  const pause = () => new Promise((resolve) => setTimeout(resolve, 1));
+  const session = await connect(['http://a.test', 'http://b.test', 'http://c.test'], { WebSocket });
+  await pause();
+  sockets[0].onclose();
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_100);
+  await pause();
+  await pause();
+  const opened = sockets.length;
+  await session.close();
+  assert.equal(opened, 2);
+});

@@ -11,6 +11,22 @@ export function within(ms, promise) {
   return Promise.race([promise, limit]).finally(() => clearTimeout(timer));
 }
 
+/** Opening a connection takes several turns of the event loop. */
+const TURNS = 8;
+
+/**
+ * As `within`, but a stall of the event loop counts for only a part of the time, so a busy program does not blame the node.
+ * @type {<T>(ms: number, promise: Promise<T>) => Promise<T | void>}
+ */
+export function withinTurns(ms, promise) {
+  /** @type {Timer} */
+  let timer;
+  let turns = 0;
+  /** @type {Promise<void>} */
+  const limit = new Promise((resolve) => (timer = setInterval(() => ++turns === TURNS && resolve(), ms / TURNS)));
+  return Promise.race([promise, limit]).finally(() => clearInterval(timer));
+}
+
 /** Stops waiting when the signal aborts. @type {<T>(promise: Promise<T>, signal?: AbortSignal) => Promise<T>} */
 export function abortable(promise, signal) {
   if (!signal) return promise;

@@ -53,9 +53,10 @@ export class Connection {
       const end = (reason) => {
         clearInterval(timer);
         this.close();
-        reject(failure(reason));
+        if (!hasOpened) reject(failure(reason));
         this.ended?.();
       };
+      let hasOpened = false;
       let waited = 0;
       const timer = setInterval(() => {
         this.overdue?.(failure('no answer in time'));
@@ -65,6 +66,7 @@ export class Connection {
       this.#socket = new Socket(`${url.replace(/^http/, 'ws')}v1/ws`, ['quorate.json.1']);
       this.#socket.onopen = () => {
         clearInterval(timer);
+        hasOpened = true;
         resolve();
       };
       this.#socket.onerror = ({ message }) => end(message);

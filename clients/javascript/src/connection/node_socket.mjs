@@ -6,8 +6,9 @@ export async function nodeWebSocket() {
   /** @param {string} name */
   const load = (name) => import(/* webpackIgnore: true */ /* @vite-ignore */ `node:${name}`);
   /** @type {[typeof import('http'), typeof import('https'), typeof import('crypto')]} */
-  const [http, https, { createHash, randomBytes }] = await Promise.all([load('http'), load('https'), load('crypto')]);
+  const [http, https, { createHash, randomBytes, randomInt }] = await Promise.all([load('http'), load('https'), load('crypto')]);
   const [TEXT, CLOSE, PING, PONG] = [1, 8, 9, 10];
+  const ended = new Error('the connection has ended');
 
   return class {
     onopen = () => {};
@@ -47,8 +48,17 @@ export async function nodeWebSocket() {
       const chunks = socket[Symbol.asyncIterator]();
       /** @param {number} count */
       const take = async (count) => {
-        // At the end of the connection this throws.
-        while (bytes.length < count) bytes = Buffer.concat([bytes, (await chunks.next()).value]);
+        if (bytes.length < count) {
+          // The chunks of a large frame are joined once.
+          const parts = [bytes];
+          for (let length = bytes.length; length < count; ) {
+            const { done, value } = await chunks.next();
+            if (done) throw ended;
+            parts.push(value);
+            length += value.length;
+          }
+          bytes = Buffer.concat(parts);
+        }
         const taken = bytes.subarray(0, count);
         bytes = bytes.subarray(count);
         return taken;
@@ -73,11 +83,16 @@ export async function nodeWebSocket() {
     /** Frames of clients are masked, each with another key. @param {number} opcode @param {Buffer} payload */
     #write(opcode, payload) {
       const size = payload.length;
-      const mask = randomBytes(4);
+      // Unlike randomBytes, this function has a buffer.
+      const key = randomInt(2 ** 32);
+      const mask = [key >>> 24, key >>> 16, key >>> 8, key & 255];
       const long = size < 65_536 ? [126] : [127, 0, 0, 0, 0, size >> 24, size >> 16];
       const [length, ...longer] = size < 126 ? [size] : [...long, size >> 8, size];
       const head = [0x80 | opcode, 0x80 | length, ...longer, ...mask];
-      this.#socket?.write(Buffer.concat([Buffer.from(head), payload.map((byte, at) => byte ^ mask[at & 3])]));
+      const frame = Buffer.allocUnsafe(head.length + size);
+      frame.set(head);
+      for (let at = 0; at < size; at += 1) frame[head.length + at] = payload[at] ^ mask[at & 3];
+      if (this.#socket?.writable) this.#socket.write(frame);
     }
 
     /** @param {string} text */

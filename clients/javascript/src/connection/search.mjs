@@ -1,7 +1,7 @@
 // The addresses of the nodes, and the search for one that serves the session.
 
 import { ENDED } from '../errors.mjs';
-import { sleep, within } from '../time.mjs';
+import { sleep, within, withinTurns } from '../time.mjs';
 import { Connection } from './connection.mjs';
 
 /** Then the next address is tried in parallel. */
@@ -73,8 +73,8 @@ export class Search {
         connection.opened.then(() => (this.#turn = this.#turn.then(greet, greet))).then(resolve, reject);
       });
       attempts.push(attempt);
-      const stagger = this.#channel.id ? RESUME_STAGGER_MS * (1 + Math.random()) : STAGGER_MS;
-      await within(stagger, attempt.catch(() => {}));
+      const ended = attempt.catch(() => {});
+      await (this.#channel.id ? withinTurns(RESUME_STAGGER_MS * (1 + Math.random()), ended) : within(STAGGER_MS, ended));
       // A node that has a hello is alive, however busy. Another connection could only wait, and would add to the load.
       await within(HELLO_STAGGER_MS, this.#turn.catch(() => {}));
       if (!this.#channel.needsNode) return [];
