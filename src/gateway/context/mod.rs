@@ -148,7 +148,7 @@ impl GatewayContext {
         let logs: Vec<_> = [&cluster].into_iter().chain(&node).cloned().collect();
         let balance = Arc::new(Balance {
             plan,
-            limits: limits.configured.clone(),
+            limits: limits.configured,
             budget: budget.clone(),
             admission: Arc::clone(&admission),
         });

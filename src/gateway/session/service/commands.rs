@@ -13,7 +13,7 @@ use crate::session::refusal::{self, Answer, RETRY_MS};
 use crate::session::registry::Ending;
 use crate::session::request::locks;
 use crate::session::request::transaction::path_of_step;
-use crate::session::request::translate::{CheckedCommand, InvalidRequest};
+use crate::session::request::translate::{self, CheckedCommand, InvalidRequest};
 use crate::session::request_window::{Admission, NamedTopic, Note, Selected};
 use quorate_domain::id::{Index, LOCAL};
 use quorate_domain::limits::ClientClass;
@@ -92,8 +92,13 @@ impl Session {
         let in_flight = self.context.limits.configured.session_in_flight as usize;
         let is_end_user = self.entitlement.class == ClientClass::EndUser;
         let (command, compiling) = if is_end_user { priced(command) } else { (command, 0) };
+        // A command that has to wait must not compile its policies at each attempt.
+        let policies = match &command {
+            RequestedCommand::Other(asked) if is_end_user => translate::policy_work(asked),
+            _ => 0,
+        };
         if self.commands_for(log).requests.is_over(request, in_flight)
-            || !self.admit_work(log.mark(request), compiling)
+            || !self.admit_work(log.mark(request), compiling + policies)
         {
             self.postpone(log, request, out);
             return Ok(());

@@ -17,7 +17,7 @@ use quorate_domain::command::{
     UpdateWith,
 };
 use quorate_domain::limits;
-use quorate_domain::machine::cost::{check_compiling, compiling_work};
+use quorate_domain::machine::cost::{check_compiling, compiling_work, policies_work};
 use quorate_domain::node::address::NodeAddress;
 use quorate_domain::node::feature_level::FeatureLevel;
 use quorate_domain::outcome::Rejection;
@@ -281,6 +281,23 @@ pub(crate) fn parsing_work(asked: &ClientCommand, prices: Prices) -> usize {
         ClientCommand::PutView { specification, .. } => specification_work(specification, prices),
         _ => 0,
     }
+}
+
+/// The same for the removal policies of a write, which have their own limits.
+pub(crate) fn policy_work(asked: &ClientCommand) -> usize {
+    match asked {
+        ClientCommand::AddTopic { specification, .. }
+        | ClientCommand::SetTopic { specification: Some(specification), .. }
+        | ClientCommand::OpenStream { specification: Some(specification), .. } => {
+            policies_work(policy_in(specification).into_iter(), Prices::Current)
+        }
+        ClientCommand::Transact { steps } => transaction::policy_work(steps),
+        _ => 0,
+    }
+}
+
+fn policy_in(specification: &WireSpecification) -> Option<&str> {
+    specification.properties.get("REMOVAL").map(String::as_str)
 }
 
 /// The refusal of regular expressions that take too long to compile for a command that begins with `work`.

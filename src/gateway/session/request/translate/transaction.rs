@@ -19,7 +19,7 @@ use quorate_protocol::transaction::{WireAction, WireStep};
 /// [`InvalidRequest`] names the reason, and the step if the reason is in one.
 pub(super) fn parse(steps: &[WireStep]) -> Result<Transact, InvalidRequest> {
     // Parsing a specification compiles its policy.
-    if policies_work(steps.iter().filter_map(policy_of), Prices::Current) > COMPILING_WORK_MAX {
+    if policy_work(steps) > COMPILING_WORK_MAX {
         let text = "the removal policies take too long to compile; add fewer such topics at once";
         return Err(InvalidRequest::new(ErrorCode::TooExpensive, text));
     }
@@ -35,9 +35,13 @@ pub(super) fn parse(steps: &[WireStep]) -> Result<Transact, InvalidRequest> {
     })
 }
 
+pub(super) fn policy_work(steps: &[WireStep]) -> usize {
+    policies_work(steps.iter().filter_map(policy_of), Prices::Current)
+}
+
 fn policy_of(step: &WireStep) -> Option<&str> {
     let WireAction::Set { specification, .. } = &step.action else { return None };
-    specification.as_ref()?.properties.get("REMOVAL").map(String::as_str)
+    translate::policy_in(specification.as_ref()?)
 }
 
 fn parse_step(wire: &WireStep) -> Result<Step, InvalidRequest> {
