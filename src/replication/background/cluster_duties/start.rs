@@ -41,12 +41,11 @@ impl ClusterDuties {
                 }
                 let hash = own.as_ref().map(|(hash, _)| hash.clone());
                 if let Some(admin_password) = hash {
-                    let _outcome = self
-                        .core
-                        .log_state
-                        .propose(&self.bootstrap(admin_password), PATIENCE)
-                        .await;
-                    continue;
+                    let command = self.bootstrap(admin_password);
+                    // A refusal comes at once, so a retry without a pause would block the thread.
+                    if self.core.log_state.propose(&command, PATIENCE).await.is_ok() {
+                        continue;
+                    }
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
