@@ -9,6 +9,7 @@ use crate::session::credentials::password_gate::PasswordGate;
 use crate::session::credentials::refusal_audit::Refusals;
 use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::credentials::secret::NoEntropy;
+use crate::session::past_rules::PastRules;
 use crate::tcp::RefusedHandshakes;
 use quorate_runtime::clock::Clock;
 
@@ -26,6 +27,7 @@ pub struct Credentials {
     /// The reads of the keys of token issuers.
     pub(crate) key_updates: KeyUpdates,
     pub rights: RightsCache,
+    pub(crate) past_rules: PastRules,
 }
 
 impl Credentials {
@@ -46,6 +48,7 @@ impl Credentials {
             barrier: SharedBarrier::new(clock),
             key_updates: KeyUpdates::default(),
             rights: RightsCache::default(),
+            past_rules: PastRules::default(),
         })
     }
 }

@@ -172,10 +172,16 @@ impl Changed {
         rights: &Arc<Rights>,
     ) -> Result<StartMode, ResetReason> {
         let Self { opened, now, by_others, missed, past } = self;
-        let Missed { changes, by_others: by_others_since, first_by_others, rights_changed } =
-            missed;
+        let Missed {
+            changes,
+            by_others: by_others_since,
+            first_by_others,
+            rights_changed,
+            unrelated_rules,
+            ..
+        } = missed;
         let seen = |interest: Interest| interest.readable_by(rights).in_tree(past.tree.clone());
-        let since = by_others_since.saturating_add(past.counted);
+        let since = by_others_since.saturating_add(past.counted).saturating_add(unrelated_rules);
         // Some of those since the position may have arrived as well.
         if resume.selected_by_others.unwrap_or(0).saturating_add(since) < by_others {
             // The client has received a change only in part, and events that came after it.
@@ -276,12 +282,15 @@ struct Missed {
     first_by_others: Option<Index>,
     /// Its permission to read topics may have changed.
     rights_changed: bool,
+    configuration_events: usize,
+    /// How often the permissions of other roles have changed. Its client counts these changes too.
+    unrelated_rules: u32,
 }
 
 impl Missed {
     fn record(&mut self, event: &Event, session: SessionId) {
         match &event.effect {
-            Effect::Configuration => self.rights_changed = true,
+            Effect::Configuration => self.configuration_events += 1,
             Effect::Session(changed) if changed.session == session => {
                 self.rights_changed |= has_other_identity(changed);
             }
@@ -309,6 +318,8 @@ async fn selections_changed(
         .unwrap_or_default();
     let end = Position::end_of_entry(view.applied());
     let trees = view.configuration().trees().clone();
+    let rules = view.configuration().security().clone();
+    let roles = record.map(|record| record.roles().to_vec()).unwrap_or_default();
     let profile = record.map(|record| Arc::clone(record.profile()));
     drop(view);
     let mut missed = Missed::default();
@@ -335,6 +346,16 @@ async fn selections_changed(
             }
         }
         tokio::task::yield_now().await;
+    }
+    if let events @ 1.. = missed.configuration_events {
+        let shared = Arc::clone(context);
+        let count = move || {
+            shared.credentials.past_rules.unrelated_changes(&rules, position.index, events, &roles)
+        };
+        match context.supervisor.blocking("past rules", count).await.ok().flatten() {
+            Some(count) => missed.unrelated_rules = count,
+            None => missed.rights_changed = true,
+        }
     }
     let past = match profile {
         Some(profile) => {

@@ -419,3 +419,41 @@ async fn tokens_open_sessions_on_every_node_until_they_are_revoked() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_missed_rules_for_its_own_roles_reset_a_session() {
+    let cluster = TestCluster::three().await;
+    cluster.settle().await;
+    let mut gateways = Gateways::open(&cluster);
+    let admin = gateways.client(&["n1"]).await;
+    apply(&admin, ANN).await.unwrap();
+    soon(admin.add_topic("t", TopicType::Int64)).await.unwrap();
+    soon(admin.set("t", Value::Int64(0))).await.unwrap();
+    let reader = gateways.client_with(&["n2"], ann).await.unwrap();
+    let mut events = soon(reader.subscribe("t")).await.unwrap();
+    sees(&mut events, &mut BTreeMap::new(), &[("t", 0)]).await;
+    for (role, wanted) in [("OTHER", (0, 2)), ("THIRD", (0, 2)), ("TOPIC_CONTROL", (1, 1))] {
+        let address = gateways.by_node["n2"].local_address();
+        gateways.close("n2").await;
+        soon(admin.set("t", Value::Int64(1))).await.unwrap();
+        apply(&admin, &format!("set \"{role}\" path \"o\" permissions [READ_TOPIC]"))
+            .await
+            .unwrap();
+        soon(admin.set("t", Value::Int64(2))).await.unwrap();
+        gateways.open_at(&cluster, "n2", address).await;
+        let (mut resets, mut values) = (0, 0);
+        loop {
+            match soon(events.next()).await.unwrap() {
+                Event::Reset { .. } => resets += 1,
+                Event::Value { value, .. } => {
+                    values += 1;
+                    if Value::of_type(TopicType::Int64, value.as_deref()) == Some(Value::Int64(2)) {
+                        break;
+                    }
+                }
+                _ => {}
+            }
+        }
+        assert_eq!((resets, values), wanted, "{role}");
+    }
+}

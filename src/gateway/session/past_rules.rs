@@ -1,0 +1,69 @@
+//! Finds out whether the changes of the security rules that a resuming session has missed concern its roles.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use quorate_domain::id::Index;
+use quorate_domain::security::revisions::{Revision, VersionedStore};
+use quorate_domain::security::store::SecurityStore;
+
+/// A session that has missed more changes is reset.
+const CHANGES_MAX: usize = 16;
+const ROLE_SETS_MAX: usize = 256;
+
+/// The recent changes by their commands and identifiers. A fleet misses the same changes, so each is examined only once.
+#[derive(Debug, Default)]
+pub(crate) struct PastRules(Mutex<BTreeMap<(Index, u64), Change>>);
+
+#[derive(Debug)]
+struct Change {
+    /// The rules before and after the change, if their permissions differ.
+    stores: Option<[SecurityStore; 2]>,
+    concerns: BTreeMap<Vec<String>, bool>,
+}
+
+impl Change {
+    fn of(rules: &VersionedStore, revision: &Revision) -> Option<Self> {
+        let before = rules.at(revision.version.checked_sub(1)?)?;
+        let after = rules.at(revision.version)?;
+        let stores = (!after.permits_as(&before)).then_some([before, after]);
+        Some(Self { stores, concerns: BTreeMap::new() })
+    }
+}
+
+impl PastRules {
+    /// Counts the changes of permissions after a command. It returns `None` if one of them concerns the roles, or if they do not
+    /// explain all `configuration_events` since then. It parses scripts, so it must not run on a worker.
+    pub(super) fn unrelated_changes(
+        &self,
+        rules: &VersionedStore,
+        after: Index,
+        configuration_events: usize,
+        roles: &[String],
+    ) -> Option<u32> {
+        let missed: Vec<_> = rules.revisions().rev().take_while(|it| it.at > after).collect();
+        if missed.len() != configuration_events || missed.len() > CHANGES_MAX {
+            return None;
+        }
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while known.len() > CHANGES_MAX {
+            known.pop_first();
+        }
+        let mut count = 0;
+        for revision in missed {
+            let key = (revision.at, revision.id);
+            let change = known.remove(&key).or_else(|| Change::of(rules, revision))?;
+            let Change { stores, concerns } = known.entry(key).or_insert(change);
+            let Some([before, after]) = stores else { continue };
+            if concerns.len() > ROLE_SETS_MAX {
+                concerns.clear();
+            }
+            let differ = || before.rights(roles) != after.rights(roles);
+            if *concerns.entry(roles.to_vec()).or_insert_with(differ) {
+                return None;
+            }
+            count += 1;
+        }
+        Some(count)
+    }
+}
