@@ -61,6 +61,11 @@ impl Plan {
             .unwrap_or_default();
         let (mut state, avoided, recent) = reader.state_with_messages(history, point)?;
         source::warn_of_avoided(&avoided);
+        if !old_credentials {
+            output::note(
+                "revocations and password changes after the last upload are not in the store, so repeat them",
+            );
+        }
         for error in &later.unread {
             output::note(format!(
                 "warning: later revocations and password changes may be missing, because {error}"
