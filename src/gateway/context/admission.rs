@@ -23,10 +23,10 @@ const POOLED_BYTES: u64 = 40 * 1024;
 /// An end user's native connection also counts its narrow receive window and the beginning of a message that waits.
 const BUSY_NATIVE_BYTES: u64 = 80 * 1024;
 /// The reserve lies above the memory for connections, so that a fleet with one principal can use all of that memory.
-const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
+const RESERVE_BYTES: u64 = 24 * 1024 * 1024;
 
 /// How far the state may grow into the memory of connections before any is closed. The sessions in the reserve are state too.
-const TOLERATED_BYTES: u64 = RESERVE_BYTES / 4;
+const TOLERATED_BYTES: u64 = RESERVE_BYTES / 6;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +65,8 @@ struct Count {
     connections: u64,
     sessions: u64,
     bytes: u64,
+    /// The part of the bytes that belongs to backends and administrators.
+    trusted_bytes: u64,
 }
 
 /// Counts one connection until it is dropped.
@@ -109,6 +111,10 @@ impl Count {
             connections: change(self.connections, kind.is_connection().into()),
             sessions: change(self.sessions, kind.is_session().into()),
             bytes: change(self.bytes, kind.bytes(class)),
+            trusted_bytes: match class {
+                ClientClass::EndUser => self.trusted_bytes,
+                _ => change(self.trusted_bytes, kind.bytes(class)),
+            },
         }
     }
 }
@@ -191,6 +197,16 @@ impl Admission {
             .map_err(|capacity| Limit::ConnectionMemory.at(capacity / kind.bytes(class)))
     }
 
+    fn capacity(&self, class: ClientClass, state_bytes: u64) -> u64 {
+        let state_bytes = self.plan.with_headroom(state_bytes);
+        match class {
+            ClientClass::EndUser => {
+                self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes)
+            }
+            _ => self.plan.connection_bytes(state_bytes),
+        }
+    }
+
     /// The error is the memory for the connections of the class.
     fn check_memory(
         &self,
@@ -198,12 +214,7 @@ impl Admission {
         demand: Demand,
         state_bytes: u64,
     ) -> Result<(), u64> {
-        let capacity = match class {
-            ClientClass::EndUser => {
-                self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes)
-            }
-            _ => self.plan.connection_bytes(state_bytes),
-        };
+        let capacity = self.capacity(class, state_bytes);
         if memory_pool(capacity).admits(class, demand) { Ok(()) } else { Err(capacity) }
     }
 
@@ -223,6 +234,9 @@ impl Admission {
                 .map_err(|capacity| Limit::HttpBytes.at(capacity))?;
         }
         counts.all.bytes = total;
+        if holder.class != ClientClass::EndUser {
+            counts.all.trusted_bytes = (counts.all.trusted_bytes + after).saturating_sub(before);
+        }
         self.bytes.store(total, Ordering::Relaxed);
         match own {
             0 => drop(counts.by_principal.remove(&holder.principal)),
@@ -233,23 +247,30 @@ impl Admission {
         Ok(())
     }
 
-    /// Disconnects the end users that no longer fit beside the state.
-    pub(super) fn shed(&self, state_bytes: u64) {
-        let capacity = self.plan.end_user_connection_bytes(state_bytes, self.journal_bytes);
-        let tolerated = capacity.saturating_add(TOLERATED_BYTES);
-        if self.bytes() <= tolerated {
-            return;
+    /// Disconnects the large end users that no longer fit beside the state. Returns how much of the memory that is planned for
+    /// the state belongs to connections that stay.
+    pub(super) fn review(&self, state_bytes: u64) -> u64 {
+        let capacity = self.capacity(ClientClass::EndUser, state_bytes);
+        let beside_full_state = |class| self.capacity(class, self.plan.state_bytes);
+        if self.bytes() <= capacity.min(beside_full_state(ClientClass::EndUser)) {
+            return 0;
         }
         let counts = self.lock();
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
-        let beyond = shedding::beyond(&counts.borrowers, memory_pool(tolerated), bytes_of);
+        let tolerated = memory_pool(capacity.saturating_add(TOLERATED_BYTES));
+        let review = shedding::review(&counts.borrowers, tolerated, bytes_of);
+        let staying_bytes = counts.all.trusted_bytes + review.protected_bytes;
         drop(counts);
-        for (kind, account) in beyond {
+        for (kind, account) in review.closed {
             account.disconnect(
                 Limit::ConnectionMemory.at(capacity / kind.bytes(ClientClass::EndUser)),
             );
         }
+        let [of_end_users, of_all] = [ClientClass::EndUser, ClientClass::Backend]
+            .map(|class| memory_pool(beside_full_state(class)));
+        (review.protected_bytes.saturating_sub(of_end_users.end_user_capacity()))
+            .max(staying_bytes.saturating_sub(of_all.capacity()))
     }
 
     fn lock(&self) -> MutexGuard<'_, Counts> {
@@ -346,11 +367,33 @@ mod tests {
             LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
         let admission = Admission::new(&limits, MemoryPlan::of(&limits));
         let (first, others) = after_a_crowd(|holder| admission.resize(holder, 0, STEP, 0).ok());
-        assert_eq!((first as u64 * STEP, others), (256 << 20, [true; 3]));
+        assert_eq!((first as u64 * STEP, others), (248 << 20, [true; 3]));
         let largest = Holder { class: ClientClass::EndUser, principal: "0".into() };
-        admission.resize(&largest, 256 << 20, 0, 0).unwrap();
+        admission.resize(&largest, 248 << 20, 0, 0).unwrap();
         assert!(
             admission.bytes() < RESERVE_BYTES && !admission.lock().by_principal.contains_key("0")
         );
+    }
+
+    #[test]
+    fn a_fleet_of_a_stored_principal_leaves_the_state_room_to_grow() {
+        let limits =
+            LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
+        let plan = MemoryPlan::of(&limits);
+        let admission = Admission::new(&limits, plan);
+        let fleet = Holder { class: ClientClass::Backend, principal: "fleet".into() };
+        assert_eq!(admission.review(80 << 20), 0);
+        while admission.resize(&fleet, 0, 1 << 20, 80 << 20).is_ok() {}
+        assert_eq!((plan.state_bytes - admission.review(80 << 20)) >> 20, 132);
+    }
+
+    #[test]
+    fn the_responses_for_one_address_do_not_lower_the_state_limit() {
+        let limits =
+            LimitSettings { memory_bytes: Some(2 << 30), ..GatewayLimits::default().configured };
+        let admission = Admission::new(&limits, MemoryPlan::of(&limits));
+        let address = Holder { class: ClientClass::EndUser, principal: "address".into() };
+        admission.resize(&address, 0, 1_700 << 20, 0).unwrap();
+        assert_eq!(admission.review(0), 0);
     }
 }

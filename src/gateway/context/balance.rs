@@ -34,9 +34,9 @@ impl Balance {
             let division = self.division();
             self.budget.set_room(division.reader_bytes);
             for log in &logs {
-                log.journal().set_capacity(division.journal_bytes as usize);
+                log.journal().set_capacity(division.journal_bytes as usize / logs.len());
             }
-            self.admission.shed(self.budget.state_bytes());
+            self.budget.set_lent(self.admission.review(self.budget.state_bytes()));
             tokio::time::sleep(INTERVAL).await;
         }
     }

@@ -63,6 +63,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const FORGET_PATIENCE: Duration = Duration::from_secs(1);
 /// Between two attempts on a full disk.
 const FULL_INTERVAL: Duration = Duration::from_millis(50);
+const CAPACITY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How a local log is opened.
 #[derive(Debug, Clone)]
@@ -189,6 +190,11 @@ impl LocalLog {
         let local =
             Self { log_state, health, history, index, lineage, replicated, group, forgetting };
         local.await_begin(start, feature_level, retention.state_bytes).await?.map_err(fault)?;
+        if let Some(planned) =
+            retention.state_bytes.filter(|_| feature_level >= FeatureLevel::BUDGETS)
+        {
+            local.group.spawn_until_stop("local capacity", local.clone().follow_capacity(planned));
+        }
         Ok(local)
     }
 
@@ -268,6 +274,20 @@ impl LocalLog {
                     .await
             }
             None => Ok(()),
+        }
+    }
+
+    /// Keeps the capacity up to date while connections borrow the memory of the state.
+    async fn follow_capacity(self, planned: u64) {
+        loop {
+            tokio::time::sleep(CAPACITY_INTERVAL).await;
+            let view = self.view();
+            let recorded = view.configuration().capacities().of(OWN);
+            let budget = self.journal().outline().budget();
+            if let Some(state_bytes) = budget.capacity_due(planned, view.state_bytes(), recorded) {
+                let command = Command::SetCapacity(SetCapacity { node: OWN, state_bytes });
+                let _tried_again = self.own_command(&command).await;
+            }
         }
     }
 

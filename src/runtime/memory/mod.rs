@@ -31,6 +31,8 @@ const SHARE_BYTES_MIN: u64 = 16 * MIB;
 const BUFFER_BYTES_LOW: u64 = 32 * MIB;
 /// The least memory for connections.
 const CONNECTION_BYTES_MIN: u64 = 64 * MIB;
+/// A state can grow by a quarter and this much beside all connections.
+const HEADROOM_BYTES: u64 = 8 * MIB;
 /// Address space that `ulimit -d` and `ulimit -v` count beside the base, although it is not resident: the stacks of threads,
 /// and what the allocator has returned to the system.
 const RESERVED_BYTES: u64 = 96 * MIB;
@@ -63,14 +65,22 @@ impl MemoryPlan {
     /// The memory for connections beside a state of this size. They may use half of the base, which covers short peaks.
     #[must_use]
     pub fn connection_bytes(&self, state_bytes: u64) -> u64 {
-        self.total_bytes.saturating_sub(BASE_BYTES / 2 + state_bytes).max(CONNECTION_BYTES_MIN)
+        self.total_bytes
+            .saturating_sub(state_bytes.saturating_add(BASE_BYTES / 2))
+            .max(CONNECTION_BYTES_MIN)
     }
 
     /// The part of that memory which end users may fill. It leaves the base and the least [`Division`] free, because a crowd
     /// can make all its connections busy at once.
     #[must_use]
     pub fn end_user_connection_bytes(&self, state_bytes: u64, journal_bytes: u64) -> u64 {
-        self.connection_bytes(state_bytes + journal_bytes + BASE_BYTES / 2)
+        self.connection_bytes(state_bytes.saturating_add(journal_bytes + BASE_BYTES / 2))
+    }
+
+    /// The memory that new connections leave to a state of this size, so that it can still grow when they have taken the rest.
+    #[must_use]
+    pub fn with_headroom(&self, state_bytes: u64) -> u64 {
+        (state_bytes + state_bytes / 4 + HEADROOM_BYTES).min(self.state_bytes).max(state_bytes)
     }
 
     /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.

@@ -1,4 +1,4 @@
-"""An end user's connections have borrowed the memory of an empty state, and then the state grows."""
+"""The connections of end users have borrowed the memory of an empty state, and then the state grows."""
 
 import asyncio
 import os
@@ -8,12 +8,13 @@ from crowds.clients import Http, Mqtt, Refused
 from crowds.nodes import MIB, Checks, Cluster
 from crowds.shares import others_work
 
-# End users may take 90 MiB beside an empty state, and keep at most 69 MiB beside this one.
+# End users may take 82 MiB beside an empty state, and keep at most 69 MiB beside this one.
 SETTINGS = {"limits_memory_bytes": "346MiB"}
 LOGINS = 32
 STATE_MIB = 30
 KEPT_MIB = 69
 CONNECTION_BYTES = 24 * 1024
+PINGREQ, PINGRESP = b"\xc0\x00", b"\xd0\x00"
 
 
 def grow(cluster: Cluster, connections: int) -> None:
@@ -65,4 +66,34 @@ async def growing_state(cluster: Cluster) -> None:
         client.close()
 
 
-CHECKS: Checks = {"growing_state": (growing_state, SETTINGS), "idle_http": (idle_http, SETTINGS)}
+async def ordinary_users(cluster: Cluster) -> None:
+    """One user fills the state through another node than the one that ordinary users have filled with connections."""
+    held: list[Mqtt] = []
+    names = iter(cluster.users(400) * 20)
+    planned = cluster.metric("state_limit_bytes")
+
+    async def take_all() -> None:
+        with suppress(Refused):
+            for name in names:
+                held.append(await Mqtt(cluster, name).log_in())
+
+    await asyncio.gather(*(take_all() for _ in range(LOGINS)))
+    await asyncio.sleep(3)
+    statuses = (cluster.request("greedy", "PUT", f"/v1/topics/filler/{number}", b"v" * MIB, 1)[0] for number in range(200))
+    assert next(status for status in statuses if status != 201) == 507
+    await asyncio.sleep(3)
+    for client in held:
+        await client.link.send(PINGREQ)
+        assert await client.link.take(2) == PINGRESP, f"{client.name} was disconnected"
+    assert cluster.metric("state_limit_bytes", 1) < planned * 0.7
+    cluster.put("backend/new", b"v" * 100_000, 1)
+    for client in held:
+        client.close()
+    await asyncio.to_thread(cluster.until, lambda: cluster.metric("state_limit_bytes", 1) == planned)
+
+
+CHECKS: Checks = {
+    "growing_state": (growing_state, SETTINGS),
+    "idle_http": (idle_http, SETTINGS),
+    "ordinary_users": (ordinary_users, {"limits_memory_bytes": "400MiB", "cluster_expect": "3"}),
+}

@@ -10,21 +10,23 @@ use quorate_runtime::telemetry::event;
 impl ClusterDuties {
     /// Proposes this node's capacity once, if the cluster can read it and has recorded another one.
     pub(super) async fn report_capacity(&self) {
-        let (node, Some(state_bytes)) = (self.core.member.id, self.state_bytes) else { return };
-        let is_due = {
+        let (node, Some(planned)) = (self.core.member.id, self.state_bytes) else { return };
+        let due = {
             let view = self.core.log_state.state.view();
             let configuration = view.configuration();
-            configuration.feature_level() >= FeatureLevel::BUDGETS
-                && configuration.members().get(node).is_some()
-                && configuration.capacities().of(node) != Some(state_bytes)
+            let is_readable = configuration.feature_level() >= FeatureLevel::BUDGETS
+                && configuration.members().get(node).is_some();
+            let budget = self.core.log_state.journal.outline().budget();
+            let recorded = configuration.capacities().of(node);
+            budget.capacity_due(planned, view.state_bytes(), recorded).filter(|_| is_readable)
         };
-        if is_due {
+        if let Some(state_bytes) = due {
             let command = Command::SetCapacity(SetCapacity { node, state_bytes });
             let _tried_again = self.core.log_state.propose(&command, PATIENCE).await;
         }
     }
 
-    /// Keeps the report up to date, since the feature level may rise at any time, and logs changes of the usage.
+    /// Keeps the report up to date, since the feature level and the connections change, and logs changes of the usage.
     pub(super) async fn follow_capacity(&self) {
         let Some(capacity_bytes) = self.state_bytes else { return };
         let (mut was_full, mut was_too_small) = (false, false);
@@ -41,7 +43,7 @@ impl ClusterDuties {
                     state_bytes,
                     limit_bytes,
                     "the state has reached the cluster's limit, so new topics and larger values are refused: \
-                     remove topics, or give every voter more memory"
+                     remove topics, or give every voter more memory for the state and its connections"
                 ),
                 (true, false) => tracing::info!(
                     event = event::STATE_HAS_ROOM,

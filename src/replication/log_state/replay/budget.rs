@@ -32,6 +32,7 @@ struct Accounts {
     /// The memory that the node has planned for its state.
     state_share: u64,
     state: AtomicU64,
+    lent: AtomicU64,
     room: AtomicU64,
     held_states: AtomicU64,
     indexes: AtomicU64,
@@ -81,6 +82,29 @@ impl ReaderBudget {
     /// Records the present size of the states of all logs.
     pub fn set_state_bytes(&self, bytes: u64) {
         self.0.state.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Records how much of the state's share the connections have taken.
+    pub fn set_lent(&self, bytes: u64) {
+        self.0.lent.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The capacity that a log has to report in place of the `recorded` one, given its planned capacity and the size of its state.
+    /// Small changes are left out, because each report is a log entry.
+    pub(crate) fn capacity_due(
+        &self,
+        planned: u64,
+        state_bytes: u64,
+        recorded: Option<u64>,
+    ) -> Option<u64> {
+        let lent = self.0.lent.load(Ordering::Relaxed);
+        let of_other_log = self.state_bytes().saturating_sub(state_bytes);
+        let unused = self.0.state_share.saturating_sub(planned).saturating_sub(of_other_log);
+        // Neither connections nor the other log may turn a state that has room into a full one.
+        let least = (state_bytes + state_bytes / 4).min(recorded.unwrap_or(planned)).min(planned);
+        let capacity = planned.saturating_sub(lent.saturating_sub(unused)).max(least);
+        let step = if capacity == planned { 0 } else { capacity / 64 };
+        recorded.is_none_or(|it| it.abs_diff(capacity) > step).then_some(capacity)
     }
 
     /// The memory that the connections leave to readers. Only held states give way to it, because their readers lose no events.
@@ -207,5 +231,19 @@ mod tests {
             budget.set_state_bytes(state);
             assert_eq!(budget.ceiling(), ceiling, "{state}");
         }
+    }
+
+    #[test]
+    fn connections_lower_the_capacity_of_each_log() {
+        let budget = ReaderBudget::new(100, 1_000);
+        budget.set_state_bytes(300);
+        let due = |lent, planned, state, recorded| {
+            budget.set_lent(lent);
+            budget.capacity_due(planned, state, Some(recorded))
+        };
+        assert_eq!([0, 5, 600].map(|lent| due(lent, 1_000, 300, 1_000)), [None, None, Some(400)]);
+        assert_eq!(due(0, 1_000, 300, 999), Some(1_000));
+        assert_eq!([250, 50].map(|state| due(600, 500, state, 500)), [Some(350), Some(150)]);
+        assert_eq!([500, 260].map(|recorded| due(700, 500, 240, recorded)), [Some(300), None]);
     }
 }
