@@ -79,7 +79,9 @@ async def ordinary_users(cluster: Cluster) -> None:
 
     await asyncio.gather(*(take_all() for _ in range(LOGINS)))
     await asyncio.sleep(3)
-    statuses = (cluster.request("greedy", "PUT", f"/v1/topics/filler/{number}", b"v" * MIB, 1)[0] for number in range(200))
+    statuses = (
+        cluster.request("greedy", "PUT", f"/v1/topics/filler/{number}", b"v" * MIB, 1)[0] for number in range(200)
+    )
     assert next(status for status in statuses if status != 201) == 507
     await asyncio.sleep(3)
     for client in held:
