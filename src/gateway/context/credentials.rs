@@ -9,7 +9,7 @@ use crate::session::credentials::password_gate::PasswordGate;
 use crate::session::credentials::refusal_audit::Refusals;
 use crate::session::credentials::rights_cache::RightsCache;
 use crate::session::credentials::secret::NoEntropy;
-use crate::session::past_rules::PastRules;
+use crate::session::resume::past_rules::PastRules;
 use crate::tcp::RefusedHandshakes;
 use quorate_runtime::clock::Clock;
 

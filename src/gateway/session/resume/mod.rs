@@ -1,6 +1,8 @@
 //! Where the events of a session begin on a new connection: what a client holds already is continued if
 //! the journal still has all that follows; otherwise the session is reset to current values.
 
+pub(crate) mod past_rules;
+
 use std::sync::Arc;
 use std::time::Duration;
 
