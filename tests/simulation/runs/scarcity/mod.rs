@@ -215,6 +215,12 @@ fn seeds() {
     }
 }
 
+#[test]
+#[ignore = "slow without optimisation: run it with `cargo simulate`"]
+fn a_restarted_leader_regains_its_quorum_before_it_has_applied_the_bootstrap() {
+    assert!(run_each(&[219], false, run).failed.is_empty());
+}
+
 /// Runs one seed and prints all incidents.
 #[test]
 #[ignore = "a tool: name it, with QUORATE_SEED"]
