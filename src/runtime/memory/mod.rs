@@ -80,7 +80,9 @@ impl MemoryPlan {
     /// The memory that new connections leave to a state of this size, so that it can still grow when they have taken the rest.
     #[must_use]
     pub fn with_headroom(&self, state_bytes: u64) -> u64 {
-        (state_bytes + state_bytes / 4 + HEADROOM_BYTES).min(self.state_bytes).max(state_bytes)
+        // Topics cannot grow into the last sixteenth of the state limit.
+        let most = self.state_bytes - self.state_bytes / 16;
+        (state_bytes + state_bytes / 4 + HEADROOM_BYTES).min(most).max(state_bytes)
     }
 
     /// Beyond the base and the journal, two thirds are for the state and a quarter for readers. The rest is for connections.
