@@ -4,11 +4,9 @@
 //! end of a connection, would take its locks for each message.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-
-use futures::task::AtomicWaker;
 
 /// Polls a future the first time, and then only when that future has asked for it.
 #[derive(Debug)]
@@ -17,20 +15,29 @@ pub struct WhenWoken<F> {
     signal: Arc<Signal>,
     /// Raises the signal.
     waker: Waker,
+    /// The task that the signal wakes.
+    task: Waker,
 }
 
 #[derive(Debug)]
 struct Signal {
     is_raised: AtomicBool,
-    task: AtomicWaker,
+    task: Mutex<Waker>,
 }
 
 impl<F> WhenWoken<F> {
     /// Wraps a future, which is usually a pinned reference.
     pub fn new(future: F) -> Self {
-        let signal =
-            Arc::new(Signal { is_raised: AtomicBool::new(true), task: AtomicWaker::new() });
-        Self { future, waker: Waker::from(Arc::clone(&signal)), signal }
+        let signal = Arc::new(Signal {
+            is_raised: AtomicBool::new(true),
+            task: Mutex::new(Waker::noop().clone()),
+        });
+        Self {
+            future,
+            waker: Waker::from(Arc::clone(&signal)),
+            signal,
+            task: Waker::noop().clone(),
+        }
     }
 }
 
@@ -38,13 +45,24 @@ impl<F: Future + Unpin> Future for WhenWoken<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let Self { future, signal, waker } = &mut *self;
+        let Self { future, signal, waker, task } = &mut *self;
         // The task registers before it looks, so that a wake-up between the two steps is not lost.
-        signal.task.register(context.waker());
-        if !signal.is_raised.swap(false, Ordering::AcqRel) {
+        if !task.will_wake(context.waker()) {
+            task.clone_from(context.waker());
+            signal.task().clone_from(task);
+        }
+        if !signal.is_raised.load(Ordering::Acquire)
+            || !signal.is_raised.swap(false, Ordering::AcqRel)
+        {
             return Poll::Pending;
         }
         Pin::new(future).poll(&mut Context::from_waker(waker))
+    }
+}
+
+impl Signal {
+    fn task(&self) -> MutexGuard<'_, Waker> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -54,8 +72,9 @@ impl Wake for Signal {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.is_raised.store(true, Ordering::Release);
-        self.task.wake();
+        if !self.is_raised.swap(true, Ordering::AcqRel) {
+            self.task().wake_by_ref();
+        }
     }
 }
 

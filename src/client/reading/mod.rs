@@ -410,8 +410,11 @@ impl Client {
         let correlation = shared.outbox().read(read, sender, shared.clock.now())?;
         shared.to_send.notify_one();
         // Removes the read when the caller stops waiting.
-        let _waiting = Waiting { shared, correlation };
-        answer.await.unwrap_or_else(|_| Err(shared.over()))
+        let waiting = Waiting { shared, correlation };
+        let answer = answer.await;
+        // The outbox has removed the read to answer it.
+        std::mem::forget(waiting);
+        answer.unwrap_or_else(|_| Err(shared.over()))
     }
 }
 

@@ -23,6 +23,10 @@ use crate::simulated_host::Host;
 /// The longest time for which a thread polls after a send. Beside a longer pause, a wake-up costs little.
 pub const POLL_MAX: Duration = Duration::from_millis(1);
 
+/// A pause offers the core to other threads in its first turn, and then at this interval. An answer that arrives during a yield
+/// has to wait for it.
+const TURNS_PER_YIELD: u32 = 8;
+
 const CPU_QUOTA: Limit =
     Limit { controller: "cpu", in_version_1: &["cpu.cfs_quota_us"], in_version_2: &["cpu.max"] };
 
@@ -103,12 +107,15 @@ impl Poller {
         *self.policy() = Policy::new(limit);
         loop {
             self.pause_begun.notified().await;
-            while let Some(pause) = self.polls_since(real_now()) {
+            let (mut pause, mut idle_turns) = (self.polls_since(real_now()), 0);
+            while pause.is_some() {
                 // The runtime runs all tasks that are ready, and looks for events without waiting.
                 tokio::task::yield_now().await;
                 let began = real_now();
+                let former = std::mem::replace(&mut pause, self.polls_since(began));
                 // After a turn with traffic, the thread probably has more work, and keeps its core.
-                if self.polls_since(began) == Some(pause) {
+                idle_turns = if pause == former { idle_turns + 1 } else { 0 };
+                if idle_turns % TURNS_PER_YIELD == 1 {
                     std::thread::yield_now();
                     self.policy().yielded(began, real_now());
                 }

@@ -112,12 +112,13 @@ fn properties(
 ) -> Option<BTreeMap<String, String>> {
     let registered = view.sessions().handlers().get(asked.kind, path, handler);
     let keys = registered.map_or(&[][..], |registered| &registered.properties);
+    if keys.is_empty() {
+        return Some(BTreeMap::new());
+    }
     let (Some(sender), Some(session)) = (view.session(asked.sender), view.session(handler)) else {
         return Some(BTreeMap::new());
     };
-    if keys.is_empty()
-        || !context.credentials.rights.of(view, session).may_globally(GlobalPermission::ViewSession)
-    {
+    if !context.credentials.rights.of(view, session).may_globally(GlobalPermission::ViewSession) {
         return Some(BTreeMap::new());
     }
     let found = chosen_properties(view, sender, keys);

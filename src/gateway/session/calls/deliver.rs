@@ -55,10 +55,12 @@ pub(super) async fn to_handler(
     let mut passed_over = PassedOver::default();
     let mut is_busy = false;
     let mut may_be_behind = asked.kind == HandlerKind::Requests;
+    // The caller has just checked the sender, whose rights can change before a further attempt.
+    let mut is_checked = true;
     loop {
         let choice = {
             let view = context.replication.shared_view();
-            if asked.kind == HandlerKind::Requests {
+            if !std::mem::take(&mut is_checked) && asked.kind == HandlerKind::Requests {
                 let needed = PathPermission::SendToMessageHandler;
                 if let Err(denied) = check_sender(
                     &context.credentials.rights,
