@@ -199,6 +199,12 @@ impl VersionedStore {
         (version < self.version).then_some(store)
     }
 
+    /// The rules that a revision makes of the rules before it. They share all that it has not changed.
+    #[must_use]
+    pub fn after(before: &SecurityStore, revision: &Revision) -> Option<SecurityStore> {
+        result(before, revision).ok()
+    }
+
     /// Makes a change.
     ///
     /// # Errors

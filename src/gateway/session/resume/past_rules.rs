@@ -17,17 +17,23 @@ pub(crate) struct PastRules(Mutex<BTreeMap<(Index, u64), Change>>);
 
 #[derive(Debug)]
 struct Change {
-    /// The rules before and after the change, if their permissions differ.
-    stores: Option<[SecurityStore; 2]>,
+    before: SecurityStore,
+    after: SecurityStore,
+    changes_permissions: bool,
     concerns: BTreeMap<Vec<String>, bool>,
 }
 
 impl Change {
-    fn of(rules: &VersionedStore, revision: &Revision) -> Option<Self> {
-        let before = rules.at(revision.version.checked_sub(1)?)?;
-        let after = rules.at(revision.version)?;
-        let stores = (!after.permits_as(&before)).then_some([before, after]);
-        Some(Self { stores, concerns: BTreeMap::new() })
+    /// The result of the `previous` change saves a replay of the history, and a separate copy of the rules.
+    fn of(
+        rules: &VersionedStore,
+        previous: Option<SecurityStore>,
+        revision: &Revision,
+    ) -> Option<Self> {
+        let before = previous.or_else(|| rules.at(revision.version.checked_sub(1)?))?;
+        let after = VersionedStore::after(&before, revision)?;
+        let changes_permissions = !after.permits_as(&before);
+        Some(Self { before, after, changes_permissions, concerns: BTreeMap::new() })
     }
 }
 
@@ -49,12 +55,18 @@ impl PastRules {
         while known.len() > CHANGES_MAX {
             known.pop_first();
         }
+        let last_seen = rules.revisions().rev().nth(missed.len());
+        let mut previous = last_seen.and_then(|it| Some(known.get(&(it.at, it.id))?.after.clone()));
         let mut count = 0;
-        for revision in missed {
+        for revision in missed.into_iter().rev() {
             let key = (revision.at, revision.id);
-            let change = known.remove(&key).or_else(|| Change::of(rules, revision))?;
-            let Change { stores, concerns } = known.entry(key).or_insert(change);
-            let Some([before, after]) = stores else { continue };
+            let change = known.remove(&key).or_else(|| Change::of(rules, previous, revision))?;
+            let Change { before, after, changes_permissions, concerns } =
+                known.entry(key).or_insert(change);
+            previous = Some(after.clone());
+            if !*changes_permissions {
+                continue;
+            }
             if concerns.len() > ROLE_SETS_MAX {
                 concerns.clear();
             }
