@@ -2,9 +2,11 @@
 
 use super::{ClusterDuties, PATIENCE, POLL_INTERVAL};
 use quorate_domain::command::{Command, SetCapacity};
+use quorate_domain::configuration::Configuration;
 use quorate_domain::limits::VALUE_BYTES_MAX;
 use quorate_domain::node::capacity::StateLimit;
 use quorate_domain::node::feature_level::FeatureLevel;
+use quorate_domain::node::members::MemberRole;
 use quorate_runtime::telemetry::event;
 
 impl ClusterDuties {
@@ -40,6 +42,7 @@ impl ClusterDuties {
             match (std::mem::replace(&mut was_full, is_full), is_full) {
                 (false, true) => tracing::warn!(
                     event = event::STATE_FULL,
+                    limited_by = limiting_voters(view.configuration(), limit),
                     state_bytes,
                     limit_bytes,
                     "the state has reached the cluster's limit, so new topics and larger values are refused: \
@@ -66,6 +69,15 @@ impl ClusterDuties {
             }
         }
     }
+}
+
+/// The names of the voters that have reported the least capacity.
+fn limiting_voters(configuration: &Configuration, limit: StateLimit) -> String {
+    let limiting = configuration.members().iter().filter(|(node, member)| {
+        member.role == MemberRole::Voter
+            && configuration.capacities().of(*node) == Some(limit.bytes)
+    });
+    limiting.map(|(_, member)| member.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 /// A state is full when a large value no longer fits, and stays so until a quarter of the limit is free.

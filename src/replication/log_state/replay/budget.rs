@@ -68,9 +68,12 @@ impl ReaderBudget {
         self.0.limit.saturating_add(self.0.state_share.saturating_sub(state).min(state))
     }
 
-    /// Whether states of this total size fit into the memory that is planned for the state and for readers.
+    /// Whether states of this total size fit into the memory that is planned for the state and for readers, as far as
+    /// connections have not taken it.
     pub(crate) fn has_room_for_states(&self, bytes: u64) -> bool {
-        bytes.saturating_add(self.used()) <= self.0.state_share.saturating_add(self.0.limit)
+        let planned = self.0.state_share.saturating_add(self.0.limit);
+        bytes.saturating_add(self.used())
+            <= planned.min(self.state_bytes().saturating_add(self.room()))
     }
 
     /// The size of the states of all logs, as it was recorded last.
@@ -245,5 +248,14 @@ mod tests {
         assert_eq!(due(0, 1_000, 300, 999), Some(1_000));
         assert_eq!([250, 50].map(|state| due(600, 500, state, 500)), [Some(350), Some(150)]);
         assert_eq!([500, 260].map(|recorded| due(700, 500, 240, recorded)), [Some(300), None]);
+    }
+
+    #[test]
+    fn a_second_state_does_not_fit_into_memory_that_connections_have_taken() {
+        let budget = ReaderBudget::new(64, 170);
+        budget.set_state_bytes(100);
+        assert!(budget.has_room_for_states(200));
+        budget.set_room(30);
+        assert!(!budget.has_room_for_states(200));
     }
 }
