@@ -9,8 +9,10 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use mimalloc::MiMalloc;
+use mimalloc::sys::mi_option_purge_delay;
 use quorate::supervisor::Supervisor;
 use quorate_runtime::allocator;
+use quorate_runtime::memory::pressure;
 use rustix::process::{Resource, getrlimit};
 
 #[global_allocator]
@@ -20,6 +22,8 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 const RESERVE_VARIABLE: &str = "MIMALLOC_ARENA_RESERVE";
 /// How often a node returns its free memory to the operating system.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often in that interval a node checks whether it is short of memory.
+const PRESSURE_CHECKS: u32 = 20;
 
 fn main() -> ExitCode {
     let subcommand = env::args_os().nth(1).unwrap_or_default();
@@ -69,8 +73,19 @@ fn avoid_huge_pages() {
 /// give up its empty pages itself. Only this thread forces their return to the operating system, which may take long.
 fn release_regularly() {
     let release = |_| {
+        let purge_delay = mimalloc::option_get(mi_option_purge_delay);
+        let mut is_short = false;
         loop {
-            std::thread::sleep(RELEASE_INTERVAL);
+            for _ in 0..PRESSURE_CHECKS {
+                std::thread::sleep(RELEASE_INTERVAL / PRESSURE_CHECKS);
+                if pressure::is_high(is_short) != is_short {
+                    is_short = !is_short;
+                    mimalloc::option_set(
+                        mi_option_purge_delay,
+                        if is_short { 0 } else { purge_delay },
+                    );
+                }
+            }
             mimalloc::collect(true);
             allocator::begin_round(|| mimalloc::collect(false));
         }

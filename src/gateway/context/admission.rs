@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::GatewayContext;
-use super::shedding::{self, Borrowers};
+use super::memory_claim::Growth;
+use super::shedding::{self, Borrowers, PROTECTED_BYTES};
 use crate::session::refusal::OpenRefused;
 use quorate_domain::limits::{ClientClass, Demand, Exceeded, FairShare, Limit};
 use quorate_domain::machine::Machine;
@@ -27,6 +28,9 @@ const RESERVE_BYTES: u64 = 24 * 1024 * 1024;
 
 /// How far the state may grow into the memory of connections before any is closed. The sessions in the reserve are state too.
 const TOLERATED_BYTES: u64 = RESERVE_BYTES / 6;
+
+/// An end user makes room for the subscriptions of holders that are smaller by this factor.
+const LARGER_FACTOR: u64 = 8;
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +60,8 @@ pub(crate) struct Admission {
 struct Counts {
     all: Count,
     admitted: u64,
+    /// The memory of the largest end user. It can be too high until the next review of a full pool.
+    largest_bytes: u64,
     borrowers: Borrowers<(ConnectionKind, BufferAccount)>,
     by_principal: HashMap<Arc<str>, (Count, Arc<AtomicUsize>)>,
 }
@@ -224,14 +230,23 @@ impl Admission {
         holder: &Holder,
         before: u64,
         after: u64,
+        growth: Growth,
         state_bytes: u64,
     ) -> Result<(), Exceeded> {
         let mut counts = self.lock();
         let own = counts.by_principal.get(&holder.principal).map_or(0, |it| it.0.bytes);
         let [total, own] = [counts.all.bytes, own].map(|it| it - before + after);
-        if after > before {
-            self.check_memory(holder.class, Demand { total, own }, state_bytes)
-                .map_err(|capacity| Limit::HttpBytes.at(capacity))?;
+        if after > before
+            && let Err(capacity) =
+                self.check_memory(holder.class, Demand { total, own }, state_bytes)
+        {
+            // The next review takes this part of the reserve back from the largest holder.
+            let may_borrow = growth == Growth::Imposed
+                && own <= counts.largest_bytes / LARGER_FACTOR
+                && total <= memory_pool(capacity).end_user_capacity();
+            if !may_borrow {
+                return Err(Limit::HttpBytes.at(capacity));
+            }
         }
         counts.all.bytes = total;
         if holder.class != ClientClass::EndUser {
@@ -249,17 +264,19 @@ impl Admission {
 
     /// Disconnects the large end users that no longer fit beside the state. Returns how much of the memory that is planned for
     /// the state belongs to connections that stay.
-    pub(super) fn review(&self, state_bytes: u64) -> u64 {
+    pub(super) fn review(&self, state_bytes: u64, is_replica: bool) -> u64 {
         let capacity = self.capacity(ClientClass::EndUser, state_bytes);
         let beside_full_state = |class| self.capacity(class, self.plan.state_bytes);
         if self.bytes() <= capacity.min(beside_full_state(ClientClass::EndUser)) {
             return 0;
         }
-        let counts = self.lock();
+        let mut counts = self.lock();
         let bytes_of =
             |principal: &str| counts.by_principal.get(principal).map_or(0, |it| it.0.bytes);
         let tolerated = memory_pool(capacity.saturating_add(TOLERATED_BYTES));
-        let review = shedding::review(&counts.borrowers, tolerated, bytes_of);
+        let kept_bytes = if is_replica { 0 } else { PROTECTED_BYTES };
+        let review = shedding::review(&counts.borrowers, tolerated, kept_bytes, bytes_of);
+        counts.largest_bytes = review.largest_bytes;
         let staying_bytes = counts.all.trusted_bytes + review.protected_bytes;
         drop(counts);
         for (kind, account) in review.closed {
@@ -287,8 +304,10 @@ impl ConnectionSlot {
     /// Records how the connection is ended if it has to give way, which only an end user's connection does.
     pub(crate) fn ends_through(&self, account: &BufferAccount) {
         let is_end_user = account.holder().class == ClientClass::EndUser;
-        let borrowers = &mut self.admission.lock().borrowers;
+        let Counts { borrowers, by_principal, largest_bytes, .. } = &mut *self.admission.lock();
         if is_end_user {
+            let own = by_principal.get(&self.principal).map_or(0, |it| it.0.bytes);
+            *largest_bytes = own.max(*largest_bytes);
             borrowers
                 .insert(self.number, (Arc::clone(&self.principal), (self.kind, account.clone())));
         } else {
@@ -366,10 +385,11 @@ mod tests {
         let limits =
             LimitSettings { memory_bytes: Some(512 << 20), ..GatewayLimits::default().configured };
         let admission = Admission::new(&limits, MemoryPlan::of(&limits));
-        let (first, others) = after_a_crowd(|holder| admission.resize(holder, 0, STEP, 0).ok());
+        let (first, others) =
+            after_a_crowd(|holder| admission.resize(holder, 0, STEP, Growth::Requested, 0).ok());
         assert_eq!((first as u64 * STEP, others), (248 << 20, [true; 3]));
         let largest = Holder { class: ClientClass::EndUser, principal: "0".into() };
-        admission.resize(&largest, 248 << 20, 0, 0).unwrap();
+        admission.resize(&largest, 248 << 20, 0, Growth::Requested, 0).unwrap();
         assert!(
             admission.bytes() < RESERVE_BYTES && !admission.lock().by_principal.contains_key("0")
         );
@@ -382,9 +402,9 @@ mod tests {
         let plan = MemoryPlan::of(&limits);
         let admission = Admission::new(&limits, plan);
         let fleet = Holder { class: ClientClass::Backend, principal: "fleet".into() };
-        assert_eq!(admission.review(80 << 20), 0);
-        while admission.resize(&fleet, 0, 1 << 20, 80 << 20).is_ok() {}
-        assert_eq!((plan.state_bytes - admission.review(80 << 20)) >> 20, 132);
+        assert_eq!(admission.review(80 << 20, false), 0);
+        while admission.resize(&fleet, 0, 1 << 20, Growth::Requested, 80 << 20).is_ok() {}
+        assert_eq!((plan.state_bytes - admission.review(80 << 20, false)) >> 20, 132);
     }
 
     #[test]
@@ -393,7 +413,7 @@ mod tests {
             LimitSettings { memory_bytes: Some(2 << 30), ..GatewayLimits::default().configured };
         let admission = Admission::new(&limits, MemoryPlan::of(&limits));
         let address = Holder { class: ClientClass::EndUser, principal: "address".into() };
-        admission.resize(&address, 0, 1_700 << 20, 0).unwrap();
-        assert_eq!(admission.review(0), 0);
+        admission.resize(&address, 0, 1_700 << 20, Growth::Requested, 0).unwrap();
+        assert_eq!(admission.review(0, false), 0);
     }
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::admission::Admission;
 use crate::delivery::log_delivery::LogDelivery;
-use quorate_replication::ReaderBudget;
+use quorate_domain::node::members::MemberRole;
+use quorate_replication::{ReaderBudget, Replication};
 use quorate_runtime::config::settings::LimitSettings;
-use quorate_runtime::memory::{Division, MemoryPlan, Usage};
+use quorate_runtime::memory::{Division, MemoryPlan, Usage, pressure};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,15 +30,27 @@ impl Balance {
         self.plan.divide(&self.limits, usage)
     }
 
-    pub(super) async fn keep(self: Arc<Self>, logs: Vec<Arc<LogDelivery>>) {
+    pub(super) async fn keep(
+        self: Arc<Self>,
+        replication: Replication,
+        logs: Vec<Arc<LogDelivery>>,
+    ) {
+        pressure::set_limit(self.plan.total_bytes);
         loop {
             let division = self.division();
             self.budget.set_room(division.reader_bytes);
             for log in &logs {
                 log.journal().set_capacity(division.journal_bytes as usize / logs.len());
             }
-            self.budget.set_lent(self.admission.review(self.budget.state_bytes()));
+            let is_replica = is_replica(&replication);
+            self.budget.set_lent(self.admission.review(self.budget.state_bytes(), is_replica));
             tokio::time::sleep(INTERVAL).await;
         }
     }
+}
+
+fn is_replica(replication: &Replication) -> bool {
+    let view = replication.shared_view();
+    let member = view.configuration().members().get(replication.member().id);
+    member.is_some_and(|it| it.role == MemberRole::Replica)
 }

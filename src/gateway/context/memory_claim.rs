@@ -10,19 +10,35 @@ use quorate_runtime::memory::Holder;
 /// Claims are rounded down to this size, so a small one is free and few changes take a lock.
 const STEP_BYTES: usize = 8 * 1024;
 
+/// Who makes a claim grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Growth {
+    /// Its holder, whose request can be refused.
+    Requested,
+    /// Other clients, which add topics to the holder's subscription. A refusal would hit a bystander.
+    Imposed,
+}
+
 /// Counts bytes for a principal until it is dropped.
 #[derive(Debug)]
 pub struct MemoryClaim {
     context: Arc<GatewayContext>,
     holder: Holder,
     bytes: u64,
+    growth: Growth,
 }
 
 impl MemoryClaim {
     /// An empty claim.
     #[must_use]
     pub fn new(context: &Arc<GatewayContext>, holder: Holder) -> Self {
-        Self { context: Arc::clone(context), holder, bytes: 0 }
+        Self { context: Arc::clone(context), holder, bytes: 0, growth: Growth::Requested }
+    }
+
+    /// An empty claim for the topics of a subscription. A much larger end user gives way when it grows.
+    #[must_use]
+    pub fn of_subscription(context: &Arc<GatewayContext>, holder: Holder) -> Self {
+        Self { context: Arc::clone(context), holder, bytes: 0, growth: Growth::Imposed }
     }
 
     /// Sets the size of the claim.
@@ -35,7 +51,7 @@ impl MemoryClaim {
             let state_bytes = self.context.reader_budget().state_bytes();
             self.context
                 .admission
-                .resize(&self.holder, self.bytes, bytes, state_bytes)
+                .resize(&self.holder, self.bytes, bytes, self.growth, state_bytes)
                 .map_err(counted)?;
             self.bytes = bytes;
         }

@@ -152,7 +152,10 @@ impl GatewayContext {
             budget: budget.clone(),
             admission: Arc::clone(&admission),
         });
-        supervisor.spawn_until_stop("memory balance", Arc::clone(&balance).keep(logs.clone()));
+        supervisor.spawn_until_stop(
+            "memory balance",
+            Arc::clone(&balance).keep(replication.clone(), logs.clone()),
+        );
         let buffers = Buffers::new(clock, move || balance.division().buffer_bytes);
         supervisor.spawn_until_stop("buffers", Arc::clone(&buffers).review());
         let deliveries = Deliveries {

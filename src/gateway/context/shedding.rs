@@ -2,14 +2,15 @@
 //!
 //! An ordinary user's connections stay, and lower the state limit instead. Otherwise one user who fills the state could
 //! disconnect the others. An end user's further connections are closed, so that they cannot keep the state from growing.
+//! A replica cannot lower the limit. If closing those connections is not enough, it sends ordinary users to other nodes too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use quorate_domain::limits::{ClientClass, Demand, FairShare};
 
-/// The connections that each end user keeps in any case. A hundred users stay below the least memory for connections.
-const PROTECTED_BYTES: u64 = 512 * 1024;
+/// The connections that each end user keeps at a voter. A hundred users stay below the least memory for connections.
+pub(super) const PROTECTED_BYTES: u64 = 512 * 1024;
 
 /// The connections of end users with their principals, by the order of their admission.
 pub(super) type Borrowers<T> = BTreeMap<u64, (Arc<str>, T)>;
@@ -19,13 +20,16 @@ pub(super) struct Review<T> {
     pub(super) closed: Vec<T>,
     /// The memory of the connections that are never closed.
     pub(super) protected_bytes: u64,
+    /// The memory of the largest holder.
+    pub(super) largest_bytes: u64,
 }
 
 /// Frees as much memory as the pool would have refused if it had always had its present size, so a newcomer cannot displace an
-/// older connection. The largest holders give up their newest connections.
+/// older connection. The largest holders give up their newest connections, down to `kept_bytes` each.
 pub(super) fn review<T: Clone>(
     borrowers: &Borrowers<T>,
     pool: FairShare,
+    kept_bytes: u64,
     bytes_of: impl Fn(&str) -> u64,
 ) -> Review<T> {
     let mut counts_and_bytes: HashMap<&str, (u64, u64)> = HashMap::new();
@@ -39,7 +43,7 @@ pub(super) fn review<T: Clone>(
         // Claims belong to a principal, not to one of its connections.
         let bytes = bytes_of(principal) / *count;
         *own += bytes;
-        if *own <= PROTECTED_BYTES {
+        if *own <= kept_bytes {
             protected_bytes += bytes;
         } else {
             unprotected.push((*own, bytes, connection));
@@ -52,18 +56,18 @@ pub(super) fn review<T: Clone>(
     }
     // The users that are moved into the reserve must not keep newcomers out of it.
     let reserve_bytes = pool.capacity() - pool.end_user_capacity();
-    if refused_bytes > 0 && total + reserve_bytes / 2 > pool.end_user_capacity() {
-        refused_bytes += reserve_bytes;
-    }
+    let is_crowded = refused_bytes > 0 && total + reserve_bytes / 2 > pool.end_user_capacity();
+    let for_newcomers = if is_crowded { reserve_bytes } else { 0 };
     unprotected.sort_by_key(|(own, ..)| *own);
-    let mut closed = Vec::new();
-    while refused_bytes > 0
-        && let Some((_, bytes, connection)) = unprotected.pop()
+    let largest_bytes = unprotected.last().map_or(0, |(own, ..)| *own);
+    let (mut closed, mut freed_bytes) = (Vec::new(), 0);
+    while let Some((own, bytes, connection)) = unprotected.pop()
+        && freed_bytes < refused_bytes + if own > PROTECTED_BYTES { for_newcomers } else { 0 }
     {
         closed.push(connection.clone());
-        refused_bytes = refused_bytes.saturating_sub(bytes);
+        freed_bytes += bytes;
     }
-    Review { closed, protected_bytes }
+    Review { closed, protected_bytes, largest_bytes }
 }
 
 #[cfg(test)]
@@ -77,7 +81,7 @@ mod tests {
             numbered.map(|(number, name)| (number, (name.to_string().into(), number))).collect();
         let pool = FairShare::new(open * PROTECTED_BYTES, reserve * PROTECTED_BYTES);
         let bytes_of = |name: &str| names.matches(name).count() as u64 * PROTECTED_BYTES;
-        review(&borrowers, pool.with_unit(PROTECTED_BYTES), bytes_of).closed
+        review(&borrowers, pool.with_unit(PROTECTED_BYTES), PROTECTED_BYTES, bytes_of).closed
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod division;
 mod input_gate;
 mod ledger;
 mod pace;
+pub mod pressure;
 mod receive_window;
 mod send_window;
 mod shared_pool;
@@ -109,8 +110,12 @@ fn smallest_limit(of_address_space: [Option<u64>; 2], of_resident: [Option<u64>;
 }
 
 fn machine_bytes(read: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let text = read(Path::new("/proc/meminfo"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    reported_bytes(read, "/proc/meminfo", "MemTotal:")
+}
+
+fn reported_bytes(read: &impl Fn(&Path) -> Option<String>, file: &str, label: &str) -> Option<u64> {
+    let text = read(Path::new(file))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 

@@ -1,8 +1,12 @@
 """The connections of end users have borrowed the memory of an empty state, and then the state grows."""
 
 import asyncio
+import base64
 import os
+import shutil
+from collections.abc import Iterable
 from contextlib import suppress
+from itertools import repeat
 
 from crowds.clients import Http, Mqtt, Refused
 from crowds.nodes import MIB, Checks, Cluster
@@ -46,15 +50,38 @@ async def idle_http(cluster: Cluster) -> None:
         client.close()
 
 
-async def growing_state(cluster: Cluster) -> None:
+async def fill_connections(cluster: Cluster, names: Iterable[str], node: int = 0) -> list[Mqtt]:
     held: list[Mqtt] = []
+    unused = iter(names)
 
     async def take_all() -> None:
         with suppress(Refused):
-            while True:
-                held.append(await Mqtt(cluster, "greedy").log_in())
+            for name in unused:
+                held.append(await Mqtt(cluster, name, node).log_in())
 
     await asyncio.gather(*(take_all() for _ in range(LOGINS)))
+    return held
+
+
+async def growing_streams(cluster: Cluster) -> None:
+    """The event streams of ordinary users gain more topics than the reserve can hold, beside a user with all the memory."""
+    streams = [Http(cluster, name) for name in cluster.users(25)]
+    for stream in streams:
+        await stream.subscribe("chat")
+    held = await fill_connections(cluster, repeat("greedy"))
+    for number in range(700):
+        await held[0].publish(f"chat/{number:0800}", b"hello")
+        for stream in streams:
+            assert await stream.receive() == base64.b64encode(b"hello")
+        await asyncio.sleep(0.005)
+    await asyncio.sleep(2)
+    await others_work(cluster, "ann")
+    for client in held + streams:
+        client.close()
+
+
+async def growing_state(cluster: Cluster) -> None:
+    held = await fill_connections(cluster, repeat("greedy"))
     small = [await Mqtt(cluster, name).log_in() for name in [*cluster.users(20), "backend"]]
     grow(cluster, len(held))
     (ending,) = await asyncio.gather(held[-1].receive(), return_exceptions=True)
@@ -68,16 +95,8 @@ async def growing_state(cluster: Cluster) -> None:
 
 async def ordinary_users(cluster: Cluster) -> None:
     """One user fills the state through another node than the one that ordinary users have filled with connections."""
-    held: list[Mqtt] = []
-    names = iter(cluster.users(400) * 20)
     planned = cluster.metric("state_limit_bytes")
-
-    async def take_all() -> None:
-        with suppress(Refused):
-            for name in names:
-                held.append(await Mqtt(cluster, name).log_in())
-
-    await asyncio.gather(*(take_all() for _ in range(LOGINS)))
+    held = await fill_connections(cluster, cluster.users(400) * 20)
     await asyncio.sleep(3)
     statuses = (
         cluster.request("greedy", "PUT", f"/v1/topics/filler/{number}", b"v" * MIB, 1)[0] for number in range(200)
@@ -94,7 +113,26 @@ async def ordinary_users(cluster: Cluster) -> None:
     await asyncio.to_thread(cluster.until, lambda: cluster.metric("state_limit_bytes", 1) == planned)
 
 
+async def lowered_limit(cluster: Cluster) -> None:
+    """Neither a restart nor a restore keeps a limit that connections have lowered."""
+    planned = cluster.metric("state_limit_bytes")
+    held = await fill_connections(cluster, cluster.users(400) * 20)
+    cluster.until(lambda: cluster.metric("state_limit_bytes") < planned * 0.7)
+    cluster.quorate("backup", "state.backup")
+    for restores in (False, True):
+        cluster.kill(0)
+        if restores:
+            shutil.rmtree(cluster.directory / "n1")
+            cluster.quorate("restore", "state.backup", "n1", "--name", "n1")
+        cluster.start(0)
+        cluster.until(lambda: cluster.is_ready(0) and cluster.metric("state_limit_bytes") == planned)
+    for client in held:
+        client.close()
+
+
 CHECKS: Checks = {
+    "growing_streams": (growing_streams, SETTINGS),
+    "lowered_limit": (lowered_limit, {"limits_memory_bytes": "400MiB"}),
     "growing_state": (growing_state, SETTINGS),
     "idle_http": (idle_http, SETTINGS),
     "ordinary_users": (ordinary_users, {"limits_memory_bytes": "400MiB", "cluster_expect": "3"}),

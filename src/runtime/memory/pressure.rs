@@ -1,0 +1,50 @@
+//! Tells the program's allocator whether the node is close to its memory limit.
+//!
+//! An allocator keeps freed pages for a moment, because it will probably need them again. Large transfers free so much within
+//! that moment that a node could exceed its limit although everything that it uses fits.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::{BASE_BYTES, reported_bytes};
+
+static LIMIT_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// Records the memory that the node of this process may use.
+pub fn set_limit(bytes: u64) {
+    LIMIT_BYTES.store(bytes, Ordering::Relaxed);
+}
+
+/// Whether freed pages should return to the operating system at once. `was_high` is the previous result.
+#[must_use]
+pub fn is_high(was_high: bool) -> bool {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    reported_bytes(&read, "/proc/self/status", "VmRSS:")
+        .is_some_and(|bytes| bytes > threshold(LIMIT_BYTES.load(Ordering::Relaxed), was_high))
+}
+
+/// The pressure ends lower than it begins, because returning the pages lowers the resident memory by itself.
+fn threshold(limit_bytes: u64, was_high: bool) -> u64 {
+    let margin = (limit_bytes / 8).max(BASE_BYTES).min(limit_bytes / 2);
+    limit_bytes - margin - if was_high { margin / 8 } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::MIB;
+    use super::*;
+
+    #[test]
+    fn the_margin_suits_small_and_large_nodes() {
+        let thresholds = |mib| [false, true].map(|was_high| threshold(mib * MIB, was_high) / MIB);
+        assert_eq!([256, 512, 8_192].map(thresholds), [[128, 112], [320, 296], [7_168, 7_040]]);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_resident_memory_of_the_process_is_compared() {
+        assert!(!is_high(true));
+        set_limit(MIB);
+        assert!(is_high(false));
+    }
+}
